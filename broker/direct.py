@@ -11,7 +11,7 @@ connection. Every message is safe to repeat. So if the peer was just closing the
 import asyncio
 import logging
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import cast
 
 import aiohttp
@@ -19,6 +19,7 @@ import aiohttp
 from broker.codec import Codec, EnvelopeRefused, Opened, Sealed
 from broker.http_exchange import CONNECT_TIMEOUT_S, IDLE_S, REFUSAL_BYTES_MAX, Dropped, HttpPeer, MalformedAnswer, Unreachable
 from broker.kinds import BY_MESSAGE, BY_WORD, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
+from node.peers.retry_budget import RetryBudget
 from node.ports.errors import NoAnswer, PeerUnreachable, TransportError
 from node.ports.transport import Letter, Mailbox
 from node.protocol.ids import NodeId
@@ -47,9 +48,9 @@ _BULK = frozenset(("stage", "history"))
 class HttpPeers:
     """``ports.Peers``: questions to peers by direct HTTP."""
 
-    def __init__(self, codec: Codec, urls: Mapping[NodeId, str], may_repeat: Callable[[], bool] = lambda: True) -> None:
-        """``urls`` by member; this node's own is ignored. Connects when first used. ``may_repeat`` asks the retry budget."""
-        self._may_repeat = may_repeat
+    def __init__(self, codec: Codec, urls: Mapping[NodeId, str], budget: RetryBudget | None = None) -> None:
+        """``urls`` by member; this node's own is ignored. Connects when first used. ``budget`` limits its own retries."""
+        self._budget = budget
         self.codec = codec
         self._urls = {node: url.rstrip("/") for node, url in urls.items() if node != codec.me}
         self._tls = peer_context() if any(url.startswith("https:") for url in self._urls.values()) else None
@@ -127,7 +128,7 @@ class HttpPeers:
             return await self._post_once(sealed, word, answer_bytes_max)
         except Dropped as error:
             # Most likely an idle connection that the peer was just closing.
-            if not error.silent or not self._may_repeat():
+            if not error.silent or (self._budget is not None and not self._budget.take()):
                 raise NoAnswer(f"{sealed.receiver} did not answer: {error}") from error
         try:
             return await self._post_once(sealed, word, answer_bytes_max)

@@ -17,7 +17,7 @@ from broker.codec import OUTDATED, Codec, EnvelopeRefused, Opened
 from broker.direct import DirectTransport
 from broker.kinds import BY_MESSAGE, DIRECT_REQUESTS, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
 from node.ports.errors import NodeError
-from node.ports.transport import DirectAnswer, DirectHandler, DownloadHandler, Letter
+from node.ports.transport import DirectAnswer, Letter, Respondent
 from node.protocol.messages import DirectReply, DirectRequest, Download, HistoryPage
 
 SERVED_MAX = 1024
@@ -39,19 +39,11 @@ _log = logging.getLogger(__name__)
 class DirectServer:
     """``ports.DirectEndpoint``."""
 
-    def __init__(
-        self,
-        codec: Codec,
-        *,
-        transport: DirectTransport | None,
-        direct_handler: DirectHandler,
-        download_handler: DownloadHandler,
-    ) -> None:
+    def __init__(self, codec: Codec, respondent: Respondent, *, transport: DirectTransport | None) -> None:
         """``transport`` is ``None`` if a broker carries the mail: it is refused here."""
         self._codec = codec
         self._transport = transport
-        self._direct_handler = direct_handler
-        self._download_handler = download_handler
+        self._respondent = respondent
         self._served = {kind.word: kind.bytes_max + HEADER_BYTES_MAX for kind in DIRECT_REQUESTS}
         if transport is not None:
             self._served[REQUESTS] = REQUEST_BYTES_MAX
@@ -92,10 +84,10 @@ class DirectServer:
         message = cast(DirectRequest, opened.letters[0].message)
         if isinstance(message, Download):
             return await self._download(opened, message)
-        return self._seal(opened, await self._direct_handler(opened.sender, message))
+        return self._seal(opened, await self._respondent.on_question(opened.sender, message))
 
     async def _download(self, opened: Opened, download: Download) -> DirectAnswer:
-        chunks = await self._download_handler(opened.sender, download)
+        chunks = await self._respondent.on_download(opened.sender, download)
         if chunks is None:
             return problem(HTTPStatus.NOT_FOUND, f"{download.pack.name} is not here")
         return DirectAnswer(HTTPStatus.OK, chunks, "application/octet-stream")

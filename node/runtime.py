@@ -23,9 +23,9 @@ from node.ports.transport import Direct, Transport
 from node.protocol.ids import NodeId
 from node.protocol.lives import MemberState
 from node.protocol.messages import Pong
-from node.protocol.register import Register
 from node.replica.alarms import Alarms
 from node.replica.context import Context
+from node.replica.damage_signs import DamageSigns
 from node.replica.distribute import Distributor
 from node.replica.records import Records
 from node.replica.registry import Registry
@@ -76,7 +76,7 @@ class Runtime:
         self.parted = asyncio.Event()
         """The journal is gone, and nothing speaks for it any more: ``serve.py`` starts over with another one."""
         self._disk = disk = Disk(config, journal, store)
-        peers = Peers(config, clock, direct, transport, lives, budget or RetryBudget(clock), lasting)
+        peers = Peers(config, clock, direct, transport, journal, lives, budget or RetryBudget(clock), lasting)
         self._context = context = Context(
             config,
             clock,
@@ -90,7 +90,7 @@ class Runtime:
             Transactions(journal, clock),
             Alarms(),
             Faults(config.fault_points),
-            self._on_doubt,
+            DamageSigns(),
         )
         self._registry = registry = Registry(context)
         self.membership = Membership(context, registry, self._tasks)
@@ -107,7 +107,6 @@ class Runtime:
         )
         self._access = access = Access(context, registry, self.healing)
         self.service = ClientService(context, registry, records, distributor, disk, self.healing, access, self._status)
-        peers.ping = self.membership.ping
         peers.on_pong = self._on_pong
         peers.on_change = lambda: registry.suspect(peers.suspected)
 
@@ -124,6 +123,7 @@ class Runtime:
         spawn(lasting("the look at access rights", self._access.run))
         spawn(lasting("the look at the disk", self._watch_disk))
         spawn(lasting("the look at the journal's place", self._watch_place))
+        spawn(lasting("the look at signs of damage", self.healing.run))
         spawn(lasting("the scrub", self.care.run))
         spawn(lasting("the repairs", self.care.run_repairs))
         await self.membership.start()
@@ -186,7 +186,3 @@ class Runtime:
         self.membership.met(peer, pong)
         self._follower.on_pong(peer, pong)
         self.anti_entropy.on_pong(peer, pong)
-
-    def _on_doubt(self, register: Register, sign: str) -> None:
-        """A replica could not read or write something on disk."""
-        self.healing.doubt(register, sign)

@@ -107,7 +107,7 @@ async def _live(
     codec = Codec(config.signed_cluster, config.me, signer, lives, members=config.voters.nodes)
     clock = SystemClock()
     budget = RetryBudget(clock)
-    http_peers = HttpPeers(codec, config.urls, budget.take)
+    http_peers = HttpPeers(codec, config.urls, budget)
     peers: Direct = http_peers
     carrier = transport = _transport(config, codec, http_peers)
     isolation = Isolation() if config.drills else None
@@ -127,10 +127,7 @@ async def _live(
         certificate=certificate,
     )
     direct: DirectEndpoint = DirectServer(
-        codec,
-        transport=carrier if isinstance(carrier, DirectTransport) else None,
-        direct_handler=runtime.serving.on_question,
-        download_handler=runtime.serving.on_download,
+        codec, runtime.serving, transport=carrier if isinstance(carrier, DirectTransport) else None
     )
     if isolation is not None:
         direct = GatedEndpoint(direct, isolation)

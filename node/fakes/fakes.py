@@ -8,7 +8,7 @@ clusters run on one event loop, and on simulated time if that loop has it.
 import asyncio
 import random
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import aclosing
 from dataclasses import dataclass, field
@@ -23,7 +23,7 @@ from dulwich.pack import PackData
 from node.ports.errors import DiskRefused, NoAnswer, NodeError, PackRefused, PeerUnreachable, RepositoryAbsent, TransportError
 from node.ports.lives import Origin, Origins
 from node.ports.objects import EMPTY_PACK, Finding, Spend, Suspicion
-from node.ports.transport import DirectHandler, DownloadHandler, Letter, Mailbox
+from node.ports.transport import Letter, Mailbox
 from node.protocol.change import Change, ChangeKind, PackRef, RefUpdate
 from node.protocol.ids import Digest, NodeId, Oid, RefName, TxnId
 from node.protocol.messages import (
@@ -40,6 +40,18 @@ from node.protocol.register import Register
 
 LATENCY_S = 0.001
 CHUNK_BYTES = 64 * 1024
+
+
+DirectHandler = Callable[[NodeId, DirectRequest], Coroutine[None, None, DirectReply]]
+DownloadHandler = Callable[[NodeId, Download], Coroutine[None, None, AsyncIterator[bytes] | None]]
+
+
+@dataclass
+class Answering:
+    """``ports.Respondent`` of two functions."""
+
+    on_question: DirectHandler
+    on_download: DownloadHandler
 
 
 class LoopClock:

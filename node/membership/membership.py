@@ -3,8 +3,8 @@
 All other parts ask ``refusal``: empty, or why the node answers nothing. It depends on
 
     the journal's record        new until its cluster is founded; rejoining until it has learned what it lost
-    the others, at the start    each is asked once, within a second, what it has seen of this node, before this node speaks the
-    others, at any time     every heartbeat says what its sender has seen of this node. If that is newer than this node's
+    the others, at the start    each is asked once, within a second, what it has seen of this node, before this node speaks
+    the others, at any time     every heartbeat says what its sender has seen of this node. If that is newer than this node's
                                 journal, the node marks itself, drops its machines and rejoins, without restart or operator
     the journal's files         what is written must be readable again. If the files are gone, there is no place for a mark:
                                 this object ends, and the process starts over with another journal (``serve.py``)
@@ -16,7 +16,7 @@ so exactly one is left.
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Literal
 
@@ -25,7 +25,6 @@ import structlog
 from node.membership.rejoin import Rejoining
 from node.ports.errors import RejoinRefused, StorageError, TransportError
 from node.protocol.ids import NodeId
-from node.protocol.incarnations import newest
 from node.protocol.lives import Found, Life, Lost, MemberRecord, MemberState, founding
 from node.protocol.messages import Ping, Pong
 from node.replica.context import Context
@@ -114,12 +113,6 @@ class Membership:
             return View("new", "its cluster is not founded yet", waits_for=waits_for or "its own disk")
         return View("member", since_ms=record.since_ms)
 
-    def ping(self, peer: NodeId) -> Ping:
-        """The heartbeat for a peer."""
-        lives, gone = self._lives, self._context.journal.gone
-        record = replace(lives.member_record, state=MemberState.REJOINING, reason=gone) if gone else lives.member_record
-        return Ping(lives.life, self._seen.of(peer), record, newest(lives.incarnations, peer))
-
     def seen_but(self, peer: NodeId) -> tuple[tuple[NodeId, Life], ...]:
         """What this node has seen of the others, for ``peer``, which rejoins and may have lost what it had seen."""
         return tuple((node, life) for node, life in self._seen.all if node != peer)
@@ -154,8 +147,9 @@ class Membership:
         self._open()
 
     async def _hello(self, peer: NodeId) -> None:
+        peers = self._context.peers
         try:
-            pong = await self._context.peers.ask(peer, self.ping(peer), timeout_s=HELLO_S)
+            pong = await peers.ask(peer, peers.heartbeats.ping(peer), timeout_s=HELLO_S)
         except TransportError as error:
             log.debug("a peer says nothing at the start", peer=peer, error=str(error))
             return
@@ -303,7 +297,7 @@ class Membership:
 
     async def _run(self, sources: frozenset[NodeId] | None) -> None:
         while True:
-            self._rejoining = Rejoining(self._context, self._registry, founders=self._founders, sources=sources)
+            self._rejoining = Rejoining(self._context, self._registry, heard=self._heard, sources=sources)
             try:
                 await self._rejoining.run()
             except Exception as error:
@@ -317,9 +311,6 @@ class Membership:
         self._rejoining = self._task = None
         log.warning("rejoined", incarnation=self._lives.life.incarnation)
         self._open()
-
-    def _founders(self) -> tuple[str, ...]:
-        return tuple({uuid for _, record in self._heard.values() for uuid in record.founders})
 
     async def close(self) -> None:
         if self._task is not None:

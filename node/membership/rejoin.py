@@ -5,7 +5,7 @@ repository; ``membership.py`` ensures that.
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Coroutine, Mapping
 from typing import Any
 
 import structlog
@@ -15,6 +15,7 @@ from node.ports.errors import DamagedPart, StorageError, TransportError
 from node.protocol.effects import Note, Wake
 from node.protocol.events import Tick
 from node.protocol.ids import NodeId
+from node.protocol.lives import MemberRecord
 from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrol, Enrolment
 from node.protocol.rejoin import (
     ANSWER_S,
@@ -51,14 +52,14 @@ class Rejoining:
         context: Context,
         registry: Registry,
         *,
-        founders: Callable[[], tuple[str, ...]],
+        heard: Mapping[NodeId, tuple[str, MemberRecord]],
         sources: frozenset[NodeId] | None = None,
     ) -> None:
-        """``founders`` returns those that the members have named."""
+        """``heard``: the journal and the record of each peer, which membership keeps up to date."""
         self._context = context
         self._seen = context.peers.lives
         self._registry = registry
-        self._founders = founders
+        self._heard = heard
         self._sources = sources
         lives = context.journal.lives
         self._machine = Rejoin(
@@ -183,8 +184,9 @@ class Rejoining:
                     context.journal.repaired(damage)
             await self._registry.place_all()
             await self._seen.keep_all()
+            founders = tuple({journal for _, record in self._heard.values() for journal in record.founders})
             await context.journal.lives.clear_rejoining(
-                effect.incarnation, effect.incarnations, self._founders(), context.clock.wall_ms()
+                effect.incarnation, effect.incarnations, founders, context.clock.wall_ms()
             )
             problem = ""
         except StorageError as error:

@@ -6,16 +6,19 @@ its broker or is not a member (new, rejoining). Its next good answer clears it. 
 
 import asyncio
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 import structlog
 
+from node.peers.lives import SeenLives
 from node.ports.errors import PeerUnreachable, TransportError
+from node.ports.journal import Journal
 from node.ports.service import PeerState
 from node.ports.surroundings import Clock
 from node.ports.transport import Direct
 from node.protocol.ids import NodeId
+from node.protocol.incarnations import newest
 from node.protocol.lives import MemberState
 from node.protocol.messages import Ping, Pong
 from node.tasks import Lasting
@@ -49,18 +52,19 @@ class Heartbeats:
         self,
         peers: Direct,
         clock: Clock,
+        journal: Journal,
+        seen: SeenLives,
         urls: Iterable[tuple[NodeId, str]],
         *,
         heartbeat_s: float,
         suspect_after_s: float,
         on_change: Callable[[], None],
         on_pong: Callable[[NodeId, Pong], None],
-        ping: Callable[[NodeId], Ping] = lambda node: Ping(),
         lasting: Lasting | None = None,
     ) -> None:
-        """``ping`` makes the question for a peer."""
         self._lasting = lasting or Lasting(clock)
-        self._ping = ping
+        self._journal = journal
+        self._seen = seen
         self._peers = peers
         self._clock = clock
         self._table = {node: _Peer(url) for node, url in urls}
@@ -105,6 +109,12 @@ class Heartbeats:
             for node, peer in self._table.items()
         )
 
+    def ping(self, peer: NodeId) -> Ping:
+        """The heartbeat for a peer: where this node stands, and what it has seen of that peer (R4)."""
+        lives, gone = self._journal.lives, self._journal.gone
+        record = replace(lives.member_record, state=MemberState.REJOINING, reason=gone) if gone else lives.member_record
+        return Ping(lives.life, self._seen.of(peer), record, newest(lives.incarnations, peer))
+
     def doubt(self, node: NodeId) -> None:
         """A request to ``node`` failed: ask it at once instead of at the next heartbeat."""
         if node in self._hurry:
@@ -142,7 +152,7 @@ class Heartbeats:
     async def _ask_once(self, node: NodeId, *, again: bool = False) -> None:
         peer, began_at = self._table[node], self._clock.now()
         try:
-            pong = await self._peers.ask(node, self._ping(node), timeout_s=self._suspect_after_s)
+            pong = await self._peers.ask(node, self.ping(node), timeout_s=self._suspect_after_s)
         except TransportError as error:
             # After SIGSTOP, or on a machine that was suspended, an expired time limit says nothing about the peer.
             if not again and self._clock.now() - began_at > self._suspect_after_s + OVERDUE_S:

@@ -22,6 +22,7 @@ from node.peers.lives import SeenLives
 from node.peers.mail import Mail
 from node.peers.retry_budget import RetryBudget
 from node.ports.errors import PeerUnreachable, TransportError
+from node.ports.journal import Journal
 from node.ports.service import PeerState
 from node.ports.surroundings import Clock
 from node.ports.transport import Direct, Transport
@@ -56,6 +57,7 @@ class Peers:
         clock: Clock,
         direct: Direct,
         transport: Transport,
+        journal: Journal,
         lives: SeenLives,
         budget: RetryBudget,
         lasting: Lasting,
@@ -68,8 +70,6 @@ class Peers:
         """Called when ``suspected`` has changed."""
         self.on_pong: Callable[[NodeId, Pong], None] = lambda peer, pong: None
         """Called with each answer to a heartbeat."""
-        self.ping: Callable[[NodeId], Ping] = lambda peer: Ping()
-        """Makes the heartbeat for a peer."""
         self._clock = clock
         self._direct = direct
         self._budget = budget
@@ -79,12 +79,13 @@ class Peers:
         self.heartbeats = Heartbeats(
             self,
             clock,
+            journal,
+            lives,
             others,
             heartbeat_s=config.heartbeat_s,
             suspect_after_s=config.suspect_after_s,
             on_change=self._changed,
             on_pong=lambda peer, pong: self.on_pong(peer, pong),
-            ping=lambda peer: self.ping(peer),
             lasting=lasting,
         )
         self.mail = Mail(clock, transport, lives, self._breakers, budget, self.heartbeats)

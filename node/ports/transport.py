@@ -1,6 +1,6 @@
 """Messages between nodes: mail over a transport, and questions over direct HTTP."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -67,12 +67,16 @@ class Transport(Protocol):
         ...
 
 
-DirectHandler = Callable[[NodeId, DirectRequest], Awaitable[DirectReply]]
-"""Answers a question (all but ``Download``). What it promises is durable when it returns."""
+class Respondent(Protocol):
+    """Answers what peers ask by direct HTTP."""
 
+    async def on_question(self, sender: NodeId, message: DirectRequest, /) -> DirectReply:
+        """All but ``Download``. What it promises is durable when it returns."""
+        ...
 
-DownloadHandler = Callable[[NodeId, Download], Awaitable[AsyncIterator[bytes] | None]]
-"""The requested bytes, or ``None`` if this node does not have them."""
+    async def on_download(self, sender: NodeId, message: Download, /) -> AsyncIterator[bytes] | None:
+        """The requested bytes, or ``None`` if this node does not have them."""
+        ...
 
 
 class Direct(Protocol):

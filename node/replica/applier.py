@@ -10,9 +10,10 @@ downloading packs if necessary. Nothing after it counts as applied until then.
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from itertools import islice
+from typing import Protocol
 
 import structlog
 
@@ -21,6 +22,7 @@ from node.ports.journal import Loaded
 from node.protocol.change import Change, ChangeKind
 from node.protocol.ids import RepoId
 from node.protocol.register import Register
+from node.protocol.set_aside import Cause, SetAside
 from node.replica.context import Context
 from node.replica.materialise import ObjectsMissing, place
 from node.replica.packs import Packs
@@ -44,18 +46,18 @@ class NotHere(NodeError):
     """No reachable node has the objects of a committed change now; the message says why."""
 
 
-class Applier:
-    """One repository's applied state. ``failed`` is called once if the disk keeps refusing a change."""
+class Owner(Protocol):
+    """The replica whose changes are applied: ``host.py``."""
 
-    def __init__(
-        self,
-        context: Context,
-        repository: RepoId,
-        loaded: Loaded,
-        packs: Packs,
-        tasks: Tasks,
-        failed: Callable[[str], None],
-    ) -> None:
+    repository: RepoId
+
+    def set_aside(self, aside: SetAside) -> None: ...
+
+
+class Applier:
+    """One repository's applied state. It sets its replica aside if the disk keeps refusing a change."""
+
+    def __init__(self, context: Context, replica: Owner, loaded: Loaded, packs: Packs, tasks: Tasks) -> None:
         self.register = loaded.register
         """The value that reads may get."""
         self._gap = loaded.synced < loaded.register.position.version and not loaded.aside
@@ -65,10 +67,10 @@ class Applier:
         self.deleted_at_version = 0
         """Version of the last known deletion: packs of changes up to it are gone everywhere, and not needed."""
         self._context = context
-        self._repository = repository
+        self._repository = replica.repository
         self._packs = packs
         self._tasks = tasks
-        self._failed = failed
+        self._replica = replica
         self._set_aside = bool(loaded.aside)
         self._to_apply: deque[tuple[Change, Register]] = deque()
         """Each with the value after it."""
@@ -171,10 +173,10 @@ class Applier:
         if isinstance(error, DiskFull | NotHere):
             pass  # space or a peer is missing; nothing is wrong with the replica
         elif tries < APPLY_TRIES:
-            self._context.doubt(self.register, f"version {version} cannot be applied: {said}")
+            self._context.damage_signs.tell(self.register, f"version {version} cannot be applied: {said}")
         else:
             self._set_aside = True
-            self._failed(f"version {version} cannot be applied: {said}")
+            self._replica.set_aside(SetAside(Cause.NOT_APPLIED, f"version {version} cannot be applied: {said}"))
             return True
         await asyncio.sleep(min(APPLY_PAUSE_S * 2 ** min(tries - 1, 10), APPLY_PAUSE_S_MAX))
         return False
@@ -273,7 +275,7 @@ class Applier:
                     continue
                 version, name = self.applied, self.register.name
                 if self.register.exists and (said := await self._context.store.sync(name)):
-                    self._context.doubt(self.register, said)
+                    self._context.damage_signs.tell(self.register, said)
                 await self._context.journal.mark_synced(self._repository, version)
             except DiskFailed as error:
                 log.error("sync failed", repository=self._repository, error=str(error))

@@ -1,6 +1,5 @@
 """What the parts of a node share: the ports, the other nodes, and where to report."""
 
-from collections.abc import Callable
 from dataclasses import dataclass
 
 from node.config import Config
@@ -11,8 +10,8 @@ from node.peers.voice import Voice
 from node.ports.journal import Journal
 from node.ports.objects import ObjectStore
 from node.ports.surroundings import Clock, Entropy, Signer
-from node.protocol.register import Register
 from node.replica.alarms import Alarms
+from node.replica.damage_signs import DamageSigns
 from node.replica.transactions import Transactions
 
 
@@ -32,5 +31,4 @@ class Context:
     transactions: Transactions
     alarms: Alarms
     faults: Faults
-    doubt: Callable[[Register, str], None]
-    """Called if part of a repository on disk could not be read or written; ``upkeep/healing.py`` examines it."""
+    damage_signs: DamageSigns

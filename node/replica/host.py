@@ -102,7 +102,7 @@ class ReplicaHost:
         self._staging: dict[Digest, asyncio.Lock] = {}
         self.packs = Packs(context, repository)
         self._letters = Letters(context, repository, self.packs, self._tasks)
-        self._applier = Applier(context, repository, loaded, self.packs, self._tasks, self._not_applied)
+        self._applier = Applier(context, self, loaded, self.packs, self._tasks)
         self._answers = WaitingClients(context, self._applier)
         self._catching_up = CatchingUp(context, self, self.packs, self._applier, self._tasks)
         self.suspect(context.peers.suspected)
@@ -448,6 +448,3 @@ class ReplicaHost:
             packs = store.inline(step.change.packs) if step.needs_objects else ()
             writes.append((CommitOp(self.repository, step.change), step.certificate, packs))
         await asyncio.gather(*(self._write(op, certificate, packs) for op, certificate, packs in writes))
-
-    def _not_applied(self, reason: str) -> None:
-        self.set_aside(SetAside(Cause.NOT_APPLIED, reason))

@@ -195,7 +195,7 @@ class Access:
                     if tag in changed:
                         log.error("access record not readable", tag=tag, reason=reason)
                 if self._unread:
-                    self._context.doubt(register, f"records are missing: {min(self._unread)}")
+                    self._context.damage_signs.tell(register, f"records are missing: {min(self._unread)}")
             self.refs, self._version = refs, register.position.version
 
 

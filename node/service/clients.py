@@ -48,9 +48,7 @@ class ClientService:
         self._registry = registry
         self._records = records
         self._healing = healing
-        self._fetches = Fetches(
-            config.fetches_max, context.clock, store.spool, lambda: store.free_bytes() - config.free_bytes_min
-        )
+        self._fetches = Fetches(config.fetches_max, context.clock, store, config.free_bytes_min)
         self.state = status.state
         self.reads = reads = Reads(context, registry, healing)
         self.read, self.look = reads.read, reads.look

@@ -2,7 +2,7 @@
 
 So many ``git upload-pack`` run at once. The next turn goes to the client that holds the fewest, and of those to who has waited
 longest; all who wait hear how many are before them. Forty-eight clones of a CI system cost one: requests that ask the same of
-the same version share an ``SharedAnswer``. What was asked for twice is kept for a while, for whoever comes next; most requests
+the same version share a ``SharedAnswer``. What was asked for twice is kept for a while, for whoever comes next; most requests
 never come again.
 
 Nothing is decided here about who may read, or how fresh an answer is: that was asked before, for each request by itself.
@@ -18,7 +18,7 @@ from operator import itemgetter
 
 from node.latest import Latest
 from node.ports.errors import Busy
-from node.ports.objects import Spool
+from node.ports.objects import ObjectStore
 from node.ports.surroundings import Clock
 from node.service.shared_answer import PACE_BYTES_PER_S, QUICK_BYTES_PER_S, AnswerReader, SharedAnswer
 
@@ -149,12 +149,11 @@ def _lightest(answer: SharedAnswer, held: Counter[str]) -> str:
 class Fetches:
     """One node's."""
 
-    def __init__(self, turns_max: int, clock: Clock, spool: Callable[[], Spool], spare_bytes: Callable[[], int]) -> None:
-        """``spare_bytes``: how much room the disk has."""
+    def __init__(self, turns_max: int, clock: Clock, store: ObjectStore, free_bytes_min: int) -> None:
         self._turns = Turns(turns_max, clock)
         self._clock = clock
-        self._spool = spool
-        self._spare_bytes = spare_bytes
+        self._store = store
+        self._free_bytes_min = free_bytes_min
         self._answers: dict[Hashable, SharedAnswer] = {}
         """The latest to each request; one that is open may be joined."""
         self._alive: dict[SharedAnswer, asyncio.Task[None] | None] = {}
@@ -183,7 +182,7 @@ class Fetches:
         if lately and (answer is None or not answer.readers):
             doubt("a client asked for the same again")
         if answer is None or not answer.open:
-            answer = self._answers[key] = SharedAnswer(key, self._spool(), self._clock, self._turns.before)
+            answer = self._answers[key] = SharedAnswer(key, self._store.spool(), self._clock, self._turns.before)
             answer.shared = lately
             self._alive[answer] = asyncio.create_task(self._make(answer, make, ready))
         answer.clients.add(client)
@@ -247,7 +246,8 @@ class Fetches:
     def _may_store(self, answer: SharedAnswer, size: int) -> bool:
         """Whether so many bytes more may go to the spool; answers that nobody reads make room, then those that nobody reads at
         the pace."""
-        if self._spare_bytes() < size or (not answer.shared and answer.stored + size > ALONE_BYTES_MAX):
+        spare_bytes = self._store.free_bytes() - self._free_bytes_min
+        if spare_bytes < size or (not answer.shared and answer.stored + size > ALONE_BYTES_MAX):
             return False
         while self._stored + size > STORED_BYTES_MAX:
             if self._kept:

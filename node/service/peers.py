@@ -58,7 +58,7 @@ RECORDS_PAGE = 64
 
 
 class PeerService:
-    """Reads the mail (``peers/mail.py``), and is ``ports.DirectHandler`` and ``ports.DownloadHandler`` of one node."""
+    """Reads the mail (``peers/mail.py``), and is the ``ports.Respondent`` of one node."""
 
     def __init__(
         self,
@@ -76,7 +76,7 @@ class PeerService:
         self._journal = context.journal
         self._store = context.store
         self._peers = context.peers
-        self._doubt = context.doubt
+        self._damage_signs = context.damage_signs
         self._disk = disk
         self._registry = registry
         self._records = records
@@ -144,7 +144,7 @@ class PeerService:
 
     async def _pong(self, sender: NodeId, message: Ping) -> Pong:
         """A heartbeat is answered whatever this node is worth: it says so."""
-        mine = self._membership.ping(sender)
+        mine = self._peers.heartbeats.ping(sender)
         self._membership.met(sender, message)
         identity = self._journal.identity
         return Pong(
@@ -210,9 +210,9 @@ class PeerService:
                     sent.update(chunk)
                 yield chunk
             if old and sent.hexdigest() != (pack.index_sha256 if message.index else pack.sha256):
-                self._doubt(register, f"{pack.name} is not what was written")
+                self._damage_signs.tell(register, f"{pack.name} is not what was written")
         except StorageError as error:
-            self._doubt(register, f"{pack.name} cannot be read: {error}")
+            self._damage_signs.tell(register, f"{pack.name} cannot be read: {error}")
             raise
         finally:
             if (close := getattr(stream, "aclose", None)) is not None:
@@ -242,7 +242,7 @@ class PeerService:
             return await self._store.read_small(register.name, chosen) if chosen else ()
         except NodeError as error:
             log.info("small packs not included", repository=register.repository, error=str(error))
-            self._doubt(register, str(error))
+            self._damage_signs.tell(register, str(error))
             return ()
 
 

@@ -116,6 +116,11 @@ class Healing:
         self._fresh_to = Latest[RepoId, float](REPOSITORIES_MAX)
         """For repositories with many files: until when the last comparison is valid."""
 
+    async def run(self) -> None:
+        """Follows up the signs of damage that other parts leave. Runs until cancelled."""
+        while True:
+            self.doubt(*await self._context.damage_signs.take())
+
     async def close(self) -> None:
         self._closed = True
         for look in list(self._looks.values()):

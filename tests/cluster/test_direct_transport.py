@@ -15,6 +15,7 @@ from aiohttp import web
 from broker.direct import HELD_MAX, HttpPeers
 from broker.direct_server import DirectServer
 from broker.kinds import BY_MESSAGE, Kind
+from node.fakes.fakes import Answering
 from node.ports.errors import Busy, NoAnswer, PeerUnreachable
 from node.ports.transport import DirectAnswer, Letter
 from node.protocol.ids import NodeId
@@ -185,7 +186,7 @@ async def test_a_history_page_that_is_too_large_is_answered_by_its_first_part(
 
 @pytest.mark.parametrize(("kind", "status"), [("mail", 404), ("claim", 404), ("nonsense", 404), ("pong", 404), ("ping", 400)])
 async def test_with_a_broker_mail_is_refused_here(kind: str, status: int) -> None:
-    server = DirectServer(codec(TWO), transport=None, direct_handler=pong, download_handler=nothing)
+    server = DirectServer(codec(TWO), Answering(pong, nothing), transport=None)
     answer = await server.serve(kind, sealed(claim()))
     assert (answer.status, answer.content_type) == (status, "application/problem+json")
     assert isinstance(answer.body, bytes)
@@ -228,7 +229,7 @@ async def test_a_handler_that_fails_is_a_500_without_a_traceback_and_a_busy_one_
     async def fails(sender: NodeId, message: object) -> Any:
         raise Busy("full") if isinstance(message, Ping) else RuntimeError("secret detail")
 
-    server = DirectServer(codec(TWO), transport=None, direct_handler=fails, download_handler=nothing)
+    server = DirectServer(codec(TWO), Answering(fails, nothing), transport=None)
     busy = await server.serve("ping", sealed(Ping()))
     assert (busy.status, busy.retry_after_s) == (503, 1)
     answer = await server.serve("query", sealed(Query(REPO)))
@@ -244,7 +245,7 @@ async def test_more_requests_than_the_bound_are_told_so(monkeypatch: pytest.Monk
         await release.wait()
         return Pong("j", 1, 0, True)
 
-    server = DirectServer(codec(TWO), transport=None, direct_handler=slow, download_handler=nothing)
+    server = DirectServer(codec(TWO), Answering(slow, nothing), transport=None)
     body = sealed(Ping())
     first = asyncio.create_task(server.serve("ping", body))
     await asyncio.sleep(0)

@@ -15,7 +15,8 @@ from broker.direct import DirectTransport, HttpPeers
 from broker.direct_server import DirectServer
 from broker.topology import QueueType
 from node.command.local.sockets import free_ports
-from node.ports.transport import DirectHandler, DownloadHandler, Letter, Transport
+from node.fakes.fakes import Answering, DirectHandler, DownloadHandler
+from node.ports.transport import Letter, Transport
 from node.protocol.ids import NodeId
 from node.protocol.lives import Life
 from node.protocol.messages import Pong, TransportReply, TransportRequest
@@ -137,7 +138,7 @@ class DirectCluster:
         self.peers[node] = HttpPeers(used, self.urls)
         transport = DirectTransport(used, self.peers[node])
         self.transports.append(transport)
-        self.servers[node] = DirectServer(used, transport=transport, direct_handler=direct, download_handler=download)
+        self.servers[node] = DirectServer(used, Answering(direct, download), transport=transport)
         if listens:
             await self.listen(node)
         correspondent = Correspondent(node, transport, handler)

@@ -9,7 +9,9 @@ from pathlib import Path
 import pytest
 
 from node.fakes.fakes import FakePeers, Network
+from node.fakes.journal import MemoryJournal
 from node.peers.heartbeats import Heartbeats
+from node.peers.lives import SeenLives
 from node.ports.errors import DiskFailed, DiskFull, DiskRefused
 from node.protocol.ids import NodeId, RefName
 from node.protocol.names import RepositoryName
@@ -152,10 +154,12 @@ async def test_below_the_watermark_deletions_go_on_and_creations_do_not() -> Non
 
 async def test_the_failure_detector_ends_when_it_is_told_to_even_while_somebody_doubts() -> None:
     """Python 3.11's ``wait_for`` forgot the cancellation, and the node never stopped."""
-    peer = NodeId("node-2")
+    peer, journal = NodeId("node-2"), MemoryJournal(A)
     heartbeats = Heartbeats(
         FakePeers(Network(), A),
         SystemClock(),
+        journal,
+        SeenLives(journal.lives),
         [(peer, "http://node-2.example")],
         heartbeat_s=30.0,
         suspect_after_s=60.0,

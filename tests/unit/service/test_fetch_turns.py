@@ -5,7 +5,7 @@ from collections.abc import AsyncGenerator, Callable, Hashable
 
 import pytest
 
-from node.fakes.fakes import FakeSpool, LoopClock
+from node.fakes.fakes import FakeObjects, FakeSpool, LoopClock
 from node.ports.errors import Busy, DiskFull, FetchBroke
 from node.ports.service import Waiting
 from node.service import fetch_turns
@@ -57,16 +57,20 @@ def whole(git: Git) -> bytes:
     return b"".join(map(piece, range(git.pieces)))
 
 
-class Node:
-    """Its fetches, and the spools that they made."""
+class Node(FakeObjects):
+    """A disk with its fetches, and the spools that they made."""
 
     def __init__(self, turns: int, room: int = 1 << 40) -> None:
+        super().__init__()
         self.spools: list[FakeSpool] = []
         self.room = room
-        self.fetches = Fetches(turns, LoopClock(), self._spool, lambda: self.room)
+        self.fetches = Fetches(turns, LoopClock(), self, 0)
         self.fetch: Callable[[Hashable, Git], AnswerReader] = self.fetches.fetch
 
-    def _spool(self) -> FakeSpool:
+    def free_bytes(self) -> int:
+        return self.room
+
+    def spool(self) -> FakeSpool:
         self.spools.append(FakeSpool())
         return self.spools[-1]
 
@@ -214,7 +218,7 @@ async def test_who_stops_reading_keeps_no_room_that_others_need(monkeypatch: pyt
 async def test_a_disk_without_room_makes_answers_slower_and_not_wrong(monkeypatch: pytest.MonkeyPatch) -> None:
     git = Git(MANY)
     for node in (Node(turns=1, room=0), Node(turns=1)):
-        monkeypatch.setattr(node.fetches, "_spool", FullSpool)
+        monkeypatch.setattr(node, "spool", FullSpool)
         tasks = [reading(node.fetch("same", git), every_s) for every_s in (0.0, 0.01)]
         assert set(await asyncio.gather(*tasks)) == {whole(git)}
 

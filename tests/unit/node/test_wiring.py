@@ -1,0 +1,39 @@
+"""Parts call each other by name. A function that one part keeps of another hides an arrow from the import contract."""
+
+import asyncio
+import inspect
+from collections.abc import Iterator
+from functools import partial
+
+from tests.kit.runtime import A, Cluster, simulated
+
+
+def room(module: str) -> str:
+    return ".".join(module.split(".")[:2])
+
+
+def kept(thing: object, seen: set[int]) -> Iterator[str]:
+    """Attributes, of ``thing`` and of all that it holds, that are functions of another room."""
+    module = type(thing).__module__
+    if id(thing) in seen or module.startswith("node.fakes"):
+        return
+    seen.add(id(thing))
+    if isinstance(thing, dict | list | tuple | set):
+        for each in thing.values() if isinstance(thing, dict) else thing:
+            yield from kept(each, seen)
+    elif module.startswith("node."):
+        for name in (*getattr(thing, "__dict__", ()), *getattr(thing, "__slots__", ())):
+            value = getattr(thing, name, None)
+            value = value.func if isinstance(value, partial) else value
+            if not (inspect.isfunction(value) or inspect.ismethod(value)):
+                yield from kept(value, seen)
+            elif room(value.__module__) != room(module):
+                yield f"{type(thing).__name__}.{name}"
+
+
+@simulated
+async def test_two_listeners_are_the_only_functions_that_one_room_keeps_of_another() -> None:
+    async with Cluster() as cluster:
+        await cluster.create(A)
+        await asyncio.sleep(1)
+        assert sorted(kept(cluster[A].runtime, set())) == ["Peers.on_change", "Peers.on_pong"]
