@@ -100,7 +100,8 @@ class Suspicion:
     @property
     def packs(self) -> frozenset[str]:
         """Names of packs with suspicious files."""
-        return frozenset(path.stem for path in map(Path, self.files) if path.suffix in (".pack", ".idx"))
+        packs = (file for file in self.files if file.endswith((".pack", ".idx")))
+        return frozenset(file.rpartition("/")[2].rpartition(".")[0] for file in packs)
 
 
 Spend = Callable[[int], Awaitable[None]]

@@ -150,7 +150,7 @@ class Pushes:
         if self._disk.refuses(name.key, ChangeKind.UPDATE):
             raise DiskRefused("disk full: this node accepts no pushes until there is free space")
         if register.exists:
-            await self._healing.whole(register)
+            await self._healing.whole(register, lately=True)
         return register
 
     async def _receive(

@@ -5,6 +5,7 @@ by ``write_all``, and a file that could not be written completely never gets its
 """
 
 import os
+from contextlib import suppress
 from pathlib import Path
 
 
@@ -15,7 +16,7 @@ def write_all(descriptor: int, content: bytes | bytearray | memoryview) -> None:
         rest = rest[os.write(descriptor, rest) :]
 
 
-def write_anew(path: Path, temporary: Path, content: bytes, mode: int = 0o644) -> None:
+def write_anew(path: str | Path, temporary: str | Path, content: bytes, mode: int = 0o644) -> None:
     """Replaces ``path`` with a new file of this content, written as ``temporary`` first. Nothing is synced.
 
     After a crash, the next try overwrites ``temporary``, and the next start removes it. After an error it is removed at
@@ -28,13 +29,14 @@ def write_anew(path: Path, temporary: Path, content: bytes, mode: int = 0o644) -
             write_all(descriptor, content)
         finally:
             os.close(descriptor)
-        temporary.replace(path)
+        os.replace(temporary, path)
     except OSError:
-        temporary.unlink(missing_ok=True)
+        with suppress(FileNotFoundError):
+            os.unlink(temporary)
         raise
 
 
-def fsync(path: Path) -> None:
+def fsync(path: str | Path) -> None:
     """Syncs a file or directory. One that is gone needs no sync (its directory is synced too)."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)

@@ -92,15 +92,17 @@ class Examiner:
             broken += [wrong] if wrong is not None else []
         return [*found, *broken]
 
-    async def glance(self, repository: RepoId, packs: Collection[str] | None) -> list[Finding]:
+    async def glance(self, repository: RepoId, packs: Collection[str] | None, *, lengths: bool = True) -> list[Finding]:
         """A faster ``findings`` for a request that waits; the rate is not limited. It checks the refs, that every pack exists
         in full length, and the content of the packs in ``packs`` (``None``: of all). It does not ask git whether all objects
-        can be found: an unchanged pack still contains what it contained. Raises what ``findings`` raises."""
+        can be found: an unchanged pack still contains what it contained. Without ``lengths`` and ``packs`` it reads no
+        history, and takes no longer in a repository of many pushes. Raises what ``findings`` raises."""
         async with self.still(repository) as register:
             found = [*await self._context.store.verify_refs(register)]
         if not register.exists or any(finding.part == "repository" for finding in found):
             return found
-        found += await self._broken(register, _at_once, packs)
+        if lengths or packs is None or packs:
+            found += await self._broken(register, _at_once, packs)
         index = await self._context.store.verify_index(register.name)
         return [*found, *([index] if index is not None else [])]
 
@@ -137,9 +139,10 @@ class Examiner:
         """Packs that are not as they were written. If ``named`` is given, other packs are checked for their length only."""
         store, broken = self._context.store, list[Finding]()
         async for packs in self._packs(register):
-            if named is not None:
-                broken += await store.verify_presence(register.name, [pack for pack in packs if pack.name not in named])
-            for pack in packs if named is None else [pack for pack in packs if pack.name in named]:
+            absent = await store.verify_presence(register.name, packs)
+            broken += absent
+            gone = {finding.pack for finding in absent}
+            for pack in [pack for pack in packs if (named is None or pack.name in named) and pack not in gone]:
                 if (wrong := await store.verify_pack(register.name, pack, spend)) is not None:
                     broken.append(wrong)
         return broken

@@ -19,6 +19,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Coroutine
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any
+from weakref import WeakValueDictionary
 
 import structlog
 
@@ -44,9 +45,9 @@ JUST_S = 10.0
 
 QUICK_FILES = 500
 FILES_PER_S = 2000.0
-"""A repository with more than ``QUICK_FILES`` files is compared again only after (files / ``FILES_PER_S``) seconds: with
-thousands of packs each comparison would cost more than a small push. Damage within that time is noticed by git or by a
-client."""
+"""For a push, a repository with more than ``QUICK_FILES`` files is compared again only after (files / ``FILES_PER_S``) seconds:
+each comparison would cost more than the push, and ``index-pack`` checks what it reads. ``upload-pack`` does not, so every fetch
+waits for a comparison."""
 
 GROWTH = 2
 DISK_PAUSE_S, DISK_PAUSE_S_MAX = 10.0, 600.0
@@ -97,6 +98,15 @@ class Pauses:
         self._next[repository] = now + pause_s, pause_s
 
 
+class _Comparisons:
+    """Comparisons of one repository's files, one at a time. ``begun`` and ``ended`` are the numbers of the latest."""
+
+    def __init__(self) -> None:
+        self.turn = asyncio.Lock()
+        self.begun = self.ended = 0
+        self.last = Suspicion(True)
+
+
 class Healing:
     """Checks and repairs damaged repositories of one node while requests wait."""
 
@@ -109,6 +119,7 @@ class Healing:
         """For each repository at most one check of changed files (``None``), and one full check for each kind of sign: what the
         disk says never waits for what clients cause. The result says why the repository is damaged; empty if it is not;
         ``None`` if the check was not possible."""
+        self._comparisons: WeakValueDictionary[str, _Comparisons] = WeakValueDictionary()
         self._closed = False
         self._disk = Pauses(context.clock, DISK_PAUSE_S, DISK_PAUSE_S_MAX)
         self._client = Pauses(context.clock, CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX)
@@ -129,14 +140,15 @@ class Healing:
 
     # ------------------------------------------------------------ reports
 
-    async def whole(self, register: Register) -> None:
+    async def whole(self, register: Register, *, lately: bool = False) -> None:
         """Called before git reads the repository. Normally returns at once, otherwise when the repository is repaired.
+        ``lately``: a recent comparison will do (``QUICK_FILES``).
 
         Raises:
             ReadUnavailable: the repair takes longer than ``HEAL_S``, or is not possible now.
         """
         async with _patience(register.repository):
-            await self._whole(register, self._fresh_to.get(register.repository, 0.0))
+            await self._whole(register, self._fresh_to.get(register.repository, 0.0) if lately else 0.0)
 
     async def failed(self, register: Register, said: str) -> bool:
         """Called when a git process, or a read by this node, failed or found an object absent. ``said`` is the error text.
@@ -192,28 +204,42 @@ class Healing:
     # ------------------------------------------------------------ checks
 
     async def _whole(self, register: Register, fresh_to: float = 0.0) -> None:
-        repository, store = register.repository, self._context.store
+        repository = register.repository
         while True:
             await self._scrub.repaired(repository)
             if self._context.clock.now() < fresh_to:
                 return
-            suspicion = await store.suspicion(register.name)
+            before = self.repair_number(repository)
+            suspicion = await self._compared(register)
             if not suspicion:
                 if suspicion.looked > QUICK_FILES:
                     self._fresh_to[repository] = self._context.clock.now() + suspicion.looked / FILES_PER_S
                 return
+            if self.repair_number(repository) != before:
+                continue  # these files may be the ones that were repaired meanwhile
             problem = await self._joined((repository, None), partial(self._touched, register, suspicion))
             if problem is None:
                 return  # no result: git will report damage, if there is any
             if problem:
                 raise ReadUnavailable(f"{register.name} is damaged on this node, and not repaired yet: {problem}")
 
+    async def _compared(self, register: Register) -> Suspicion:
+        """The result of a comparison that began after this call. Requests that wait for the same one share it."""
+        comparisons = self._comparisons.setdefault(register.name, _Comparisons())
+        too_old = comparisons.begun
+        async with comparisons.turn:
+            if comparisons.ended <= too_old:
+                comparisons.begun += 1
+                comparisons.last = await self._context.store.suspicion(register.name)
+                comparisons.ended = comparisons.begun
+            return comparisons.last
+
     async def _touched(self, register: Register, suspicion: Suspicion) -> str:
         """Checks the files that another program changed. Those that are not damaged are trusted from now on."""
         if suspicion.files:
             files = sorted(suspicion.files)
             log.warning("files changed by others", repository=register.repository, files=files[:5], count=len(files))
-        problem, _ = await self._examined(register, suspicion.packs)
+        problem, _ = await self._examined(register, suspicion.packs, lengths=suspicion.first)
         if not problem:
             await self._context.store.trust(register.name, suspicion)
         return problem
@@ -231,10 +257,10 @@ class Healing:
             pauses.looked(repository, found=found)
         return problem
 
-    async def _examined(self, register: Register, packs: Collection[str] | None) -> tuple[str, bool]:
-        """(why the repository is still damaged, whether anything was found)."""
+    async def _examined(self, register: Register, packs: Collection[str] | None, *, lengths: bool = True) -> tuple[str, bool]:
+        """(why the repository is still damaged, whether anything was found). See ``Examiner.glance``."""
         repository = register.repository
-        findings = await self._examiner.glance(repository, packs)
+        findings = await self._examiner.glance(repository, packs, lengths=lengths)
         if not findings:
             return "", False
         while await self._scrub.repaired(repository):  # another check had found damage too: see what is left

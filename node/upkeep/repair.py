@@ -64,6 +64,8 @@ ASK_TIMEOUT_S = 5.0
 BREAK_OFF_S = 30.0
 """How long to wait for the end of a repair that is broken off. By then it only waits for a git check to finish."""
 SHOWN_MAX = 5
+REPORTED_MAX = 20
+"""Lines of a report. A folder that is gone may have had thousands of packs."""
 DOWNLOADS_MAX = 8
 """Packs of one repository that are downloaded at once."""
 
@@ -155,11 +157,11 @@ class Repair:
             replica = self._registry.peek(repository)
             aside = replica.aside if replica else None  # another alarm may have come meanwhile
             self._context.alarms.tell(repository, str(aside or ""))
-            log.warning("repaired", repository=repository, actions=actions)
+            log.warning("repaired", repository=repository, actions=_first_of(actions))
         finally:
             self._under_way.pop(repository, None)
             running.ended.set()
-        return RepairReport(repository, tuple(found), tuple(actions), problem, begun_at_ms, clock.wall_ms())
+        return RepairReport(repository, _first_of(found), _first_of(actions), problem, begun_at_ms, clock.wall_ms())
 
     async def plan(self, repository: RepoId, damages: Sequence[JournalDamaged], findings: Sequence[Finding]) -> str:
         """What ``run`` would do; empty: there is nothing to repair."""
@@ -225,11 +227,13 @@ class Repair:
         try:
             unsure: set[str] = set()
             for _ in range(ROUNDS):
+                lengths = any(finding.part == "repository" for finding in findings)  # then no pack was looked at yet
                 try:
                     await self._repair_files(repository, findings, actions)
                 except WrongKind:  # more was damaged meanwhile: the next look finds it, and reads again what was to be repaired
                     unsure |= {finding.pack.name for finding in findings if finding.pack is not None}
-                findings = await self._examiner.glance(repository, unsure)
+                    lengths = True
+                findings = await self._examiner.glance(repository, unsure, lengths=lengths)
                 if not findings:
                     async with self._examiner.still(repository) as register:
                         await self._durably(repository, self._context.store.sync(register.name))
@@ -500,6 +504,11 @@ def _is(inline: InlinePack, wanted: Mapping[Digest, PackRef]) -> bool:
     """Whether its checksums are those of the pack that it claims to be."""
     sums = (sha256(inline.pack).hexdigest(), sha256(inline.index).hexdigest())
     return sums == (inline.sha256, wanted[inline.sha256].index_sha256)
+
+
+def _first_of(lines: Sequence[str]) -> tuple[str, ...]:
+    more = len(lines) - REPORTED_MAX
+    return (*lines[:REPORTED_MAX], f"and {more} more") if more > 0 else tuple(lines)
 
 
 def _left(findings: Sequence[str]) -> Unrepaired:

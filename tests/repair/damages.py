@@ -196,8 +196,8 @@ class Damages:
             reports = [each for each in self.reports()[before:] if each["repository"] == name.lower()]
             if reports and not reports[-1]["problem"]:
                 damage.outcome, damage.found = "repaired", reports[-1]["found"]
-                # One that was under way already may have met it before.
-                damage.repaired_s = round(max(0.0, reports[-1]["ended_at_ms"] / 1000 - first.began), 3)
+                met_at = min(first.began, reports[0]["found_at_ms"] / 1000)  # by a request that was under way already
+                damage.repaired_s = round(reports[-1]["ended_at_ms"] / 1000 - met_at, 3)
                 return damage
             time.sleep(0.05)
         self.going.clear()

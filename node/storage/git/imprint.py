@@ -53,19 +53,19 @@ def signature(path: str | Path) -> int:
     return hash((found.st_ino, found.st_size, found.st_mtime_ns, found.st_mode)) or 1
 
 
-def _sealed(path: Path) -> int:
+def _sealed(path: str) -> int:
     """The file's signature, after the modification time of a pack was set to mark it as correct."""
-    if path.suffix in PACKS:
+    if path.endswith(PACKS):
         with suppress(OSError):  # it is gone, or cannot be changed: then it is checked again later
-            at_s = int(path.lstat().st_mtime)
+            at_s = int(os.lstat(path).st_mtime)
             os.utime(path, (at_s, at_s), follow_symlinks=False)
     return signature(path)
 
 
-def _pack_signature(path: Path) -> int:
+def _pack_signature(path: str) -> int:
     """``UNKNOWN`` if another program was the last to write the file."""
     seen = signature(path)
-    return seen if seen == GONE or path.lstat().st_mtime_ns % 10**9 == 0 else UNKNOWN
+    return seen if seen == GONE or os.lstat(path).st_mtime_ns % 10**9 == 0 else UNKNOWN
 
 
 class _Imprint:
@@ -98,22 +98,22 @@ class Imprints:
             files = list((dict.fromkeys(ALWAYS, GONE) | imprint.files).items())
             written = imprint.written
         base = f"{folder}{os.sep}"
-        seen = ((file, signature(base + file), known) for file, known in files)
-        touched = {file: now for file, now, known in seen if now != known and file != written}
+        touched = {file: now for file, known in files if (now := signature(base + file)) != known and file != written}
         return Suspicion(not imprint.proved, touched, len(files))
 
     def trust(self, name: str, folder: Path, suspicion: Suspicion) -> None:
         """Trusts these files as they were checked. Later changes stay suspicious. The caller holds off other writers."""
-        unchanged = (file for file, then in suspicion.files.items() if signature(folder / file) == then)
-        now = {file: _sealed(folder / file) for file in unchanged}
+        unchanged = (file for file, then in suspicion.files.items() if signature(f"{folder}/{file}") == then)
+        now = {file: _sealed(f"{folder}/{file}") for file in unchanged}
         with self._lock:
             if (imprint := self._known.get(name)) is not None:
                 imprint.proved = True
                 _note(imprint.files, now)
 
-    def wrote(self, name: str, folder: Path, paths: Iterable[Path]) -> None:
+    def wrote(self, name: str, folder: Path, paths: Iterable[str]) -> None:
         """This program has just written or removed these files. The caller still holds the repository's lock."""
-        now = {str(path.relative_to(folder)): _sealed(path) for path in paths if path.is_relative_to(folder)}
+        base = f"{folder}/"
+        now = {path[len(base) :] or ".": _sealed(path) for path in paths if f"{path}/".startswith(base)}
         with self._lock:
             if (imprint := self._known.get(name)) is not None:
                 _note(imprint.files, now)
@@ -150,7 +150,7 @@ def _files(folder: Path) -> Iterable[tuple[str, int]]:
             yield name, seen
     for name in _names(folder / "objects" / "pack"):
         if name.endswith(PACKS):
-            yield f"objects/pack/{name}", _pack_signature(folder / "objects" / "pack" / name)
+            yield f"objects/pack/{name}", _pack_signature(f"{folder}/objects/pack/{name}")
     for here, _, names in os.walk(folder / "refs"):
         for name in names:
             if not name.endswith(".lock"):

@@ -34,23 +34,25 @@ NAMESPACES = ("heads", "tags", "notes")
 
 
 class Touched:
-    """Files and directories whose content changed since the last ``sync``."""
+    """Files and directories whose content changed since the last ``sync``. As strings: making and hashing a ``Path`` costs more
+    than writing a small file."""
 
     def __init__(self) -> None:
-        self.paths: set[Path] = set()
-        self.written: set[Path] = set()
+        self.paths: set[str] = set()
+        self.written: set[str] = set()
         """Changed files that ``Imprints`` has not recorded yet."""
 
-    def file(self, path: Path, *, written: bool = True) -> None:
+    def file(self, path: str | Path, *, written: bool = True) -> None:
         """``path`` was written and its directory entry changed. Or it was correct already, and is synced nevertheless."""
-        self.paths |= {path, path.parent}
+        path = str(path)
+        self.paths |= {path, path.rpartition("/")[0]}
         if written:
             self.written.add(path)
 
     def entry(self, path: Path) -> None:
         """``path`` appeared or vanished: only its directory needs a sync."""
-        self.paths.add(path.parent)
-        self.written.add(path)
+        self.paths.add(str(path.parent))
+        self.written.add(str(path))
 
 
 def storable(ref: RefName) -> bool:
@@ -97,8 +99,8 @@ class RefFiles:
 
     def point_head(self, ref: RefName, *, anew: bool = False) -> None:
         """Writes HEAD as a symbolic ref. If it is correct already and ``anew`` is false, it is only synced."""
-        path, text = self._folder / "HEAD", f"ref: {ref}\n".encode()
-        if anew or path.is_symlink() or not path.is_file() or path.read_bytes() != text:
+        path, text = f"{self._folder}/HEAD", f"ref: {ref}\n".encode()
+        if anew or not _says(path, text):
             self._write(path, text)
         self._touched.file(path, written=False)
 
@@ -118,11 +120,12 @@ class RefFiles:
         write_packed_refs(file, refs, peeled)
         # The peeled value of every annotated tag is known, and the refs are sorted by their bytes: git may rely on both.
         text = file.getvalue().replace(b" peeled\n", b" peeled fully-peeled sorted \n", 1)
-        self._write(self._folder / "packed-refs", text)
+        self._write(f"{self._folder}/packed-refs", text)
 
     def _write_loose(self, ref: RefName, value: Ref) -> None:
-        path = self._folder / ref
-        self._make_room(path)
+        path = f"{self._folder}/{ref}"
+        if not os.path.isfile(path):
+            self._make_room(Path(path))
         self._write(path, value.oid.encode() + b"\n")
 
     def _make_room(self, path: Path) -> None:
@@ -159,6 +162,14 @@ class RefFiles:
             parent.rmdir()
             self._touched.entry(parent)
 
-    def _write(self, path: Path, text: bytes) -> None:
-        write_anew(path, path.with_name(path.name + ".lock"), text)
+    def _write(self, path: str, text: bytes) -> None:
+        write_anew(path, f"{path}.lock", text)
         self._touched.file(path)
+
+
+def _says(path: str, text: bytes) -> bool:
+    """Whether it is a plain file with this content."""
+    if os.path.islink(path) or not os.path.isfile(path):
+        return False
+    with open(path, "rb", buffering=0) as file:
+        return file.read(len(text) + 1) == text

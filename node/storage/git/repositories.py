@@ -101,9 +101,10 @@ class Repositories:
     def find(self, name: str) -> Path | None:
         """The repository's folder if it exists. A symbolic link in its path is refused, wherever it leads."""
         path = self.path(name)
-        for part in (path.parent, path):
+        whole = str(path)
+        for part in (whole.rpartition("/")[0], whole):
             try:
-                mode = part.lstat().st_mode
+                mode = os.lstat(part).st_mode
             except FileNotFoundError:
                 return None
             if not stat.S_ISDIR(mode):
@@ -144,7 +145,7 @@ class Repositories:
             touched = self._touched_of(after.name)
             packs = [pack for change in changes for pack in change.packs]
             for pack in packs:
-                _add_pack(folder / "objects" / "pack", pack, sources, touched)
+                _add_pack(folder, pack, sources, touched)
             self._packs[after.name] = self._packs.get(after.name, 0) + len(packs)
             requests = (request for change in changes for request in change.requests)
             changed = {update.ref: after.refs.get(update.ref) for request in requests for update in request.updates}
@@ -188,7 +189,7 @@ class Repositories:
                 _complete(folder)
                 touched.file(folder / "config")
                 _remove_foreign(folder, touched)
-                touched.paths |= {path for path in folder.rglob("*") if path.is_dir()}
+                touched.paths |= {here for here, _, _ in os.walk(folder)}
             self._show(self._ensure(register.name, register.head), register, touched)
 
     def rescue(self, register: Register, label: str) -> str:
@@ -230,15 +231,15 @@ class Repositories:
     def restore_pack(self, name: str, pack: PackRef, stage: Path) -> None:
         """Replaces the pack's files with the staged ones. The caller calls ``sync``."""
         with self._writing(name):
-            base = self.need(name) / "objects" / "pack" / pack.name
+            base = pack_base(self.need(name), pack)
             _link_staged(base, pack, stage)
             for suffix in (".pack", ".idx"):
-                self._touched_of(name).file(base.with_name(pack.name + suffix))
+                self._touched_of(name).file(base + suffix)
 
     def restore_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]], stage: Path) -> None:
         """Like ``restore_pack``, for packs in memory."""
         with self._writing(name):
-            folder = self.need(name) / "objects" / "pack"
+            folder = self.need(name)
             sources = Sources({pack.sha256: inline for pack, inline in packs}, stage)
             for pack, _ in packs:
                 _add_pack(folder, pack, sources, self._touched_of(name))
@@ -311,7 +312,7 @@ class Repositories:
             with self._lock(name):
                 touched = self._touched.pop(name, Touched())
             try:
-                _fsync_all(sorted(touched.paths, key=lambda path: len(path.parts), reverse=True))
+                _fsync_all(sorted(touched.paths, key=len, reverse=True))  # files before their folders
             except OSError:
                 with self._lock(name):
                     self._touched_of(name).paths |= touched.paths
@@ -352,21 +353,21 @@ class Repositories:
             return rewrite_index(git, folder) if anew else write_index(git, folder)
         finally:
             with self._lock(name):
-                self._imprints.wrote(name, folder, [folder / INDEX_OVER_PACKS])
+                self._imprints.wrote(name, folder, [f"{folder}/{INDEX_OVER_PACKS}"])
 
     # ------------------------------------------------------------ questions
 
     def has_pack(self, name: str, pack: PackRef) -> bool:
         """Whether the repository contains this pack and its index."""
         folder = self.find(name)
-        return folder is not None and holds(folder / "objects" / "pack" / pack.name, pack)
+        return folder is not None and holds(pack_base(folder, pack), pack)
 
     def read_packs(self, name: str, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
         """The packs that the repository contains, completely in memory: for small packs only. The receiver verifies them."""
         folder = self.find(name)
         if folder is None:
             return ()
-        bases = [(pack, folder / "objects" / "pack" / pack.name) for pack in packs]
+        bases = [(pack, pack_base(folder, pack)) for pack in packs]
         return tuple(_read_pack(pack, base) for pack, base in bases if holds(base, pack))
 
     def size_bytes(self, name: str) -> int:
@@ -401,14 +402,18 @@ def _stripe(name: str) -> int:
     return hash(name.lower()) % _LOCKS
 
 
-def _fsync_all(paths: Sequence[Path]) -> None:
+def _fsync_all(paths: Sequence[str]) -> None:
     if len(paths) <= SYNCS_MAX:
-        for path in paths:
-            fsync(path)
+        _fsync_each(paths)
         return
     with ThreadPoolExecutor(SYNCS_MAX, "fsync") as pool:
-        for _ in pool.map(fsync, paths):
+        for _ in pool.map(_fsync_each, (paths[first::SYNCS_MAX] for first in range(SYNCS_MAX))):
             pass  # raises the exception of a failed fsync
+
+
+def _fsync_each(paths: Sequence[str]) -> None:
+    for path in paths:
+        fsync(path)
 
 
 def _namesakes(folder: Path, lower: str) -> list[Path]:
@@ -418,7 +423,7 @@ def _namesakes(folder: Path, lower: str) -> list[Path]:
 
 def _whole(folder: Path) -> bool:
     try:
-        return (folder / "config").stat().st_size > 0 and (folder / "objects" / "pack").is_dir()
+        return os.stat(f"{folder}/config").st_size > 0 and os.path.isdir(f"{folder}/objects/pack")
     except FileNotFoundError:
         return False
 
@@ -461,9 +466,9 @@ def _remove_foreign(folder: Path, touched: Touched) -> None:
 
 def _touch_all(path: Path, touched: Touched) -> None:
     """Call it after ``_complete``, which writes the configuration."""
-    touched.written.add(path / "config")
+    touched.written.add(f"{path}/config")
     for folder, _, files in os.walk(path):
-        touched.paths |= {Path(folder), *(Path(folder, file) for file in files)}
+        touched.paths |= {folder, *(f"{folder}/{file}" for file in files)}
 
 
 class Sources:
@@ -474,46 +479,51 @@ class Sources:
         self.stage = stage
 
 
-def holds(base: Path, pack: PackRef) -> bool:
+def pack_base(repository: Path, pack: PackRef) -> str:
+    """The path of a pack's files without their suffix."""
+    return f"{repository}/objects/pack/{pack.name}"
+
+
+def holds(base: str | Path, pack: PackRef) -> bool:
     """Whether ``base`` + .pack and .idx exist in full length."""
     return _size(base, ".pack") == pack.size_bytes and _size(base, ".idx") == pack.index_size_bytes
 
 
-def _read_pack(pack: PackRef, base: Path) -> InlinePack:
-    content = base.with_name(base.name + ".pack").read_bytes()
-    return InlinePack(pack.sha256, content, base.with_name(base.name + ".idx").read_bytes())
+def _read_pack(pack: PackRef, base: str) -> InlinePack:
+    with open(f"{base}.pack", "rb", buffering=0) as content, open(f"{base}.idx", "rb", buffering=0) as index:
+        return InlinePack(pack.sha256, content.read(), index.read())
 
 
-def _size(base: Path, suffix: str) -> int:
+def _size(base: str | Path, suffix: str) -> int:
     """-1: the file does not exist, or its mode forbids reading (which root would not notice)."""
     try:
-        found = os.lstat(base.with_name(base.name + suffix))
+        found = os.lstat(f"{base}{suffix}")
     except FileNotFoundError:
         return -1
     return found.st_size if found.st_mode & stat.S_IRUSR else -1
 
 
 def _add_pack(folder: Path, pack: PackRef, sources: Sources, touched: Touched) -> None:
-    base, here = folder / pack.name, False
+    base, here = pack_base(folder, pack), False
     small = sources.small.get(pack.sha256)
     if small is not None:
         for suffix, content in ((".pack", small.pack), (".idx", small.index)):
-            write_anew(base.with_name(pack.name + suffix), folder / f"tmp_{secrets.token_hex(8)}", content, 0o444)
+            write_anew(base + suffix, f"{folder}/objects/pack/tmp_{os.urandom(8).hex()}", content, 0o444)
     elif not (here := holds(base, pack)):
         _link_staged(base, pack, sources.stage)
     for suffix in (".pack", ".idx"):
-        touched.file(base.with_name(pack.name + suffix), written=not here)
+        touched.file(base + suffix, written=not here)
 
 
-def _link_staged(base: Path, pack: PackRef, stage: Path) -> None:
+def _link_staged(base: str, pack: PackRef, stage: Path) -> None:
     """Staged files are synced already. They are linked, not moved: the same pack may be staged for another change too."""
     staged = stage / pack.sha256
     if not holds(staged, pack):
         raise DiskRefused(f"objects are missing: {pack.name} is neither staged nor in the repository")
     for suffix in (".pack", ".idx"):
-        temporary = base.with_name(f"tmp_{secrets.token_hex(8)}")
+        temporary = Path(base).with_name(f"tmp_{secrets.token_hex(8)}")
         os.link(staged.with_name(staged.name + suffix), temporary)
         try:
-            temporary.replace(base.with_name(base.name + suffix))
+            temporary.replace(base + suffix)
         finally:
             temporary.unlink(missing_ok=True)  # between two links to one file, rename(2) does nothing and reports success

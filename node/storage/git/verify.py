@@ -21,7 +21,7 @@ from node.protocol.ids import Oid, RefName
 from node.protocol.register import Ref, Register
 from node.storage.git.imprint import FOREIGN
 from node.storage.git.process import Git
-from node.storage.git.repositories import CONFIG, Repositories, holds, usable
+from node.storage.git.repositories import CONFIG, Repositories, holds, pack_base, usable
 
 READ_BYTES = 1024 * 1024
 SHOWN_MAX = 3
@@ -143,7 +143,8 @@ def pack_files(repositories: Repositories, name: str, pack: PackRef) -> list[tup
 
 def verify_presence(repositories: Repositories, name: str, packs: Sequence[PackRef]) -> list[Finding]:
     """The packs that do not exist in full length. Blocking."""
-    absent = (pack for pack in packs if not repositories.has_pack(name, pack))
+    folder = repositories.find(name)
+    absent = (pack for pack in packs if folder is None or not holds(pack_base(folder, pack), pack))
     return [Finding("pack", f"{pack.name} is not here in full length", pack) for pack in absent]
 
 

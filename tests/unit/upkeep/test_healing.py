@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -410,3 +411,51 @@ async def test_a_fetch_whose_folder_was_removed_a_moment_ago_is_served_and_not_t
         await cluster.settle(1)
         with pytest.raises(RepositoryAbsent):
             await chunks_of(cluster[B].service.upload_pack(value, Wanted(b"more", "", b"more")))
+
+
+@simulated
+async def test_a_damaged_ref_is_repaired_without_a_look_at_every_pack() -> None:
+    """[two walks through the history for each repair: seconds, after a thousand pushes]"""
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        store = cluster[B].store
+        store.verify_presence = AsyncMock(wraps=store.verify_presence)
+        store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
+        store.suspicions[str(NAME)] = Suspicion(False, {"refs/heads/main": 1})
+        await healing(cluster).whole(await applied(cluster))
+        assert store.repositories[str(NAME)].refs[MAIN] == oid(2)
+        assert not store.verify_presence.called
+
+
+@simulated
+async def test_fetches_share_a_comparison_but_none_that_began_before_them() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+
+        async def slow(name: str) -> Suspicion:
+            await asyncio.sleep(0.1)
+            return Suspicion(False, looked=10_000)
+
+        compared = cluster[B].store.suspicion = AsyncMock(wraps=slow)
+        value = await applied(cluster)
+        await asyncio.gather(*(healing(cluster).whole(value) for _ in range(16)))
+        assert compared.call_count == 2
+        await healing(cluster).whole(value, lately=True)
+        assert compared.call_count == 2
+        await healing(cluster).whole(value)
+        assert compared.call_count == 3
+
+
+@simulated
+async def test_the_report_on_many_lost_packs_is_short() -> None:
+    async with Cluster(**FAST) as cluster:
+        await cluster.create()
+        for number in range(30):
+            await cluster.push(A, number + 1, number, content=b"%d" % number)
+        await cluster.settle(3)
+        cluster[B].store.repositories[str(NAME)].packs.clear()
+        cluster[B].store.suspicions[str(NAME)] = Suspicion(True)
+        await healing(cluster).whole(await applied(cluster))
+        (report,) = scrub(cluster, B).reports
+        assert report.found[20:] == ("and 10 more",)
+        assert len(cluster[B].store.repositories[str(NAME)].packs) == 30

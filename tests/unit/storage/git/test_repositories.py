@@ -218,7 +218,7 @@ async def test_a_crash_after_any_step_of_apply_is_healed_by_applying_again(
     folder, kept = objects.path(FOLDER), tmp_path / "kept"
     shutil.copytree(folder, kept)
     things = history(1, b"next")
-    real = Path.replace
+    real = os.replace
     async with await receive(objects, pack_of(*things)) as received:
         updates = {MAIN: things[-1].oid, "refs/heads/new": commits[0], "refs/heads/gone": None}
         change = moved(value, updates, received.packs)
@@ -228,17 +228,17 @@ async def test_a_crash_after_any_step_of_apply_is_healed_by_applying_again(
             shutil.copytree(kept, folder)
             left = step
 
-            def replace(path: Path, target: Path) -> Path:
+            def replace(path: str, target: str) -> None:
                 nonlocal left
                 if left == 0:
                     raise OSError("died")
                 left -= 1
-                return real(path, target)
+                real(path, target)
 
-            monkeypatch.setattr(Path, "replace", replace)
+            monkeypatch.setattr(os, "replace", replace)
             with pytest.raises(DiskRefused):
                 await objects.apply((change,), after, received.inline)
-            monkeypatch.setattr(Path, "replace", real)
+            monkeypatch.setattr(os, "replace", real)
             assert "error" not in git("-C", folder, "fsck", "--strict")
             await objects.sweep(set(), {FOLDER})
             await objects.apply((change,), after, received.inline)
@@ -289,7 +289,7 @@ async def test_sync_reaches_every_file_and_folder_that_was_touched(
     real = repositories.fsync
 
     def fsync(path: Path) -> None:
-        synced.add(path)
+        synced.add(Path(path))
         real(path)
 
     monkeypatch.setattr(repositories, "fsync", fsync)
@@ -317,7 +317,7 @@ async def test_a_failed_sync_is_not_forgotten(objects: DiskObjects, monkeypatch:
     synced: list[Path] = []
 
     def fsync(path: Path) -> None:
-        synced.append(path)
+        synced.append(Path(path))
         real(path)
 
     monkeypatch.setattr(repositories, "fsync", fsync)

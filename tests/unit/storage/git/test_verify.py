@@ -222,7 +222,7 @@ async def test_what_was_not_synced_yet_is_synced_before_it_is_rescued(
     folder = objects.path(value.name)
     files = {path.relative_to(folder) for path in folder.rglob("*.pack")} | {Path("HEAD"), Path("objects/pack"), Path()}
     synced: list[Path] = []
-    monkeypatch.setattr(repositories, "fsync", synced.append)
+    monkeypatch.setattr(repositories, "fsync", lambda path: synced.append(Path(path)))
     place = Path(await objects.rescue(value, "node-3-7"))
     assert {folder / name for name in files} <= set(synced[: synced.index(place.parent)]), "before it gets its new name"
 
@@ -240,7 +240,7 @@ async def test_the_sync_of_a_repository_includes_a_pack_that_replaced_a_damaged_
 
     await objects.stage_anew(ref, right)
     synced: list[Path] = []
-    monkeypatch.setattr(repositories, "fsync", synced.append)
+    monkeypatch.setattr(repositories, "fsync", lambda path: synced.append(Path(path)))
     await objects.restore_pack(value.name, ref)
     assert synced == []
     await objects.sync(value.name)
