@@ -15,7 +15,7 @@ ROWS = {
     "may this client?": "node.access",
     "git judges": """
         node.storage.git.quarantine node.storage.git.index_pack node.storage.git.ref_targets node.storage.git.process
-        subprocess""",
+        node.storage.git.judge subprocess""",
     "protocol core, names": "node.protocol enum dataclasses typing",
     "envelopes, keys, broker": "broker node.keys pika nacl base64 json secrets logging",
     "journal": "node.storage.journal",

@@ -277,7 +277,6 @@ class FakeQuarantine:
         small = len(content) <= INLINE_PACK_BYTES_MAX
         self.packs = tuple(pack for pack, _ in self._pairs)
         self.inline = tuple(inline for _, inline in self._pairs if small)
-        self.oids: frozenset[Oid] | None = None
 
     async def examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
         return tuple(updates), {}

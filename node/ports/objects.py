@@ -24,8 +24,6 @@ class Quarantine(Protocol):
     packs: tuple[PackRef, ...]
     inline: tuple[InlinePack, ...]
     """The packs that are small enough for messages and the journal."""
-    oids: frozenset[Oid] | None
-    """Names of the received objects if they are few, else ``None``."""
 
     async def examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
         """(the updates with ``peeled`` filled in, per ref why git would refuse it: missing object, no commit …)."""

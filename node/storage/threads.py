@@ -41,9 +41,11 @@ class Threads:
 
     async def finish(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Like ``run``, but always waits for the end of ``function``. A cancellation of the caller is raised after that."""
-        work = asyncio.ensure_future(self.run(function, *args, **kwargs))
+        work = asyncio.wrap_future(self.submit(function, *args, **kwargs))
         try:
             return await asyncio.shield(work)
+        except OSError as error:
+            raise refusal(error) from error
         except asyncio.CancelledError:
             await outlast(work)
             raise

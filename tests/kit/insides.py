@@ -16,7 +16,7 @@ from node.protocol.ids import RepoId, TxnId
 from node.replica.host import ReplicaHost
 from node.replica.registry import Registry
 from node.runtime import Runtime
-from node.storage.git.index_pack import Indexing
+from node.storage.git.index_pack import IndexPack
 from node.storage.git.store import DiskObjects
 from node.storage.journal.group_commit import GroupCommit
 from node.storage.journal.journal import SqliteJournal
@@ -116,9 +116,9 @@ async def look(journal: SqliteJournal, question: Callable[[sqlite3.Connection], 
 # ---------------------------------------------------------------- its repositories
 
 
-def warm_processes(store: DiskObjects) -> MutableMapping[Indexing, asyncio.TimerHandle]:
+def warm_processes(store: DiskObjects) -> MutableMapping[IndexPack, asyncio.TimerHandle]:
     """Those that wait for a small pack."""
-    return store._indexer._warm
+    return store._shared.judge._warm
 
 
 def held_packs(store: DiskObjects) -> set[str]:

@@ -6,7 +6,7 @@ import tokenize
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-RULE = re.compile(r"(?<![\w-])([CMORV])(\d+)(?:–[CMORV](\d+))?(?![\w-])")
+RULE = re.compile(r"(?<![\w-])([CGMORV])(\d+)(?:–[CGMORV](\d+))?(?![\w-])")
 """``C4``, or ``C1–C8``."""
 
 

@@ -1,13 +1,26 @@
-"""Whether a push rewinds a branch: git looks for the old commit in the history of the new one."""
+"""Whether a push rewinds a branch: the old commit is looked for in the history of the new one."""
 
 from pathlib import Path
 
 from node.protocol.ids import Oid
 from node.storage.git.index_pack import objects_of
+from node.storage.git.packfile import Parents
 from node.storage.git.process import Git, Spawned
 
 
-async def descends(git: Git, repository: Path, quarantine: Path | None, old: Oid, new: Oid) -> bool | None:
+def leads_to(parents: Parents, old: Oid, new: Oid) -> bool:
+    """Whether the commits of a push prove that ``new`` stands on ``old``, as they usually do. If not, git has to be asked."""
+    seen, left = {new}, [new]
+    while left:
+        found = set(parents.get(left.pop(), ())) - seen
+        if old in found:
+            return True
+        seen |= found
+        left += found
+    return False
+
+
+async def descends(git: Git, repository: Path, quarantine: str | None, old: Oid, new: Oid) -> bool | None:
     """``None``: git could not say, normally because one of them is not here."""
 
     def spawn() -> Spawned:

@@ -25,7 +25,7 @@ async def judge(
     git: Git,
     program: Path,
     repository: Path,
-    quarantine: Path | None,
+    quarantine: str | None,
     updates: Sequence[RefUpdate],
     environment: Mapping[str, str],
     say: Callable[[str], None],

@@ -1,4 +1,4 @@
-"""``git index-pack`` in a quarantine: the process that judges a client's pack, started cold or kept warm.
+"""``git index-pack`` in a quarantine: the process that judges a client's pack. Everything here blocks, and runs in threads.
 
 One process, one quarantine folder, which is its object directory; the repository's objects are its alternates. It runs
 in a git directory of its own (``.git-home``), so that nothing in the repository but its objects can influence it.
@@ -8,23 +8,22 @@ object that an object of the pack links to must be in the pack or in the reposit
 (``did not receive expected object``); SHA-1 collision detection. Why that is a whole connectivity check here is in
 docs/decisions/0004-objects.md.
 
-Some of them are kept warm: started before there is a push, they wait at ``read(stdin)`` for any small one, whatever its
-repository. git looks at alternates only when it wants an object, and it wants none before it has read a pack's header. So the
-process hears of its repository with the pack. That saves the spawn, about two thirds of a small pack's time. A version of git
-that looked earlier would miss objects: then a cold process has the last word (``Intake``). They are few, and end when idle.
+What a client hears is git's own words, ``error:`` and ``fatal:`` lines without the folders of this machine.
 """
 
-import asyncio
 import os
-import secrets
+import re
+import select
 import shutil
-from collections.abc import Coroutine
+import time
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from node.ports.errors import DiskRefused
-from node.storage.git.process import Git, GitLimits, GitProcess, Spawned
-from node.storage.git.repositories import HOME, QUARANTINE
-from node.storage.threads import Threads
+from node.ports.errors import DiskFull, DiskRefused, PackRefused
+from node.protocol.change import PackRef
+from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
+from node.storage.git.packfile import MalformedPack, Pack, Parents, describe, describe_small
+from node.storage.git.process import Git, Spawned, git_words
 
 IGNORED = (
     "badName",
@@ -43,8 +42,16 @@ IGNORED = (
 """fsck messages about who and when, and about how a mode is written; all others stay what git makes of them. The whole table is
 in docs/git.md. git 2.31 knows all of these: it dies of a name that it does not know."""
 
-PREPARE_AFTER_S = 0.05
-"""A warm process is started when the push that asked for it is likely answered."""
+_STRICT = "--strict=" + ",".join(f"{name}=ignore" for name in IGNORED)
+
+OUTPUT_BYTES_MAX = 64 * 1024
+LOOK_MS = 100
+"""How often a thread that waits for git looks at the clock, and whether its push was called off."""
+
+WHOLE_FILES = "if a large file was changed, send it whole: git -c core.bigFileThreshold=16m push"
+"""A change of a file costs git twice the file's size in memory, a whole one next to nothing."""
+
+_RESULT = re.compile(rb"^pack\t([0-9a-f]{40})$", re.MULTILINE)
 
 _SKELETON = {
     "HEAD": b"ref: refs/heads/none\n",
@@ -63,162 +70,151 @@ _SETTINGS = {
 }
 
 
-class Indexing:
-    """A running ``git index-pack`` and the folder it writes to. It judges one pack, for one repository."""
+@dataclass(frozen=True, slots=True)
+class Indexed:
+    """A pack that git has found good, in ``folder``."""
 
-    def __init__(self, folder: Path, process: GitProcess, *, warm: bool) -> None:
+    folder: str
+    ref: PackRef
+    inline: InlinePack | None
+    """Its content, if it is small."""
+    parents: Parents = field(default_factory=dict)
+    """Of those of its commits that were read on the way."""
+
+
+class IndexPack:
+    """One process and the folder that it writes to. G1: it judges one pack, for one repository."""
+
+    def __init__(self, git: Git, folder: str) -> None:
         self.folder = folder
-        self.process = process
-        self.warm = warm
-
-
-class Indexer:
-    """Starts ``git index-pack``; keeps a few of them warm."""
-
-    def __init__(self, data_dir: Path, git: Git, limits: GitLimits, threads: Threads) -> None:
-        self._quarantine = data_dir / QUARANTINE
-        self._home = data_dir / HOME
+        self.called_off = False
+        """Another thread sets it to end ``index``."""
+        self.timeout_s = git.limits.cpu_s_max * 2.0
         self._git = git
-        self._limits = limits
-        self._threads = threads
-        self._warm: dict[Indexing, asyncio.TimerHandle] = {}
-        """Those that wait, each with its end."""
-        self._coming = 0
-        """How many are being started, to wait."""
-        self._tasks: set[asyncio.Task[None]] = set()
-        self._closed = False
-        self.last_failure = ""
+        self._spawned: Spawned | None = None
 
-    @staticmethod
-    def make_home(home: Path) -> None:
-        """The git directory that index-pack runs in, also everybody's empty HOME."""
-        for folder in (home, home / "refs", home / "objects"):
-            folder.mkdir(exist_ok=True)
-        for name, content in _SKELETON.items():
-            if not (home / name).is_file() or (home / name).read_bytes() != content:
-                (home / name).write_bytes(content)
+    @property
+    def started(self) -> bool:
+        return self._spawned is not None
 
-    async def start(self, repository: Path, name: str, *, warm: bool) -> Indexing:
-        """A process ready to be fed: if ``warm``, one that waits already, if there is any. Else a new one with a quarantine
-        folder of this ``name``."""
-        while warm and (ready := self._take()) is not None:
-            try:
-                await self._threads.finish(point, ready.folder, repository)
-            except DiskRefused:  # its folder was removed while it waited
-                await self.discard(ready)
-            except BaseException:
-                await self.discard(ready)
-                raise
-            else:
-                return ready
-        return await self._start(self._quarantine / name, repository)
+    @property
+    def ready(self) -> bool:
+        """Whether it runs, and its folder is still there."""
+        return self._spawned is not None and self._spawned.process.poll() is None and os.path.isdir(f"{self.folder}/info")
 
-    def _take(self) -> Indexing | None:
-        """The waiting process that was started last, so that surplus ones come to their end."""
-        while self._warm:
-            indexing, timer = self._warm.popitem()
-            timer.cancel()
-            if indexing.process.running:
-                return indexing
-            self._background(self.discard(indexing))
-        return None
-
-    async def discard(self, indexing: Indexing) -> None:
-        """End the process, remove the folder."""
-        await indexing.process.end()
-        await self._threads.finish(remove, indexing.folder)
-
-    def prepare(self) -> None:
-        """Have one more wait for a push, soon."""
-        if not self._closed and len(self._warm) + self._coming < self._limits.warm_max:
-            self._coming += 1
-            self._background(self._warm_up())
-
-    async def _warm_up(self) -> None:
-        try:
-            await asyncio.sleep(PREPARE_AFTER_S)
-            folder = self._quarantine / f".warm-{secrets.token_hex(8)}"
-            indexing = None if self._closed else await self._start(folder, None)
-        finally:
-            self._coming -= 1
-        if indexing is None:
-            return
-        if self._closed:
-            await self.discard(indexing)
-            return
-        self._warm[indexing] = asyncio.get_running_loop().call_later(self._limits.warm_idle_s, self._expire, indexing)
-
-    def _expire(self, indexing: Indexing) -> None:
-        del self._warm[indexing]
-        self._background(self.discard(indexing))
-
-    def _background(self, work: Coroutine[None, None, None]) -> None:
-        """Ended, and its failure looked at, by ``close`` at the latest; warm processes are a convenience."""
-        task = asyncio.create_task(self._quietly(work))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
-    async def _quietly(self, work: Coroutine[None, None, None]) -> None:
-        try:
-            await work
-        except DiskRefused as error:
-            # Nobody waits for a warm process; the push that would have used it starts its own, and meets the reason.
-            self.last_failure = str(error)
-
-    async def _start(self, folder: Path, repository: Path | None) -> Indexing:
-        try:
-            return Indexing(folder, await self._git.start(self._spawn, folder, repository), warm=repository is None)
-        except BaseException:
-            await self._threads.finish(remove, folder)
-            raise
-
-    def _spawn(self, folder: Path, repository: Path | None) -> Spawned:
-        folder.mkdir()
-        (folder / "info").mkdir()
+    def start(self, repository: Path | None) -> Spawned:
+        """Without a repository it waits for ``point``."""
+        git = self._git
+        os.mkdir(self.folder)
+        os.mkdir(f"{self.folder}/info")
         if repository is not None:
-            point(folder, repository)
-        extra = {"GIT_DIR": str(self._home), "GIT_OBJECT_DIRECTORY": str(folder)}
-        return self._git.spawn(self._arguments(), self._git.environment(_SETTINGS, extra), self._home)
+            self.point(repository)
+        arguments = ["index-pack", "--stdin", "--fix-thin", _STRICT, f"--max-input-size={git.limits.pack_bytes_max}"]
+        environment = git.environment(_SETTINGS, {"GIT_DIR": str(git.home), "GIT_OBJECT_DIRECTORY": self.folder})
+        self._spawned = git.spawn(arguments, environment, git.home)
+        return self._spawned
 
-    def _arguments(self) -> list[str]:
-        severities = ",".join(f"{name}=ignore" for name in IGNORED)
-        return [
-            "index-pack",
-            "--stdin",
-            "--fix-thin",
-            f"--strict={severities}",
-            f"--max-input-size={self._limits.pack_bytes_max}",
-        ]
+    def point(self, repository: Path) -> None:
+        """Tells git whose push it is, before the first byte."""
+        objects = f"{repository}/objects"
+        if os.path.isdir(objects):
+            with open(f"{self.folder}/info/alternates", "wb") as file:
+                file.write(os.fsencode(_quoted(objects)) + b"\n")
 
-    async def close(self) -> None:
-        """End all that waits."""
-        self._closed = True
-        for indexing, timer in list(self._warm.items()):
-            timer.cancel()
-            self._expire(indexing)
-        while self._tasks:
-            await asyncio.wait(self._tasks)
+    def index(self, pack: bytes) -> Indexed:
+        """Gives git a whole pack, and waits for ``verdict``. ``Popen.communicate`` would sleep while it waits for the exit."""
+        assert self._spawned is not None
+        stdin, stdout = self._spawned.process.stdin, self._spawned.process.stdout
+        assert stdin is not None
+        assert stdout is not None
+        os.set_blocking(stdin.fileno(), False)
+        pipes, output, give_up_at = select.poll(), b"", time.monotonic() + self.timeout_s
+        pipes.register(stdin, select.POLLOUT)
+        pipes.register(stdout, select.POLLIN)
+        while not self.called_off and time.monotonic() < give_up_at:
+            for pipe, _ in pipes.poll(LOOK_MS):
+                if pipe == stdout.fileno():
+                    if not (piece := os.read(pipe, OUTPUT_BYTES_MAX)):
+                        return self.verdict(output)
+                    output = (output + piece)[:OUTPUT_BYTES_MAX]
+                elif not (pack := _unwritten(pipe, pack)):
+                    pipes.unregister(pipe)
+                    stdin.close()
+        raise self.too_slow()
+
+    def too_slow(self) -> PackRefused:
+        return PackRefused(f"index-pack took more than {self.timeout_s:.0f} s")
+
+    def verdict(self, output: bytes) -> Indexed:
+        """Reaps git, which has ended its ``output``. Raises ``PackRefused`` or ``DiskRefused``."""
+        assert self._spawned is not None
+        code, errors = self._spawned.wait()
+        found = _RESULT.search(output)
+        if code != 0 or found is None:
+            raise self._refusal(code, errors)
+        try:
+            return self._written(f"pack-{found[1].decode('ascii')}")
+        except (ValueError, MalformedPack) as error:  # another folder was put in the place of this one
+            raise DiskRefused("what git wrote is not on this node's disk any more") from error
+
+    def discard(self) -> None:
+        """Ends the process, and removes the folder."""
+        if self._spawned is not None:
+            self._spawned.end()
+        remove(self.folder)
+
+    def _written(self, name: str) -> Indexed:
+        base = f"{self.folder}/pack/{name}"
+        pack, index = f"{base}.pack", f"{base}.idx"
+        Pack(base).close()  # raises unless it has an index
+        if os.path.getsize(pack) + os.path.getsize(index) > INLINE_PACK_BYTES_MAX:
+            return Indexed(self.folder, describe(name, Path(pack), Path(index)), None)
+        with open(pack, "rb", buffering=0) as first, open(index, "rb", buffering=0) as second:
+            content = first.read(), second.read()
+        ref = describe_small(name, *content)
+        return Indexed(self.folder, ref, InlinePack(ref.sha256, *content))
+
+    def _refusal(self, code: int, errors: str) -> PackRefused | DiskRefused:
+        if "No space left on device" in errors or "Disk quota exceeded" in errors:
+            return DiskFull("disk full")
+        words = git_words(errors)
+        if "ut of memory" in words:
+            return PackRefused(f"{words}; {WHOLE_FILES}")
+        if code < 0:
+            limit = f"index-pack was stopped by signal {-code}: more than {self._git.limits.cpu_s_max} s of CPU time?"
+            return PackRefused(f"{words}; {limit}" if words else limit)
+        return PackRefused(words or f"index-pack failed ({code})")
 
 
-def point(quarantine: Path, repository: Path) -> None:
-    """Tell the git that writes to ``quarantine`` whose push it is."""
-    objects = repository / "objects"
-    if objects.is_dir():
-        (quarantine / "info" / "alternates").write_bytes(os.fsencode(_quoted(objects)) + b"\n")
+def _unwritten(pipe: int, data: bytes) -> bytes:
+    """What is left of ``data`` after one write. Nothing if git has stopped reading: its verdict says why."""
+    try:
+        return data[os.write(pipe, data) :]
+    except BrokenPipeError:
+        return b""
 
 
-def objects_of(repository: Path, quarantine: Path | None) -> dict[str, str]:
+def make_home(home: Path) -> None:
+    """The git directory that index-pack runs in, also everybody's empty HOME."""
+    for folder in (home, home / "refs", home / "objects"):
+        folder.mkdir(exist_ok=True)
+    for name, content in _SKELETON.items():
+        if not (home / name).is_file() or (home / name).read_bytes() != content:
+            (home / name).write_bytes(content)
+
+
+def objects_of(repository: Path, quarantine: str | None) -> dict[str, str]:
     """The part of git's environment that says where objects are: those of a push, if it brought any, and the repository's."""
     objects = repository / "objects"
     if quarantine is None:
         return {"GIT_OBJECT_DIRECTORY": str(objects)}
-    found = {"GIT_OBJECT_DIRECTORY": str(quarantine)}
+    found = {"GIT_OBJECT_DIRECTORY": quarantine}
     if objects.is_dir():
         found["GIT_ALTERNATE_OBJECT_DIRECTORIES"] = _quoted(objects)
     return found
 
 
-def remove(folder: Path) -> None:
+def remove(folder: str | Path) -> None:
     """A quarantine folder with all that is in it; it may be gone."""
     try:
         shutil.rmtree(folder)
@@ -226,7 +222,7 @@ def remove(folder: Path) -> None:
         return
 
 
-def _quoted(path: Path) -> str:
+def _quoted(path: str | Path) -> str:
     """One entry of a list of alternates, in C quoting."""
     escaped = str(path).replace("\\", "\\\\").replace('"', '\\"')
     return f'"{escaped}"'

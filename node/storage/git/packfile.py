@@ -11,9 +11,10 @@ cheap (no process), or must be known *before* git gets the pack:
 """
 
 import os
+import re
 import struct
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import IntEnum
 from hashlib import sha1, sha256
@@ -32,6 +33,12 @@ EXPANSION_MAX = 16
 EXPANSION_FREE_BYTES = 32 * 1024**2
 """… if the target is larger than this."""
 TAG_BYTES_MAX = 1024**2
+COMMITS_MAX = 64
+"""``scan`` tells the parents of so many commits."""
+
+Parents = Mapping[Oid, tuple[Oid, ...]]
+"""Commits, each with its first parents: eight at most."""
+_PARENTS = re.compile(rb"tree [0-9a-f]{40}\n((?:parent [0-9a-f]{40}\n){0,8})")
 
 _HEADER = struct.Struct(">4sLL")
 _WORD = struct.Struct(">L")
@@ -39,7 +46,6 @@ _LONG = struct.Struct(">Q")
 _INDEX_MAGIC = b"\xfftOc\x00\x00\x00\x02"
 _HASH_BYTES = 20
 _CHUNK_BYTES = 1024**2
-_DELTA_HEADER_BYTES_MAX = 20
 _ENTRY_BYTES_MAX = 32
 """The header of an entry: its type and size, and the position of its source."""
 _PIECE_BYTES = 4096
@@ -127,26 +133,27 @@ def delta_sizes(head: bytes) -> tuple[int, int]:
 # ---------------------------------------------------------------- before git gets the pack
 
 
-def scan(pack: bytes, inflated_bytes_max: int) -> bool:
-    """Walks a small, complete pack. False if it cannot be read to its end: git will report why.
+def scan(pack: bytes, inflated_bytes_max: int) -> Parents | None:
+    """Walks a small, complete pack. ``None`` if it cannot be read to its end: git will report why. Else the commits in it that
+    are no deltas; they count only once git has found the pack good.
 
     Raises:
         PackRefused: it is readable so far, but too large when inflated.
     """
     try:
-        end = _scan(pack, inflated_bytes_max)
+        end, parents = _scan(pack, inflated_bytes_max)
     except (MalformedPack, zlib.error, struct.error):
-        return False
+        return None
     if end + _HASH_BYTES < len(pack):
         raise PackRefused("pack has junk at the end")
-    return end + _HASH_BYTES == len(pack)
+    return parents if end + _HASH_BYTES == len(pack) else None
 
 
-def _scan(pack: bytes, inflated_bytes_max: int) -> int:
+def _scan(pack: bytes, inflated_bytes_max: int) -> tuple[int, Parents]:
     magic, _version, count = _HEADER.unpack_from(pack)
     if magic != b"PACK":
         raise MalformedPack("no pack")
-    total, at = 0, _HEADER.size
+    total, at, parents = 0, _HEADER.size, dict[Oid, tuple[Oid, ...]]()
     for _ in range(count):
         entry = entry_at(pack, at)
         total += entry.size
@@ -158,7 +165,15 @@ def _scan(pack: bytes, inflated_bytes_max: int) -> int:
                 raise PackRefused(f"delta expands {source} bytes to {target}, which no honest pack does")
             total += target
             _bound(total, inflated_bytes_max)
-    return at
+        elif entry.kind is EntryKind.COMMIT and len(head) == entry.size and len(parents) < COMMITS_MAX:
+            parents |= _parents(head)
+    return at, parents
+
+
+def _parents(commit: bytes) -> Parents:
+    """As git reads them: the lines that follow the tree, and no others."""
+    oid, found = Oid(sha1(b"commit %d\0%b" % (len(commit), commit)).hexdigest()), _PARENTS.match(commit)
+    return {oid: tuple(map(Oid, found[1].decode().split()[1::2]))} if found else {}
 
 
 def _bound(total: int, most: int) -> None:
@@ -173,7 +188,7 @@ def _inflate(pack: bytes, entry: PackEntry) -> tuple[bytes, int]:
     while not stream.eof:
         out = stream.decompress(rest, _CHUNK_BYTES)
         rest = stream.unconsumed_tail
-        head = head or out[:_DELTA_HEADER_BYTES_MAX]
+        head = head or out
         size += len(out)
         if size > entry.size or (not out and not rest and not stream.eof):
             raise MalformedPack("bad zlib stream")
@@ -271,7 +286,7 @@ class Pack:
     """One pack with its index; a context manager. It reads the files instead of mapping them: if a mapped file is emptied, this
     process ends with SIGBUS. Every method raises ``MalformedPack`` for damaged data."""
 
-    def __init__(self, base: Path) -> None:
+    def __init__(self, base: str | Path) -> None:
         """``base`` is the path without ``.pack`` or ``.idx``."""
         self._base = base
         self._pack: int | None = None
@@ -288,10 +303,6 @@ class Pack:
 
     def __len__(self) -> int:
         return int(self._before[-1])
-
-    def oids(self) -> Iterator[Oid]:
-        names = _exactly(self._index, _NAMES_AT, len(self) * _HASH_BYTES)
-        return (Oid(names[at : at + _HASH_BYTES].hex()) for at in range(0, len(names), _HASH_BYTES))
 
     def offset(self, oid: Oid) -> int | None:
         """The object's offset in the pack, or ``None``."""
@@ -386,9 +397,9 @@ class Pack:
         self.close()
 
 
-def _open(base: Path, suffix: str) -> int:
+def _open(base: str | Path, suffix: str) -> int:
     try:
-        return os.open(base.with_name(base.name + suffix), os.O_RDONLY | os.O_CLOEXEC)
+        return os.open(f"{base}{suffix}", os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError as error:
         raise MalformedPack("a file of this pack is gone") from error
 

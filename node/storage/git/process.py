@@ -40,6 +40,9 @@ STDERR_BYTES_MAX = 16 * 1024
 END_GRACE_S = 2.0
 EXIT_LOOK_S = 0.002
 
+REASON_LENGTH_MAX = 600
+_PATH = re.compile(r"(?:'|\")?/[^\s'\"]*/([^\s/'\"]+)(?:'|\")?")
+
 VERSION_MIN = (2, 31)
 """Older versions do not know ``GIT_CONFIG_COUNT``. They would ignore every limit and safeguard that is set by configuration."""
 
@@ -78,7 +81,7 @@ class Git:
         self.home = home
         """Everybody's empty HOME, and a git directory without refs for processes that need only objects."""
         self._binary = found
-        self._limits = limits
+        self.limits = limits
         self.threads = threads
         self._environment = {
             "PATH": os.pathsep.join(dict.fromkeys((os.path.dirname(found), "/usr/bin", "/bin"))),
@@ -157,7 +160,7 @@ class Git:
             raise
 
     def _limit(self, pid: int) -> None:
-        limits = self._limits
+        limits = self.limits
         for what, soft, hard in (
             (resource.RLIMIT_DATA, limits.memory_bytes_max, limits.memory_bytes_max),
             (resource.RLIMIT_CPU, limits.cpu_s_max, limits.cpu_s_max + 1),
@@ -276,6 +279,13 @@ class GitProcess:
         self, kind: type[BaseException] | None, value: BaseException | None, trace: TracebackType | None
     ) -> None:
         await self.end()
+
+
+def git_words(errors: str) -> str:
+    """The lines with which git gave its reason, in one line, without paths of this machine."""
+    lines = [line.removeprefix("remote: ") for line in errors.splitlines()]
+    wanted = [line.partition(": ")[2] for line in lines if line.startswith(("error: ", "fatal: "))] or lines[-1:]
+    return _PATH.sub(r"\1", "; ".join(dict.fromkeys(line.strip() for line in wanted)))[:REASON_LENGTH_MAX]
 
 
 def _await_exit(pid: int, timeout_s: float) -> None:

@@ -1,7 +1,7 @@
 """``ports.ObjectStore`` on this node's disk: a thin layer over repositories, quarantine and stage.
 
     DATA_DIR/{owner}/{repo}.git     bare repositories that stock git reads        repositories.py, refs.py, multi_pack_index.py
-    DATA_DIR/.quarantine/{txn}/     packs being received and judged by git        quarantine.py, index_pack.py, ref_targets.py
+    DATA_DIR/.quarantine/{txn}/     packs being received and judged by git        quarantine.py, judge.py, index_pack.py
     DATA_DIR/.stage/{sha256}.pack   large packs of changes not yet applied        stage.py
     DATA_DIR/.trash/                deleted repositories, until they are removed
     DATA_DIR/.git-home/             the empty home and git directory of index-pack
@@ -28,7 +28,7 @@ from node.protocol.names import RepositoryName
 from node.protocol.register import Register
 from node.storage.git import verify
 from node.storage.git.blobs import read_blobs
-from node.storage.git.index_pack import Indexer
+from node.storage.git.index_pack import make_home
 from node.storage.git.multi_pack_index import NEW_PACKS
 from node.storage.git.process import Git, GitLimits
 from node.storage.git.quarantine import Intake, IntakeTurns, ReceivedObjects
@@ -58,8 +58,7 @@ class DiskObjects:
         self._git = Git(self._data_dir / HOME, limits, self._threads)
         self._repositories = Repositories(self._data_dir)
         self._stage = DiskStage(self._data_dir / STAGE, self._threads, self._spare_bytes)
-        self._indexer = Indexer(self._data_dir, self._git, limits, self._threads)
-        self._shared = IntakeTurns(self._git, self._indexer, self._stage, limits, self._threads, self._spare_bytes)
+        self._shared = IntakeTurns(self._data_dir / QUARANTINE, self._git, self._stage, self._spare_bytes)
 
     def path(self, name: str) -> Path:
         return self._repositories.path(name)
@@ -245,7 +244,7 @@ class DiskObjects:
         about to put it back."""
         for folder in (QUARANTINE, STAGE, TRASH):
             (self._data_dir / folder).mkdir(exist_ok=True)
-        Indexer.make_home(self._data_dir / HOME)
+        make_home(self._data_dir / HOME)
 
     def _spare_bytes(self) -> int:
         return self.free_bytes() - self._limits.free_bytes_min
@@ -286,7 +285,7 @@ class DiskObjects:
         """Ends downloads, warm processes and threads. Work that already runs in a thread is finished."""
         self._closed = True
         await self._stage.close()
-        await self._indexer.close()
+        await self._shared.judge.close()
         self._threads.close()
 
 

@@ -14,8 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from node.ports.errors import FetchBroke
-from node.storage.git.process import Git, GitProcess, Spawned
-from node.storage.git.quarantine import git_words
+from node.storage.git.process import Git, GitProcess, Spawned, git_words
 
 HELD_BYTES = 32 * 1024
 HELD_S = 1.0

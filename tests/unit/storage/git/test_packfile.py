@@ -31,8 +31,8 @@ def test_types_and_targets_are_those_that_git_says(base: Path) -> None:
     objects = [line.split() for line in said.out.splitlines()]
     assert sum(kind == "tag" and delta != "0" * 40 for _, kind, delta in objects) >= 2
     with Pack(base) as pack:
-        assert sorted(pack.oids()) == [oid for oid, _, _ in objects]
-        assert {oid: pack.kind(oid) for oid in pack.oids()} == {Oid(oid): EntryKind[kind.upper()] for oid, kind, _ in objects}
+        assert len(pack) == len(objects)
+        assert [pack.kind(Oid(oid)) for oid, _, _ in objects] == [EntryKind[kind.upper()] for _, kind, _ in objects]
         assert pack.kind(Oid("f" * 40)) is None
         for oid in (Oid(oid) for oid, kind, _ in objects if kind == "tag"):
             assert pack.tag_target(oid) == git("rev-parse", f"{oid}^{{commit}}", cwd=base.parent).out.strip()
@@ -41,7 +41,8 @@ def test_types_and_targets_are_those_that_git_says(base: Path) -> None:
 @pytest.mark.parametrize("suffix", [".idx", ".pack"])
 def test_a_file_emptied_while_it_is_read_is_damage_and_does_not_end_the_process(base: Path, suffix: str) -> None:
     with Pack(base) as pack:
-        oid = next(oid for oid in pack.oids() if pack.kind(oid) is EntryKind.TAG)
+        oid = Oid(git("rev-parse", "--tags", cwd=base.parent).out.split()[0])
+        assert pack.kind(oid) is EntryKind.TAG
         path = base.with_name(base.name + suffix)
         path.chmod(0o644)
         os.truncate(path, 0)

@@ -13,8 +13,7 @@ from dulwich.protocol import pkt_line
 
 from node.ports.errors import DiskRefused, FetchBroke, RepositoryAbsent, StorageError
 from node.storage.git import store as store_module
-from node.storage.git.process import Git, GitLimits, Spawned
-from node.storage.git.quarantine import git_words
+from node.storage.git.process import Git, GitLimits, Spawned, git_words
 from node.storage.git.store import DiskObjects
 from node.storage.git.upload_pack import HELD_BYTES, safe_protocol
 from node.storage.threads import Threads

@@ -4,7 +4,9 @@ import asyncio
 import os
 import resource
 import shutil
+import signal
 import struct
+import subprocess
 import zlib
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -53,6 +55,11 @@ async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
     await store.close()
 
 
+def oids_of(received: quarantine.ReceivedObjects) -> set[str]:
+    shown = subprocess.run(["git", "show-index"], input=received.inline[0].index, capture_output=True, check=True)
+    return set(shown.stdout.decode().split()[1::3])
+
+
 async def refusal(objects: DiskObjects, pack: bytes, shallow: tuple[Oid, ...] = ()) -> str:
     with pytest.raises(PackRefused) as refused:
         await receive(objects, pack, shallow=shallow)
@@ -66,7 +73,7 @@ async def test_a_small_pack_is_carried_inline_with_checksums_that_hold(objects: 
     async with await receive(objects, pack_of(*things)) as received:
         (pack,), (inline,) = received.packs, received.inline
         verify_small(pack, inline)
-        assert received.oids == frozenset(thing.oid for thing in things)
+        assert oids_of(received) == frozenset(thing.oid for thing in things)
     await objects.close()
     assert left_in_quarantine(objects) == []
 
@@ -176,7 +183,7 @@ async def test_links_into_the_repository_count_and_links_into_another_do_not(obj
     await pushed(objects, register, pack_of(*first), {MAIN: first[-1].oid}, "one")
     child = commit(first[1], first[-1])
     async with await receive(objects, pack_of(child)) as received:
-        assert received.oids == frozenset({child.oid})
+        assert oids_of(received) == frozenset({child.oid})
     with pytest.raises(PackRefused, match="did not receive expected object"):
         await objects.receive(type(NAME)("alice", "other"), TxnId("x"), pack_of(child))
 
@@ -199,8 +206,7 @@ async def test_a_thin_pack_is_completed_from_the_repository(objects: DiskObjects
     root = tree((b"100644", b"file", new))
     tip = commit(root, base[-1])
     async with await receive(objects, pack_of(root, tip, extra=[ref_delta(old, delta)])) as received:
-        assert received.oids is not None
-        assert {new.oid, old.oid} <= received.oids
+        assert {new.oid, old.oid} <= oids_of(received)
 
 
 async def test_a_delta_bomb_of_a_few_hundred_bytes_is_refused_before_git_sees_it(objects: DiskObjects) -> None:
@@ -409,11 +415,11 @@ async def test_a_warm_process_sees_what_was_applied_after_it_started(tmp_path: P
     assert waiting not in warm_processes(store)
     assert git("-C", store.path(str(NAME)), "fsck", "--strict", "--full").strip() == ""
     await store.close()
-    assert not waiting.folder.exists()
+    assert os.listdir(tmp_path / "data" / ".quarantine") == []
 
 
 async def test_a_warm_process_serves_any_repository_and_sees_only_that_one(tmp_path: Path) -> None:
-    """A link to another repository's objects is as missing as one to nowhere."""
+    """G1: a link to another repository's objects is as missing as one to nowhere."""
     store, other = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0)), RepositoryName("alice", "other")
     register = await created(store)
     await created(store, other)
@@ -441,7 +447,7 @@ async def test_a_warm_process_whose_folder_was_removed_is_not_used(tmp_path: Pat
     shutil.rmtree(waiting.folder)
     more = history(1, b"more\n", things[-1])
     await pushed(store, register, pack_of(*more), {MAIN: more[-1].oid}, "two")
-    assert not waiting.process.running
+    assert waiting._spawned.process.returncode is not None
     await store.close()
 
 
@@ -453,14 +459,15 @@ async def test_a_git_that_looked_for_objects_too_early_does_not_have_the_last_wo
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
-    told, point = list[str](), index_pack.point
+    told, point = list[str](), index_pack.IndexPack.point
 
-    def late(folder: Path, repository: Path) -> None:
-        told.append(folder.name)
-        if not folder.name.startswith(".warm-"):
-            point(folder, repository)
+    def late(process: index_pack.IndexPack, repository: Path) -> None:
+        """G2."""
+        told.append(Path(process.folder).name)
+        if not told[-1].startswith(".warm-"):
+            point(process, repository)
 
-    monkeypatch.setattr(index_pack, "point", late)
+    monkeypatch.setattr(index_pack.IndexPack, "point", late)
     more = history(1, b"more\n", things[-1])
     await pushed(store, register, pack_of(*more), {MAIN: more[-1].oid}, "two")
     assert [name.startswith(".warm-") for name in told] == [True, False]
@@ -503,10 +510,50 @@ async def test_a_warm_process_that_died_is_not_used(tmp_path: Path) -> None:
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
     (warm,) = warm_processes(store)
-    warm.process.spawned.process.kill()
+    warm._spawned.process.kill()
     await asyncio.sleep(0.2)
     more = history(1, b"more\n", things[-1])
     await pushed(store, register, pack_of(*more), {MAIN: more[-1].oid}, "two")
+    await store.close()
+
+
+async def test_the_commits_of_a_push_say_that_a_branch_goes_on(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+    *_, root, old = first = history()
+    await pushed(objects, await created(objects), pack_of(*first), {MAIN: old.oid}, "one")
+    child = commit(root, old)
+    grandchild = commit(root, child)
+    monkeypatch.delattr(quarantine, "descends")  # no process
+    async with await receive(objects, pack_of(child, grandchild)) as received:
+        assert await received.descends(old.oid, grandchild.oid) is True
+
+
+async def test_only_what_git_takes_for_a_parent_is_one(objects: DiskObjects) -> None:
+    *_, root, old = first = history()
+    await pushed(objects, await created(objects), pack_of(*first), {MAIN: old.oid}, "one")
+    line, honest = b"parent %b\n" % old.oid.encode(), commit(root, old)
+    in_message = commit(root, message=line)
+    in_header = Thing(1, commit(root).content.replace(b"\n\n", b"\n" + line + b"\n", 1))
+    file = blob(honest.content)
+    async with await receive(objects, pack_of(in_message, in_header, file)) as received:
+        for new in (in_message, in_header, file, honest):
+            assert not await received.descends(old.oid, new.oid)
+        for new in (file, honest):
+            assert (await received.examine([RefUpdate(MAIN, old.oid, new.oid)]))[0] == ()
+
+
+@pytest.mark.parametrize("cancelled", [False, True])
+async def test_a_git_that_hangs_on_a_small_pack_is_ended(tmp_path: Path, cancelled: bool) -> None:
+    store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
+    await (await receive(store, pack_of(*history()))).discard()
+    await _until_warm(store)
+    (waiting,) = warm_processes(store)
+    waiting._spawned.process.send_signal(signal.SIGSTOP)
+    waiting.timeout_s = 3600 if cancelled else 0.2
+    with pytest.raises(TimeoutError if cancelled else PackRefused):
+        async with asyncio.timeout(0.2 if cancelled else 3600):
+            await receive(store, pack_of(*history()))
+    assert waiting._spawned.process.returncode is not None
+    assert os.listdir(tmp_path / "data" / ".quarantine") == []
     await store.close()
 
 
