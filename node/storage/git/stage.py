@@ -34,10 +34,14 @@ from node.storage.git.repositories import holds
 from node.storage.threads import Threads, outlast
 
 MEMORY_BYTES_MAX = 64 * 1024**2
+HASHED_HERE_BYTES_MAX = 8 * 1024
+"""Hashing this much costs the loop less than handing it to a thread."""
 PENDING_S = 120.0
 """A small pack that is unclaimed for this long is in the journal, or was never needed. It may make room for others."""
 
 CONDEMNED_S = 60.0
+REAP_S = 1.0
+"""Packs that become due within this time are removed together."""
 UNCLAIMED_S = 2 * 3600.0
 """Twice as long as a peer may take to download a pack (``node.replica.distribute``); counted from the last request for it."""
 WRITE_BYTES = 1024**2
@@ -82,10 +86,14 @@ class SmallPacks:
         return held.inline if held else None
 
     def release(self, sha256: Digest) -> None:
-        """The pack is no longer needed. It stays until its memory is needed."""
+        """The pack is no longer needed. It stays until its memory is needed, or ``drop_released``."""
         if sha256 in self._held:
             self._held[sha256].released = True
             self._held.move_to_end(sha256, last=False)
+
+    def drop_released(self, sha256: Digest) -> None:
+        if (held := self._held.get(sha256)) and held.released:
+            self._drop(sha256)
 
     def _make_room(self, size: int) -> None:
         expired = self._now() - PENDING_S
@@ -148,18 +156,13 @@ class DiskStage:
         for sha256 in sha256s:
             self._holders.setdefault(Digest(sha256), set()).add("journal")
 
-    async def release(self, *changes: Change) -> None:
+    def release(self, *changes: Change) -> None:
         """These changes are applied, or can never be."""
         at = time.monotonic() + CONDEMNED_S
         for change, pack in ((each, pack) for each in changes for pack in each.packs):
             if self._strike(change, pack.sha256):
                 self._condemned[pack.sha256] = min(at, self._condemned.get(pack.sha256, at))
                 self.small.release(pack.sha256)
-        if due := self._due():
-            try:
-                await self._threads.run(self._unlink, due)
-            finally:
-                self._dying.difference_update(due)
         self._schedule()
 
     def _strike(self, change: Change, sha256: Digest) -> bool:
@@ -176,13 +179,14 @@ class DiskStage:
         due = [sha256 for sha256, at in self._condemned.items() if at < now]
         for sha256 in due:
             del self._condemned[sha256]
+            self.small.drop_released(sha256)
         self._dying.update(due)
         return due
 
     def _schedule(self) -> None:
-        """Sets a timer, so that an idle node removes condemned packs too."""
+        """Sets the timer that removes condemned packs. A pack that is condemned later is not due before it fires."""
         if self._condemned and self._reaper is None:
-            delay_s = max(min(self._condemned.values()) - time.monotonic(), 1.0)
+            delay_s = max(min(min(self._condemned.values()) - time.monotonic(), CONDEMNED_S), REAP_S)
             self._reaper = asyncio.get_running_loop().call_later(delay_s, self._reap)
 
     def _reap(self) -> None:
@@ -196,14 +200,17 @@ class DiskStage:
     def _unlink(self, sha256s: Iterable[str]) -> None:
         for sha256 in sha256s:
             for suffix in (".idx", ".pack", ".pack.part", ".idx.part"):
-                (self.folder / f"{sha256}{suffix}").unlink(missing_ok=True)
+                if os.path.lexists(path := f"{self.folder}/{sha256}{suffix}"):  # most were small, and never files
+                    Path(path).unlink(missing_ok=True)
 
     # ------------------------------------------------------------ small packs
 
     async def add_small(self, packs: list[tuple[PackRef, InlinePack]]) -> None:
         """Raises ``PackRefused`` if a checksum is wrong, ``Busy`` if there is no room."""
-        if packs:
+        if sum(len(inline.pack) + len(inline.index) for _, inline in packs) > HASHED_HERE_BYTES_MAX:
             await self._threads.run(_verify_all, packs)
+        else:
+            _verify_all(packs)
         self.small.add(inline for _, inline in packs)
         for pack, _ in packs:
             self._condemned.pop(pack.sha256, None)

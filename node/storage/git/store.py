@@ -119,7 +119,7 @@ class DiskObjects:
         await self._stage.download(pack, read)
 
     async def discard(self, change: Change) -> None:
-        await self._stage.release(change)
+        self._stage.release(change)
 
     # ------------------------------------------------------------ repositories
 
@@ -128,7 +128,7 @@ class DiskObjects:
         small = {inline.sha256: inline for inline in (*self.inline(named), *packs)}
         sources = Sources(small, self._stage.folder)
         await self._threads.finish(self._repositories.apply, changes, after, sources)
-        await self._stage.release(*changes)
+        self._stage.release(*changes)
         if changes[-1].kind is ChangeKind.DELETE:
             self._threads.submit(self._repositories.empty_trash)
 

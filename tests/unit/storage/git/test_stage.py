@@ -259,6 +259,7 @@ async def test_discard_spares_what_another_change_needs(
 ) -> None:
     """A push tried again is a new change with the same packs (C6)."""
     monkeypatch.setattr(stage_module, "CONDEMNED_S", -1.0)
+    monkeypatch.setattr(stage_module, "REAP_S", 0.0)
     value = await created(objects)
     pack, holder = await large(source)
     await objects.stage_downloaded(pack, holder.read)
@@ -266,9 +267,24 @@ async def test_discard_spares_what_another_change_needs(
     assert await objects.missing(first) == ()
     assert await objects.missing(again) == ()
     await objects.discard(first)
+    await asyncio.sleep(0.01)
     assert await objects.missing(again) == ()
     await objects.discard(again)
+    await asyncio.sleep(0.01)
     assert await objects.missing(again) == (pack,)
+
+
+async def test_a_small_pack_leaves_memory_a_while_after_its_change(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+    """[they stayed until they were 64 MiB]"""
+    monkeypatch.setattr(stage_module, "CONDEMNED_S", -1.0)
+    monkeypatch.setattr(stage_module, "REAP_S", 0.0)
+    value = await created(objects)
+    async with await receive(objects, pack_of(*history())) as received:
+        await objects.stage_inline(zip(received.packs, received.inline, strict=True))
+    await objects.discard(moved(value, {}, received.packs))
+    assert objects.inline(received.packs)
+    await asyncio.sleep(0.01)
+    assert not objects.inline(received.packs)
 
 
 async def test_a_discarded_pack_can_be_claimed_again_for_a_while(objects: DiskObjects, source: DiskObjects) -> None:
