@@ -61,8 +61,8 @@ test-crash: setup ## a crash at every step, and power cuts (root); CUTS=500 SEED
 	$(PY) -m tests.crash.steps --workers 2
 	if [ "$$(id -u)" = 0 ]; then $(PY) -m tests.crash.powercut --cuts $(or $(CUTS),500) --seed $(or $(SEED),1); fi
 
-bench: setup ## wall time of a small push, as a ratio to git http-backend
-	$(PY) bench/push.py
+bench: setup ## pushes and clones against git http-backend, as one table; needs nginx and fcgiwrap
+	$(PY) -m bench.compare
 
 setup: system .venv/.installed ## git, rabbitmq-server if permitted, .venv with locked dependencies
 

@@ -35,11 +35,14 @@ AT_MOST = {
     "decision_p99_us": 50.0,
     "push_ratio": 1.02,
     "push_checked_more_ms": 5.0,
+    "push_unasked_ratio": 1.02,
+    "push_unasked_checked_more_ms": 5.0,
     "ls_remote_more_ms": 10.0,
+    "last_served_p99_ms": 100.0,
     "refused_p99_ms": 100.0,
     "clone_tls_ratio": 1.5,
 }
-"""Of the last five each is against an open cluster, or one without TLS."""
+"""Ratios and differences are against an open cluster, or one without TLS."""
 
 
 def main() -> int:
@@ -58,7 +61,7 @@ def main() -> int:
     if options.json:
         sys.stdout.write(json.dumps(result) + "\n")
     else:
-        sys.stdout.writelines(f"{what:22}{value:8.2f}   at most {AT_MOST[what]:g}\n" for what, value in result.items())
+        sys.stdout.writelines(f"{what:30}{value:8.2f}   at most {AT_MOST[what]:g}\n" for what, value in result.items())
     return int(any(value > AT_MOST[what] for what, value in result.items()))
 
 

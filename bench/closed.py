@@ -18,7 +18,7 @@ from unittest.mock import patch
 import msgspec
 
 from bench.lab import Lab, lab, spread, wait
-from bench.push import git
+from bench.stock_git import git
 from node.access.records import User
 from node.access.tokens import Token, new_secret, sha256_of
 from node.command.client import NodeSilent, get, request
@@ -45,11 +45,17 @@ def clients(folder: Path) -> dict[str, float]:
         free = pairs(sides, lambda side: side.push("refs/heads/topic"))
         checked = pairs(sides, lambda side: side.push("refs/heads/main"))
         listed = pairs(sides, Side.list_refs)
-        refused_ms = revocations(closed, secrets)
+        sides[1].send_unasked(secrets[PUSHER, 0])
+        unasked = pairs(sides, lambda side: side.push("refs/heads/topic"))
+        unasked_checked = pairs(sides, lambda side: side.push("refs/heads/main"))
+        served_ms, refused_ms = zip(*revocations(closed, secrets), strict=True)
     return {
         "push_ratio": median(theirs / mine for mine, theirs in free),
         "push_checked_more_ms": 1000 * median(theirs - mine for mine, theirs in checked),
+        "push_unasked_ratio": median(theirs / mine for mine, theirs in unasked),
+        "push_unasked_checked_more_ms": 1000 * median(theirs - mine for mine, theirs in unasked_checked),
         "ls_remote_more_ms": 1000 * median(theirs - mine for mine, theirs in listed),
+        "last_served_p99_ms": spread(served_ms)["p99"],
         "refused_p99_ms": spread(refused_ms)["p99"],
     }
 
@@ -88,6 +94,10 @@ class Side:
         self.push("refs/heads/main")
         self.push("refs/heads/topic")
 
+    def send_unasked(self, secret: str) -> None:
+        """From now on git is not refused first, and starts no credential helper."""
+        (self._home / ".gitconfig").write_text(f"[http]\n\textraHeader = Authorization: Bearer {secret}\n")
+
     def push(self, ref: str) -> float:
         """Seconds, for one small commit."""
         git(self._home, self._work, "commit", "--quiet", "--allow-empty", "--message", "more")
@@ -111,13 +121,16 @@ def pairs(sides: Sequence[Side], take: Callable[[Side], float]) -> list[tuple[fl
     return found[1:]
 
 
-def revocations(closed: Lab, secrets: dict[tuple[str, int], str]) -> list[float]:
-    """Milliseconds from each answer until the last node has refused the token."""
+def revocations(closed: Lab, secrets: dict[tuple[str, int], str]) -> list[tuple[float, float]]:
+    """Milliseconds from each answer until (the token was served for the last time, the last node's refusal has arrived). A
+    refusal waits for a question to a majority, and a node sends ten of them a second at most."""
 
-    def refused(url: str, secret: str) -> float:
+    def refused(url: str, secret: str) -> tuple[float, float]:
+        served_at = 0.0
         while get_as(url, secret) == 200:
+            served_at = time.perf_counter()
             time.sleep(0.005)  # who asks without a pause takes the nodes' processor time
-        return time.perf_counter()
+        return served_at, time.perf_counter()
 
     times, urls = [], [node.url for node in closed.nodes]
     with ThreadPoolExecutor(len(urls)) as pool:
@@ -126,8 +139,8 @@ def revocations(closed: Lab, secrets: dict[tuple[str, int], str]) -> list[float]
             answer = request(urls[number % len(urls)], "PATCH", "/access", body=patched)
             answered = time.perf_counter()
             assert answer.ok, answer
-            ends = pool.map(refused, urls, [secrets[name, token]] * len(urls))
-            times.append(1000 * (max(ends) - answered))
+            served, ends = zip(*pool.map(refused, urls, [secrets[name, token]] * len(urls)), strict=True)
+            times.append((1000 * (max(*served, answered) - answered), 1000 * (max(ends) - answered)))
     return times
 
 

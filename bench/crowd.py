@@ -1,6 +1,6 @@
 """Many clones at once, as a CI system starts them: from a cluster, and from ``git http-backend`` on the same machine.
 
-Both hold the same repository, and rounds alternate. All clones of a round are started together, at nice 19, since a build farm
+Both hold the same repository, and rounds alternate. All clones of a round are started together, at low priority: a build farm
 has processors of its own, and one more client asks for the same and does not read it. In one last round of each side small
 pushes go to another repository there, one after the other. Printed: failed clones, wall times and their ratio, the processor
 time of each side's servers, the time of a small push alone and in a crowd, and how many ``git upload-pack`` the nodes started.
@@ -15,6 +15,7 @@ between them, for every clone that it serves.
 import argparse
 import os
 import shutil
+import signal
 import socket
 import statistics
 import subprocess
@@ -30,14 +31,28 @@ from urllib.parse import urlsplit
 import psutil
 
 from api.git.pkt import pkt
+from bench.backend import http_backend
 from bench.lab import lab, machine, tell
-from bench.push import git, http_backend
+from bench.stock_git import git
 from node.command.local import processes
 from node.command.selfcheck import git_environment
 
 CLONE_S = 900
+PAUSE_S = 0.3
+"""Between small pushes: without it they would starve the clones."""
 ALONE = 20
 """Small pushes before the first round."""
+
+FARM = """
+[ -w /proc/self/autogroup ] && echo 19 >/proc/self/autogroup
+for url; do
+    n=$((n + 1))
+    { nice -n 19 git clone --quiet --branch grown "$url" $n 2>$n.failed && rm $n.failed; } &
+done
+wait
+"""
+"""Runs in a session of its own. Linux shares processors between sessions first, and ``nice`` counts only within one. In this
+process's session 200 clones would outweigh the ``git push`` that is timed three to one, whatever the server does."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,16 +93,18 @@ def main() -> int:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gitquorum-crowd-")))
         count = stack.enter_context(counted(folder))
         cluster = stack.enter_context(lab(options.broker))
-        backend, server = stack.enter_context(http_backend(folder))
+        server = stack.enter_context(http_backend(folder / "backend", options.clones + 4))
+        backend = server.create("bench/crowd")
         name = cluster.create("bench/crowd")
         nodes = [f"{node.url}/{name}.git" for node in cluster.nodes[: options.through]]
         for url in (nodes[0], backend):
             fill(folder, options.repository, url, options.pushes)
         pusher = Pusher(folder, "ours", f"{cluster.nodes[-1].url}/{cluster.create('bench/small')}.git")
-        other = Pusher(folder, "theirs", another(folder, backend))
+        other = Pusher(folder, "theirs", server.create("bench/small"))
         alone_ms = pusher.alone(), other.alone()
         members = [found for node in cluster.nodes if (found := processes.running(node))]
-        servers = [child for child in psutil.Process().children() if child not in members]
+        others = [child for child in psutil.Process().children() if child not in members]
+        servers = [*others, *(worker for each in others for worker in each.children())]
         ours, theirs, started = list[Crowd](), list[Crowd](), list[int]()
         for number in range(options.rounds):
             for side in ("ours", "theirs") if number % 2 else ("theirs", "ours"):
@@ -111,7 +128,6 @@ def main() -> int:
         "clones": options.clones,
         "through": options.through,
         "pushes": options.pushes,
-        "web_server": server,
         "ratio": round(ratio, 3),
         "served_ratio": round(served, 3),
         "failed": failed,
@@ -124,20 +140,12 @@ def main() -> int:
     }
     sentence = (
         f"{options.clones} clones at once through {options.through} nodes, and one that does not read: {failed} failed, "
-        f"{ratio:.2f} of git http-backend's time and {served:.2f} of its processor time ({server}), "
+        f"{ratio:.2f} of git http-backend's time and {served:.2f} of its processor time, "
         f"{started} upload-packs a round; a small push takes {push_ms['alone']} ms alone, {push_ms['meanwhile']} ms meanwhile "
         f"({backend_push_ms['alone']} and {backend_push_ms['meanwhile']} ms to git http-backend)"
     )
     tell(result, options.json, sentence)
     return bool(failed)
-
-
-def another(folder: Path, backend: str) -> str:
-    """URL of one more empty repository beside that of ``http_backend``."""
-    repository = folder / "backend" / "bench" / "small.git"
-    git(folder, folder, "init", "--quiet", "--bare", str(repository))
-    git(folder, repository, "config", "http.receivepack", "true")
-    return backend.replace("push.git", repository.name)
 
 
 def fill(folder: Path, repository: Path, url: str, pushes: int) -> None:
@@ -147,7 +155,16 @@ def fill(folder: Path, repository: Path, url: str, pushes: int) -> None:
     ).stdout.split()
     for number in range(1, pushes):
         git(folder, repository, "push", "--quiet", url, f"{commits[len(commits) * number // pushes]}:refs/heads/grown")
-    git(folder, repository, "push", "--quiet", url, "refs/heads/*:refs/heads/*", "refs/tags/*:refs/tags/*")
+    git(
+        folder,
+        repository,
+        "push",
+        "--quiet",
+        url,
+        "HEAD:refs/heads/grown",
+        "refs/heads/*:refs/heads/*",
+        "refs/tags/*:refs/tags/*",
+    )
 
 
 def crowd(
@@ -158,25 +175,20 @@ def crowd(
     target.mkdir()
     busy = sum(sum(server.cpu_times()[:4]) for server in servers)
     began = time.perf_counter()
-    started = [
-        subprocess.Popen(
-            ["nice", "-n", "19", "git", "clone", "--quiet", urls[number % len(urls)], str(target / str(number))],
-            env=git_environment(folder),
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
-        for number in range(clones)
-    ]
-    pushes = []
-    while pusher is not None and any(clone.poll() is None for clone in started):
-        pushes.append(pusher.push())
-    said = [clone.communicate(timeout=CLONE_S)[1] for clone in started]
+    command, pushes = ["sh", "-c", FARM, "farm", *(urls[number % len(urls)] for number in range(clones))], []
+    with subprocess.Popen(command, cwd=target, env=git_environment(folder), start_new_session=True) as farm:
+        try:
+            while pusher is not None and farm.poll() is None and time.perf_counter() < began + CLONE_S:
+                pushes.append(pusher.push())
+                time.sleep(PAUSE_S)
+            farm.wait(CLONE_S)
+        finally:
+            if farm.poll() is None:
+                os.killpg(farm.pid, signal.SIGKILL)
     seconds = time.perf_counter() - began
     busy = sum(sum(server.cpu_times()[:4]) for server in servers) - busy
+    failed = tuple(file.read_text() for file in target.glob("*.failed"))
     shutil.rmtree(target)
-    failed = tuple(words for clone, words in zip(started, said, strict=True) if clone.returncode)
     return Crowd(round(seconds, 2), failed, round(busy, 2), tuple(round(each, 1) for each in pushes))
 
 

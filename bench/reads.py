@@ -4,7 +4,7 @@ One cluster of three on this machine; each round runs both kinds, in turn first.
 each kind, the median of the differences of pairs, and their quartiles. The same for one bare ``GET /repos/…`` over a kept
 connection, where no process is started and the question's own cost shows.
 
-    .venv/bin/python bench/reads.py --rounds 200
+    .venv/bin/python -m bench.reads --rounds 200
 """
 
 import argparse
@@ -19,10 +19,10 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parent))
-
-from push import cluster, git, prepare, run
-
+from bench.cases import Branch
+from bench.lab import lab
+from bench.stock_git import run
+from bench.wire import Remote
 from node.command.selfcheck import git_environment
 
 LOCAL = "X-Gitquorum-Consistency: local"
@@ -33,10 +33,14 @@ def main() -> int:
     options = _options()
     with tempfile.TemporaryDirectory(prefix="gitquorum-bench-") as name:
         folder = Path(name)
-        with cluster(folder, options.broker) as (url, broker):
-            side = prepare(folder, "reads", url, 5)
-            git(folder, side.work, "push", "--quiet", "origin", "refs/bench/5:refs/heads/main")
-            result: dict[str, object] = {"broker": broker, "rounds": options.rounds, "load_1m": round(os.getloadavg()[0], 1)}
+        with lab(options.broker) as cluster:
+            url = f"{cluster.node(1).url}/{cluster.create('bench/push')}.git"
+            Branch(Remote(url, {})).next_push()()
+            result: dict[str, object] = {
+                "broker": options.broker,
+                "rounds": options.rounds,
+                "load_1m": round(os.getloadavg()[0], 1),
+            }
             for protocol in (2, 0):
                 result[f"ls_remote_v{protocol}"] = compare(
                     lambda header, protocol=protocol: ls_remote(folder, url, header, protocol), options.rounds

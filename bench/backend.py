@@ -1,0 +1,96 @@
+"""The ordinary server that gitquorum is compared with: ``git http-backend`` behind nginx and fcgiwrap, with git's defaults."""
+
+import os
+import shutil
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from bench.lab import wait
+from bench.stock_git import git
+from node.command.local.sockets import connects, free_ports
+from node.command.selfcheck import git_environment
+
+NGINX = """
+{user}
+daemon off;
+pid nginx.pid;
+events {{ worker_connections 1024; }}
+http {{
+  access_log off;
+  client_body_temp_path tmp; fastcgi_temp_path tmp; proxy_temp_path tmp; scgi_temp_path tmp; uwsgi_temp_path tmp;
+  server {{
+    listen 127.0.0.1:{port};
+    client_max_body_size 0;
+    location / {{
+      fastcgi_pass unix:{root}/socket;
+      fastcgi_read_timeout 900;
+      send_timeout 900;
+      fastcgi_param SCRIPT_FILENAME {programs}/git-http-backend;
+      fastcgi_param GIT_PROJECT_ROOT {root};
+      fastcgi_param GIT_HTTP_EXPORT_ALL 1;
+      fastcgi_param GIT_PROTOCOL $http_git_protocol;
+      fastcgi_param REMOTE_USER bench;
+      fastcgi_param PATH_INFO $uri;
+      fastcgi_param QUERY_STRING $query_string;
+      fastcgi_param REQUEST_METHOD $request_method;
+      fastcgi_param CONTENT_TYPE $content_type;
+      fastcgi_param CONTENT_LENGTH $content_length;
+    }}
+  }}
+}}
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Backend:
+    """It asks for no credential."""
+
+    root: Path
+    url: str
+
+    def create(self, name: str) -> str:
+        """Returns the URL of the new repository."""
+        git(self.root, self.root, "init", "--quiet", "--bare", "--initial-branch=main", f"{name}.git")
+        return f"{self.url}/{name}.git"
+
+    def create_mirrored(self, name: str) -> str:
+        """The same, with a hook that pushes to two more repositories, side by side, before the client gets its answer."""
+        pushes = "".join(f"git push --quiet {self.create(f'{name}-{copy}')} $refs &\n" for copy in ("second", "third"))
+        url, hook = self.create(name), self.root / f"{name}.git/hooks/post-receive"
+        hook.write_text(f'#!/bin/sh\nwhile read old new ref; do refs="$refs +$new:$ref"; done\n{pushes}wait\n')
+        hook.chmod(0o755)
+        return url
+
+
+@contextmanager
+def http_backend(root: Path, workers: int) -> Iterator[Backend]:
+    """``workers``: how many requests it serves at once. ``root`` is made."""
+    root.mkdir()
+    (port,) = free_ports(1)
+    programs = subprocess.run(["git", "--exec-path"], check=True, capture_output=True, text=True).stdout.strip()
+    user = "user root;" if os.geteuid() == 0 else ""
+    (root / "nginx.conf").write_text(NGINX.format(user=user, port=port, root=root, programs=programs))
+    (root / ".gitconfig").write_text("[uploadpack]\n\tallowFilter = true\n")
+    with (
+        _running(root, "fcgiwrap", "-c", str(workers), "-s", f"unix:{root}/socket"),
+        _running(root, "nginx", "-p", str(root), "-c", "nginx.conf", "-e", "stderr"),
+    ):
+        wait(lambda: (root / "socket").exists() and connects("127.0.0.1", port), 10, "nginx and fcgiwrap listen")
+        yield Backend(root, f"http://127.0.0.1:{port}")
+
+
+@contextmanager
+def _running(home: Path, name: str, *arguments: str) -> Iterator[None]:
+    """In a session of its own, as a node is."""
+    binary = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin")
+    if binary is None:
+        raise SystemExit(f"{name} is missing; on Debian or Ubuntu run: sudo apt-get install nginx-light fcgiwrap")
+    with subprocess.Popen([binary, *arguments], env=git_environment(home), start_new_session=True) as process:
+        try:
+            yield
+        finally:
+            os.killpg(process.pid, signal.SIGKILL)

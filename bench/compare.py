@@ -1,0 +1,117 @@
+"""gitquorum against one ``git http-backend``, in interleaved rounds on this machine. Prints one table.
+
+Clusters have three nodes, access rights and their default settings. Each figure is the median of the rounds' ratios of time:
+below 1 is faster than ``git http-backend``. A whole run needs 15 GB of temporary space.
+
+    make bench
+    .venv/bin/python -m bench.compare --only push --servers direct --rounds 30 --json
+"""
+
+import argparse
+import json
+import random
+import sys
+import tempfile
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from statistics import median
+
+from bench.backend import http_backend
+from bench.cases import PUSHERS, WRITES, Case, Server, reads
+from bench.lab import lab, machine
+from bench.stock_git import git
+from node.command.client import request
+
+PLAIN, MIRRORED, DEGRADED = "http-backend", "mirrored", "one-dead"
+BROKERS = {"rabbitmq": "local", "direct": "direct", DEGRADED: "local"}
+
+LATER_S = 1.2
+"""A node syncs a second after a push. After long work the next server waits for that, and does not pay for it."""
+LONG_S = 0.3
+
+
+def main() -> int:
+    options = _options()
+    result = {}
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gitquorum-bench-")))
+        cases = {name: case for name, case in (WRITES | reads(folder / "source")).items() if options.only in name}
+        git(folder, folder, "clone", "--quiet", "--bare", str(options.repository.resolve()), "source")
+        backend = stack.enter_context(http_backend(folder / "backend", 4 * PUSHERS))
+        servers = {PLAIN: Server(backend.create, {}, folder)}
+        for name in options.servers:
+            mirrored = Server(backend.create_mirrored, {}, folder)
+            servers[name] = mirrored if name == MIRRORED else stack.enter_context(cluster(folder, name))
+        table = sys.stderr if options.json else sys.stdout
+        table.write(f"{'':36}{''.join(f'{name:>14}' for name in servers)}\n")
+        for name, case in cases.items():
+            writes = name in WRITES
+            asked = {label: server for label, server in servers.items() if writes or label != MIRRORED}
+            times = result[name] = measure(case, asked, options.rounds, LATER_S if writes else 0.0)
+            table.write(f"{name:36}{''.join(f'{_cell(times, label):>14}' for label in servers)}\n")
+            table.flush()
+    if options.json:
+        sys.stdout.write(json.dumps({"seconds": result, **machine()}, indent=1) + "\n")
+    return 0
+
+
+def measure(case: Case, servers: Mapping[str, Server], rounds: int, later_s: float) -> dict[str, list[float]]:
+    """Seconds of each round, by server. Their order is drawn for each round. One round before the first is not counted."""
+    works = {name: case(server) for name, server in servers.items()}
+    times: dict[str, list[float]] = {name: [] for name in servers}
+    for _ in range(1 + rounds):
+        for name in random.sample(list(servers), len(servers)):
+            work = next(works[name])
+            began = time.perf_counter()
+            work()
+            times[name].append(time.perf_counter() - began)
+            if name in BROKERS and times[name][-1] > LONG_S:
+                time.sleep(later_s)
+    return {name: seconds[1:] for name, seconds in times.items()}
+
+
+@contextmanager
+def cluster(folder: Path, name: str) -> Iterator[Server]:
+    """Clients ask node 1, with the token of the account ``bench``."""
+    with lab(BROKERS[name], access="tokens") as made:
+        url = made.node(1).url
+        assert request(url, "PATCH", "/access", body={"bench": {"kind": "user"}}).ok
+        token = request(url, "POST", "/tokens", body={"for": "bench", "name": "bench", "may": "all"}).body["token"]
+        headers = {"Authorization": f"Bearer {token}"}
+        if name == DEGRADED:
+            made.kill(3)
+
+        def create(repository: str) -> str:
+            answer = request(url, "POST", "/repos", body={"repo_id": repository}, headers=headers, unknown=True)
+            assert answer.status == 201, answer
+            return f"{url}/{repository}.git"
+
+        yield Server(create, headers, folder)
+
+
+def _cell(times: Mapping[str, list[float]], name: str) -> str:
+    if name == PLAIN:
+        return f"{1000 * median(times[PLAIN]):,.1f} ms"
+    return f"{median(own / plain for own, plain in zip(times[name], times[PLAIN], strict=True)):.2f}" if name in times else "-"
+
+
+def _options() -> argparse.Namespace:
+    names, cases = [MIRRORED, *BROKERS], [*WRITES, *reads(Path())]
+    parser = argparse.ArgumentParser(prog="python -m bench.compare", description="gitquorum against git http-backend.")
+    parser.add_argument("--rounds", type=int, default=15)
+    parser.add_argument("--only", default="", metavar="WORDS", help="the cases with these words in their name")
+    parser.add_argument("--servers", nargs="+", choices=names, default=names)
+    parser.add_argument("--repository", type=Path, default=Path(__file__).parents[1], help="the big one: a folder or a bundle")
+    parser.add_argument("--json", action="store_true", help="the seconds of every round; the table goes to stderr")
+    options = parser.parse_args()
+    if not any(options.only in name for name in cases):
+        parser.error(f"no case has {options.only!r} in its name; there are: {'; '.join(cases)}")
+    if options.rounds < 1:
+        parser.error("--rounds is 1 or more")
+    return options
+
+
+if __name__ == "__main__":
+    sys.exit(main())

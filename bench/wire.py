@@ -1,0 +1,51 @@
+"""The requests of ``git push`` and ``git ls-remote`` without git's processes, so that their time is the server's."""
+
+from collections.abc import Mapping, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from http.client import HTTPConnection
+from urllib.parse import urlsplit
+
+from api.git.pkt import FLUSH_PKT, pkt
+from node.command.drill.push import CAPABILITIES, Fate, meaning
+
+TIMEOUT_S = 120
+
+
+@dataclass(frozen=True, slots=True)
+class Remote:
+    """A repository on a server. Each operation is two requests on a new connection, and raises unless it succeeds."""
+
+    url: str
+    headers: Mapping[str, str]
+
+    @property
+    def git_options(self) -> list[str]:
+        """For stock git, which then sends the token unasked too."""
+        return [word for name, value in self.headers.items() for word in ("-c", f"http.extraHeader={name}: {value}")]
+
+    def push(self, refs: Sequence[str], old: str, new: str, pack: bytes) -> None:
+        first, *others = (f"{old} {new} {ref}" for ref in refs)
+        commands = b"".join(pkt(line.encode()) for line in (f"{first}\0{CAPABILITIES}", *others))
+        fate, said = meaning(self._ask("git-receive-pack", commands + FLUSH_PKT + pack, self.headers))
+        assert fate is Fate.ACKNOWLEDGED, f"{self.url}: {said}"
+
+    def count_tags(self) -> int:
+        question = pkt(b"command=ls-refs\n") + b"0001" + pkt(b"peel\n") + pkt(b"symrefs\n") + FLUSH_PKT
+        return self._ask("git-upload-pack", question, {**self.headers, "Git-Protocol": "version=2"}).count(b" refs/tags/")
+
+    def _ask(self, service: str, body: bytes, headers: Mapping[str, str]) -> bytes:
+        parts = urlsplit(self.url)
+        with closing(HTTPConnection(parts.netloc, timeout=TIMEOUT_S)) as connection:
+            connection.request("GET", f"{parts.path}/info/refs?service={service}", headers=dict(headers))
+            _answer(connection)
+            kind = {"Content-Type": f"application/x-{service}-request"}
+            connection.request("POST", f"{parts.path}/{service}", body, {**headers, **kind})
+            return _answer(connection)
+
+
+def _answer(connection: HTTPConnection) -> bytes:
+    answer = connection.getresponse()
+    body = answer.read()
+    assert answer.status == 200, (answer.status, body[:300])
+    return body
