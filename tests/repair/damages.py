@@ -31,6 +31,8 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
+from bench.cases import Branch
+from bench.wire import Remote
 from node.command.client import request
 from tests.cluster.harness import NODES, Cluster, Work, git, wait
 
@@ -129,6 +131,13 @@ class Damages:
                 work.git("push", "--quiet", self.cluster.url(1 + number % 3, name), "HEAD:refs/heads/main")
         for name in self.names:
             self.cluster.agree(name, timeout_s=60)
+
+    def age(self, pushes: int) -> None:
+        """Gives each small repository so many packs more."""
+        for name in self.names[-2:]:
+            branch = Branch(Remote(self.cluster.url(VICTIM, name), {}), "old")
+            for _ in range(pushes):
+                branch.next_push()()
 
     def _add(self, label: str, work: Work) -> str:
         name = self.cluster.create(VICTIM, label)
@@ -310,6 +319,7 @@ def run(
     clients: int = CLIENTS,
     keep_log: Path | None = None,
     only: str = "",
+    pushes: int = 0,
 ) -> dict[str, Any]:
     """Returns the summary; ``wrong`` is what the nodes and git found afterwards."""
     began = time.monotonic()
@@ -318,6 +328,7 @@ def run(
     threads = [threading.Thread(target=damages.client, args=(number,)) for number in range(clients)]
     try:
         damages.prepare()
+        damages.age(pushes)
         damages._reports = []
         for thread in threads:
             thread.start()
@@ -360,12 +371,13 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--clients", type=int, default=CLIENTS)
     parser.add_argument("--only", default="", help="damages whose kind has these words in it, such as 'folder of'")
+    parser.add_argument("--pushes", type=int, default=0, help="so many pushes into each small repository first")
     parser.add_argument("--log", type=Path, help="where the log of the damaged node is kept")
     given = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # which ends the nodes
     with tempfile.TemporaryDirectory(prefix="damages-") as folder:
         say = lambda line: print(line, file=sys.stderr, flush=True)  # noqa: T201, E731
-        result = run(given.count, given.seed, Path(folder), say, given.clients, given.log, given.only)
+        result = run(given.count, given.seed, Path(folder), say, given.clients, given.log, given.only, given.pushes)
     print(json.dumps(result, indent=2))  # noqa: T201
     found = flaws(result)
     print("\n".join(found) or "no flaw", file=sys.stderr)  # noqa: T201

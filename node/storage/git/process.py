@@ -117,8 +117,9 @@ class Git:
             numbered |= {f"GIT_CONFIG_KEY_{number}": key, f"GIT_CONFIG_VALUE_{number}": value}
         return {**self._environment, **numbered, **extra}
 
-    def spawn(self, args: Sequence[str], environment: Mapping[str, str], folder: Path, *, binary: str = "") -> "Spawned":
-        """Starts ``git args…``, or another program with git's limits; runs in a worker thread."""
+    def spawn(self, args: Sequence[str], environment: Mapping[str, str], folder: Path, *, binary: str = "", nice: int = 0) -> "Spawned":
+        """Starts ``git args…``, or another program with git's limits; runs in a worker thread. ``nice`` is added to that of
+        this process."""
         errors = tempfile.TemporaryFile()  # noqa: SIM115 - Spawned.end closes it
         try:
             process = subprocess.Popen(
@@ -137,6 +138,8 @@ class Git:
         spawned = Spawned(process, errors)
         try:
             self._limit(process.pid)
+            if nice:
+                os.setpriority(os.PRIO_PROCESS, process.pid, os.nice(0) + nice)
         except BaseException:
             spawned.end()
             raise

@@ -20,6 +20,9 @@ HELD_BYTES = 32 * 1024
 HELD_S = 1.0
 """Limits of what is held back: size and time."""
 
+NICE = 10
+"""Votes, pushes and repairs go first: sixteen fetches would leave the node itself a seventeenth of its processor time."""
+
 PROTOCOL_LENGTH_MAX = 256
 _PROTOCOL = re.compile(r"version=[012](?::[a-z0-9-]+(?:=[A-Za-z0-9._/-]+)?)*")
 
@@ -40,7 +43,8 @@ async def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request
     def spawn() -> Spawned:
         folder = find()
         extra = {"GIT_PROTOCOL": protocol} if protocol else {}
-        return git.spawn(["upload-pack", "--stateless-rpc", "--strict", str(folder)], git.environment(SETTINGS, extra), folder)
+        arguments = ["upload-pack", "--stateless-rpc", "--strict", str(folder)]
+        return git.spawn(arguments, git.environment(SETTINGS, extra), folder, nice=NICE)
 
     async with await git.start(spawn) as process:
         feeding = asyncio.create_task(_feed(process, request), name="upload-pack request")

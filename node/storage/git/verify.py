@@ -187,9 +187,8 @@ def verify_objects(git: Git, repositories: Repositories, name: str) -> Finding |
         return Finding("repository", str(error))
     environment = git.environment({}, {"GIT_DIR": str(folder)})
     arguments = ["fsck", "--connectivity-only", "--no-dangling", "--no-progress", "--no-reflogs"]
-    spawned = git.spawn(arguments, environment, folder)
+    spawned = git.spawn(arguments, environment, folder, nice=19)
     try:
-        os.setpriority(os.PRIO_PROCESS, spawned.process.pid, 19)
         assert spawned.process.stdin is not None
         assert spawned.process.stdout is not None
         spawned.process.stdin.close()

@@ -274,7 +274,9 @@ async def test_discard_spares_what_another_change_needs(
     assert await objects.missing(again) == (pack,)
 
 
-async def test_a_small_pack_leaves_memory_a_while_after_its_change(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_small_pack_leaves_memory_a_while_after_its_change(
+    objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """[they stayed until they were 64 MiB]"""
     monkeypatch.setattr(stage_module, "CONDEMNED_S", -1.0)
     monkeypatch.setattr(stage_module, "REAP_S", 0.0)
