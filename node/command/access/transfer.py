@@ -10,12 +10,21 @@ from collections.abc import Set as AbstractSet
 from pathlib import Path
 from typing import Any
 
+from node.access.edit import edited
+from node.access.records import RecordRefused, decode, encode, tag_of
+from node.access.snapshot import Snapshot
 from node.command.access.records import REPOSITORIES_MAX, Record, change, portions, records
 from node.command.client import get, refuse
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repos import list_repos
+from node.protocol.names import NameRefused
 
 VALUE_LENGTH_MAX = 60
+
+CLOSING = (("disabled", True), ("archived", True), ("admin", None), ("public", None))
+"""Parts of a patch that only take away. Most other removals open something: of a rule, or of a token's end."""
+GIVING = ("tokens", "keys", "links", "jobs", "grants", "members")
+"""To remove a whole entry of these only takes away."""
 
 
 def export(url: str) -> dict[str, Record]:
@@ -39,15 +48,14 @@ def import_(url: str, file: Path, output: Output, *, yes: bool) -> dict[str, Any
     if not patch:
         output.result({"patch": {}, "changed": False}, "everything is as the file says")
         return {}
+    steps = _steps(patch, before)
+    _rehearse(steps, before)
     rows = [(name, setting, _short(value)) for name, each in patch.items() for setting, value in _leaves(name, each)]
     if not yes:
         said = table(("record", "setting", "would be"), rows)
         output.result({"patch": patch, "changed": False}, said)
         output.progress("nothing was changed; to do it, add --yes")
         return patch
-    # Who is to be locked out must not wait until everything else is possible. A record may name accounts, so these come first.
-    first = {name: taken for name, each in patch.items() if (taken := _taken(each)) and name in before}
-    steps = [*portions(first, before), *portions(dict(sorted(patch.items(), key=lambda item: _turn(*item))), before)]
     for number, portion in enumerate(steps, start=1):
         failed = f"stopped before step {number} of {len(steps)}; run it again to go on"
         change(url, portion, failed, look=f"gitquorum access import {file}")
@@ -95,25 +103,49 @@ def _without(record: Record, removed: AbstractSet[str]) -> Record:
     return result
 
 
-def _taken(patch: Any) -> dict[str, Any]:
+def _steps(patch: Record, before: dict[str, Record]) -> list[Record]:
+    """One request if it fits. Else who is to be locked out comes first, and accounts before the records that name them."""
+    steps = list(portions(dict(sorted(patch.items(), key=lambda item: _turn(*item))), before))
+    if len(steps) == 1:
+        return steps
+    first = {name: taken for name, each in patch.items() if name in before and (taken := _taken(each or {}))}
+    return [*portions(first, before), *steps]
+
+
+def _taken(patch: Record) -> Record:
     """The part of a record's patch that only takes something away."""
-    taken: dict[str, Any] = {}
-    for name, value in patch.items() if isinstance(patch, dict) else ():
-        if value is None or (name, value) in (("disabled", True), ("admin", False)):
+    taken: Record = {}
+    for name, value in patch.items():
+        if (name, value) in CLOSING or (name in GIVING and value is None):
             taken[name] = value
-        elif inner := _taken(value):
-            taken[name] = inner
+        elif name in GIVING and (gone := [label for label, entry in value.items() if entry is None]):
+            taken[name] = dict.fromkeys(gone)
     return taken
 
 
+def _rehearse(steps: list[Record], before: dict[str, Record]) -> None:
+    """On a copy, by the node's own rules: a mistake in the file must not stop an import halfway."""
+    copy = Snapshot().updated({tag_of(name): json.dumps(each).encode() for name, each in before.items()})
+    for step in steps:
+        try:
+            changed = edited(copy, step)
+        except (RecordRefused, NameRefused) as error:
+            raise CommandError(f"nothing was changed: {error}", Exit.USAGE) from error
+        copy = copy.updated({tag_of(name): None if each is None else encode(each) for name, each in changed.items()})
+
+
 def _read(file: Path) -> dict[str, Record]:
+    """Its records as a node would store them: checked, and without defaults."""
     try:
         found = json.loads(file.read_text())
     except (OSError, ValueError) as error:
         raise CommandError(f"{file} cannot be read: {error}; make one with: gitquorum access export", Exit.USAGE) from error
     if not isinstance(found, dict) or not all(isinstance(record, dict) for record in found.values()) or not found:
         raise CommandError(f"{file} has no access records; make such a file with: gitquorum access export", Exit.USAGE)
-    return found
+    try:
+        return {name: json.loads(encode(decode(name, json.dumps(each).encode()))) for name, each in found.items()}
+    except RecordRefused as error:
+        raise CommandError(f"nothing was changed: {error}; correct that in {file}", Exit.USAGE) from error
 
 
 def _check_admin(url: str) -> None:

@@ -409,11 +409,28 @@ def test_an_older_file_locks_out_whom_it_says_and_leaves_out_what_is_gone(
     assert node.record("carol") == {"kind": "removed"}
     assert node.record("alice/project") == {"grants": {"bob": "write"}, "protect": {"refs/heads/x": {"push": ("bob",)}}}
     assert output.said[0] == "left out, as they do not exist any more: carol, gone/away"
-    patches = [json.loads(each.body) for each in node.asked if each.method == "PATCH"]
-    assert next(each for each in patches if "bob" in each) == {
-        "bob": {"disabled": True},
-        "alice/project": {"tokens": None},
-    }, "what takes something away comes first"
+    assert len([each for each in node.asked if each.method == "PATCH" and b"bob" in each.body]) == 1, "all of it, or nothing"
+
+
+@pytest.mark.parametrize("yes", [False, True])
+@pytest.mark.parametrize("mistake", [{"bob": user("bob", disabeld=True)}, {"acme": group(bbo="read")}])
+def test_a_file_with_a_mistake_changes_nothing(node: AccessNode, tmp_path: Path, mistake: dict[str, Any], yes: bool) -> None:
+    users.disable(node.url, "bob", Recorder())
+    (tmp_path / "file").write_text(json.dumps(WORLD | mistake))
+    with refused(Exit.USAGE, "nothing was changed: .*(disabeld|bbo)"):
+        transfer.import_(node.url, tmp_path / "file", Recorder(), yes=yes)
+    assert node.record("bob")["disabled"]
+
+
+def test_the_first_step_of_a_large_import_only_takes_away(node: AccessNode, tmp_path: Path) -> None:
+    bob = {"disabled": True, "admin": True, "tokens": {"write": {"may": "read", "ends": "2027-01-01"}}}
+    project = {"archived": True, "protect": {"refs/heads/x": {}}, "grants": {"ada": "read"}}
+    change(node.url, {"bob": bob, "alice/project": project}, "", look="")
+    (tmp_path / "file").write_text(json.dumps(WORLD | {f"p{number}": {"kind": "user"} for number in range(500)}))
+    node.asked.clear()
+    transfer.import_(node.url, tmp_path / "file", Recorder(), yes=True)
+    first = next(json.loads(each.body) for each in node.asked if each.method == "PATCH")
+    assert first == {"bob": {"admin": None}, "alice/project": {"grants": {"ada": None}}}
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"ada": 3}'])
