@@ -1,7 +1,8 @@
-"""``/health``, ``/livez``, ``/readyz``: for people, for supervisors, for load balancers. None of them asks another node.
+"""``/health``, ``/livez``, ``/readyz``: for people, for supervisors, for load balancers.
 
 ``/livez`` says only that the event loop runs. ``/readyz`` says whether this node serves (``role=read``), or whether a quorum
 for writes is in reach (``role=write``). ``/health`` is a report and always 200; its reader draws the conclusions.
+Other nodes are asked only for access rights, as for any request.
 """
 
 from datetime import UTC, datetime
@@ -53,7 +54,7 @@ class HealthRoutes:
             methods=["GET"],
             operation_id="readyz",
             dependencies=[Depends(only("role"))],
-            responses=documented({200: Ready}, ("not-ready", *COMMON_PROBLEMS)),
+            responses=documented({200: Ready}, ("not-ready", "access-unknown", *COMMON_PROBLEMS)),
         )
         add(
             "/problems/{slug}",
@@ -103,13 +104,16 @@ class HealthRoutes:
 
     async def readyz(self, request: Request, role: Role = "read") -> Response:
         """Whether this node serves reads, or (``role=write``) whether a write quorum is in reach as well."""
-        state = self._service.state()
+        state, access = self._service.state(), self._service.access
         if not state.ready or (role == "write" and not state.write_ready):
-            reason = "no write quorum is in reach" if state.ready else "the node is starting"
-            if state.problem and await sees_all(self._service.access, by(request)):  # it may name a repository
-                reason = state.problem
-            raise problem("not-ready", f"{reason[:1].upper()}{reason[1:]}. Try again, or ask another node.", role=role)
-        return answer(Ready(role=role))
+            kind, reason = "not-ready", "no write quorum is in reach" if state.ready else "the node is starting"
+        elif access.known or await access.ask():
+            return answer(Ready(role=role))
+        else:
+            kind, reason = "access-unknown", "this node cannot ask the others for access rights"
+        if state.problem and await sees_all(access, by(request)):  # it may name a repository
+            reason = state.problem
+        raise problem(kind, f"{reason[:1].upper()}{reason[1:]}. Try again, or ask another node.", role=role)
 
     async def explain(self, slug: Annotated[str, "one of the problem types"]) -> Response:
         """What a problem type means."""

@@ -56,7 +56,7 @@ class FakeAccess:
         return Credential.of(secret) if secret else Credential()
 
     async def ask(self) -> bool:
-        return True
+        return self.known
 
     async def decide(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Decision:
         if self.open:

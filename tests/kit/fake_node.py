@@ -2,7 +2,7 @@
 
 It can be told, by a file beside the configuration, to refuse writes (``not-ready``), to die at start (``die``), or to
 ignore SIGTERM (``stubborn``). Tokens in ``revoked`` are unknown to it. What it is asked to change is written to ``wishes``,
-with who asked.
+with who asked. With ``alone`` it does not know the access rights.
 """
 
 import json
@@ -29,6 +29,8 @@ def main(config: Path) -> None:
         def do_GET(self) -> None:
             if self.path.startswith("/readyz") and (told / "not-ready").exists():
                 self.answer(503, {"title": "Node not ready", "detail": "node-2 and node-3 are suspected"})
+            elif self.path == "/readyz" and (told / "alone").exists():
+                self.answer(503, {"type": "/problems/access-unknown"})
             elif self.path.startswith("/repos?"):
                 self.answer(200, {"repositories": [{"repo_id": "alice/project", "version": 4, "head": "refs/heads/main"}]})
             elif self.path.endswith("/replicas"):

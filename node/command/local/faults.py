@@ -47,7 +47,7 @@ def _wait_alive(node: NodePlace) -> None:
     while True:
         try:
             ready = get(node.url, "/readyz", timeout_s=3.0)
-            if ready.ok:
+            if ready.ok or ready.body.get("type") == "/problems/access-unknown":  # the others may be started after it
                 return
             reason = f": {ready.reason}"
         except NodeSilent:

@@ -379,3 +379,12 @@ async def test_a_transaction_is_not_called_unknown_by_a_node_that_cannot_say(
     monkeypatch.setattr(service.access, "decide", unsure)
     answer = await ask(app, "GET", f"/transactions/{outcome.txn}", headers={"Authorization": "Bearer ada-all"})
     assert answer.status == 503
+
+
+async def test_a_node_that_does_not_know_the_rights_is_not_ready(service: FakeService, tmp_path: Path) -> None:
+    service.access = outdated = FakeAccess(WORLD)
+    outdated.known = False
+    for path in ("/readyz", "/readyz?role=write"):
+        answer = await ask(app_of(service, tmp_path), "GET", path)
+        assert (answer.status, answer.json["type"]) == (503, "/problems/access-unknown")
+        assert "access rights" in answer.json["detail"]

@@ -145,6 +145,7 @@ def test_kill_is_sigkill_and_start_brings_the_node_back(home: Home, options: UpO
     assert killed == {"node": "node-3", "killed": True, "pid": process.pid}
     assert os.waitid(os.P_PID, process.pid, os.WEXITED).si_status == signal.SIGKILL  # type: ignore[union-attr]
     assert faults.kill_node(home, "3", Recorder())["killed"] is False
+    (home.load().node("3").config.parent / "alone").touch()  # it needs no majority to count as started
     assert faults.start_node(home, "3", Recorder())["started"] is True
     assert faults.start_node(home, "3", Recorder())["started"] is False
 
