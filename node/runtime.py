@@ -100,12 +100,12 @@ class Runtime:
         self.healing = Healing(context, registry, examiner, self.care)
         self.anti_entropy = AntiEntropy(context, registry, self.membership, self._tasks)
         self._follower = Follower(peers, registry, self._tasks)
-        self._status = NodeStatus(context, self.membership, disk, self.care, lasting, certificate)
+        self._access = access = Access(context, registry, self.healing)
+        self._status = NodeStatus(context, self.membership, disk, self.care, access, lasting, certificate)
         records, distributor = Records(context), Distributor(context)
         self.serving = PeerService(
             context, disk, registry, records, distributor, self.membership, self.anti_entropy, self._tasks
         )
-        self._access = access = Access(context, registry, self.healing)
         self.service = ClientService(context, registry, records, distributor, disk, self.healing, access, self._status)
         peers.on_pong = self._on_pong
         peers.on_change = lambda: registry.suspect(peers.suspected)

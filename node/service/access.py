@@ -114,6 +114,13 @@ class Access:
         return self.open or self._context.clock.now() - self._known_at <= self._context.config.access_max_age_s
 
     @property
+    def problem(self) -> str:
+        """For /health, or empty."""
+        if unreadable := self.snapshot.unreadable:
+            return f"alarm on {REGISTER}: the record {min(unreadable)} cannot be read: repair it, or upgrade this node"
+        return "" if self.known else "this node cannot ask the others for access rights"
+
+    @property
     def today(self) -> date:
         return datetime.fromtimestamp(self._wall_ms / 1000, UTC).date()
 

@@ -3,6 +3,7 @@
 from node.membership.membership import Membership
 from node.ports.service import NodeState
 from node.replica.context import Context
+from node.service.access import Access
 from node.service.disk import Disk
 from node.tasks import Lasting
 from node.tls import ServerCertificate
@@ -18,6 +19,7 @@ class NodeStatus:
         membership: Membership,
         disk: Disk,
         scrub: Scrub,
+        access: Access,
         lasting: Lasting,
         certificate: ServerCertificate | None,
     ) -> None:
@@ -26,6 +28,7 @@ class NodeStatus:
         self._membership = membership
         self._disk = disk
         self._scrub = scrub
+        self._access = access
         self._lasting = lasting
         self._certificate = certificate
 
@@ -73,4 +76,4 @@ class NodeStatus:
             return f"{transport.name} is not in reach: {transport.detail}"
         if not write_ready:
             return f"a write needs {context.config.write_quorum} nodes, {in_reach} are in reach"
-        return context.alarms.last or (self._certificate.problem if self._certificate else "")
+        return context.alarms.last or self._access.problem or (self._certificate.problem if self._certificate else "")

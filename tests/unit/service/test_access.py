@@ -20,6 +20,7 @@ from node.protocol.ids import OwnerId
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
+from node.service import access_edits
 from node.service.access import FOLLOW_S
 from tests.kit.access import user
 from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated, until
@@ -340,3 +341,15 @@ async def test_a_node_whose_copy_of_the_rights_is_set_aside_goes_on_and_says_so_
         assert await answer(cluster, A, "ada-read") is Answer.UNKNOWN
         assert await answer(cluster, B, "ada-read") is Answer.ALLOWED
         assert sorted(line["event"] for line in logs) == ["access rights not followed", "access rights not known", "alarm"]
+
+
+@simulated
+async def test_a_record_that_cannot_be_read_is_an_alarm_until_it_is_gone() -> None:
+    async with closed() as cluster:
+        with pytest.MonkeyPatch.context() as newer:
+            newer.setattr(access_edits, "encode", lambda record: b'{"kind": "robot"}')
+            await edit(cluster, ADA)
+        await asyncio.sleep(3)
+        assert "alarm on gitquorum/access: the record refs/tags/owner/ada" in cluster[B].service.state().problem
+        await edit(cluster, {"ada": None})
+        await until(lambda: not cluster[B].service.state().problem)
