@@ -53,7 +53,7 @@ class _TokenBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
 
     holder: str = msgspec.field(name="for")
     name: str
-    may: Literal["read", "write", "all"] = "write"
+    may: Literal["read", "write", "all"] | msgspec.UnsetType = msgspec.UNSET
     days: Annotated[int, msgspec.Meta(ge=1, le=36_500)] | msgspec.UnsetType | None = msgspec.UNSET
     rotate: bool = False
 
@@ -66,7 +66,10 @@ TOKEN_BODY = {
     "properties": {
         "for": {"type": "string", "description": "An account, or a repository: owner/name."},
         "name": {"type": "string", "pattern": "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"},
-        "may": {"enum": ["read", "write", "all"], "description": "all: settings and other tokens too; only for accounts."},
+        "may": {
+            "enum": ["read", "write", "all"],
+            "description": "all: settings and other tokens too; only for accounts. Default: write; with rotate, as before.",
+        },
         "days": {
             "anyOf": [{"type": "integer", "minimum": 1, "maximum": 36_500}, {"type": "null"}],
             "description": "How long it works; null: it does not end. An account's works for a year if this is not given.",
@@ -246,7 +249,8 @@ class AccessRoutes:
         """Make a token. Its secret is in this answer, and nowhere else."""
         wish = decode_json(await self._body(request), _TokenBody)
         days = (None if "/" in wish.holder else DAYS) if isinstance(wish.days, msgspec.UnsetType) else wish.days
-        made = await self._service.create_token(by(request), TokenWish(wish.holder, wish.name, wish.may, days, wish.rotate))
+        may = None if isinstance(wish.may, msgspec.UnsetType) else wish.may
+        made = await self._service.create_token(by(request), TokenWish(wish.holder, wish.name, may, days, wish.rotate))
         if refused := _unsettled(made.outcome):
             return refused
         return answer(TokenMade(token=made.secret, name=made.name, may=made.token.may, ends=made.token.ends), 201)

@@ -125,7 +125,8 @@ class TokenWish:
     holder: str
     """An account, or a repository."""
     name: str
-    may: Literal["read", "write", "all"]
+    may: Literal["read", "write", "all"] | None
+    """``None``: what the token allows that ``rotate`` replaces, else write."""
     days: int | None
     """How long it works; ``None``: it does not end."""
     rotate: bool

@@ -73,7 +73,8 @@ class AccessEdits:
             if old is not None and not wish.rotate and not old.ended(self._access.today):
                 raise TokenExists(f"{holder} has a token {wish.name} already: choose another name, or replace that one")
             ends = None if wish.days is None else self._access.today + timedelta(days=wish.days)
-            made[:] = [Token(sha256_of(secret), wish.may, ends, by=who.name)]
+            may = wish.may or (old.may if old and wish.rotate else "write")
+            made[:] = [Token(sha256_of(secret), may, ends, by=who.name)]
             return edited(access, {holder: {"tokens": added(wish.name, made[0], old, self._access.today)}})
 
         outcome = await self._change(by, {holder}, wished)

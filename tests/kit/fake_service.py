@@ -95,7 +95,8 @@ class FakeService:
         return AccessLogPage(shown, since + limit if len(shown) < len(found) else None)
 
     async def create_token(self, by: Credential, wish: TokenWish) -> NewToken:
-        token, old = Token(sha256_of(wish.name), wish.may), tokens_of(self.access.snapshot.records.get(check_name(wish.holder)))
+        token = Token(sha256_of(wish.name), wish.may or "write")
+        old = tokens_of(self.access.snapshot.records.get(check_name(wish.holder)))
         if wish.name in old and not wish.rotate:
             raise TokenExists(f"{wish.holder} has a token {wish.name} already")
         outcome = await self.edit_access(by, {wish.holder: {"tokens": {wish.name: asdict(token)}}})

@@ -353,3 +353,13 @@ async def test_a_record_that_cannot_be_read_is_an_alarm_until_it_is_gone() -> No
         assert "alarm on gitquorum/access: the record refs/tags/owner/ada" in cluster[B].service.state().problem
         await edit(cluster, {"ada": None})
         await until(lambda: not cluster[B].service.state().problem)
+
+
+@simulated
+async def test_a_rotated_token_allows_what_it_did_unless_told_otherwise() -> None:
+    async with closed() as cluster:
+        await edit(cluster, ADA)
+        wishes = [TokenWish("ada", name, None, 1, rotate=True) for name in ("read", "new")]
+        wishes.append(TokenWish("ada", "all", "read", 1, rotate=True))
+        made = [await cluster[A].service.create_token(OPERATOR, wish) for wish in wishes]
+        assert [each.token.may for each in made] == ["read", "write", "read"]
