@@ -80,17 +80,19 @@ def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
     return changed
 
 
-def stamped(access: Snapshot, changed: Changed, by: str) -> Changed:
-    """With who let in each new CI job."""
-    for name, after in changed.items():
+def stamped(access: Snapshot, changed: Changed, by: str, *, cluster_admin: bool = False) -> Changed:
+    """With who let in each new or changed CI job. Only an admin of the cluster may name somebody else, as an import does."""
+    for name, after in list(changed.items()):
         if isinstance(after, Repository) and after.jobs:
             before = access.repository(name).jobs
             new = {
                 label: msgspec.structs.replace(job, by=by)
                 for label, job in after.jobs.items()
-                if not job.by and job != before.get(label)
+                if job != before.get(label) and not (cluster_admin and job.by)
             }
             changed[name] = msgspec.structs.replace(after, jobs={**after.jobs, **new})
+            if changed[name] == access.records.get(name):
+                del changed[name]
     return changed
 
 

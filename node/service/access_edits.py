@@ -13,7 +13,7 @@ from weakref import WeakValueDictionary
 from node.access.edit import Changed, LoginTaken, TokenExists, edited, stamped, takes_cluster_admin
 from node.access.packs import packed
 from node.access.records import REGISTER, Name, check_name, encode, tag_of, tokens_of
-from node.access.rules import CLUSTER, Answer, Credential, Right, Who, client_of
+from node.access.rules import CLUSTER, Answer, Credential, Right, Who, client_of, right_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
 from node.ports.errors import AccessRefused, Busy, ReadUnavailable, RepositoryAbsent
@@ -50,8 +50,9 @@ class AccessEdits:
         """See ``ports.Service``."""
 
         def wished(access: Snapshot, who: Who) -> Changed:
+            cluster_admin = right_of(access, who, CLUSTER) >= Right.ADMIN
             try:
-                changed = stamped(access, edited(access, patch), who.name)
+                changed = stamped(access, edited(access, patch), who.name, cluster_admin=cluster_admin)
             except LoginTaken:
                 self._judge(by, CLUSTER)
                 raise

@@ -14,6 +14,7 @@ from structlog.testing import capture_logs
 from node.access import operators
 from node.access.records import REGISTER, RecordRefused, User
 from node.access.rules import CLUSTER, Answer, Credential, Right
+from node.config import Issuer
 from node.ports.errors import AccessRefused, Busy, RepositoryAbsent
 from node.ports.service import Command, Consistency, TokenWish
 from node.protocol.ids import OwnerId
@@ -28,6 +29,7 @@ from tests.kit.runtime import stream as pack
 
 OPERATOR = Credential(operator=A)
 ADA = {"ada": user("ada", admin=True)}
+CORP = Issuer(name="corp", url="https://login.example.org", audience="git")
 
 
 def closed(**settings: Any) -> Cluster:
@@ -363,3 +365,19 @@ async def test_a_rotated_token_allows_what_it_did_unless_told_otherwise() -> Non
         wishes.append(TokenWish("ada", "all", "read", 1, rotate=True))
         made = [await cluster[A].service.create_token(OPERATOR, wish) for wish in wishes]
         assert [each.token.may for each in made] == ["read", "write", "read"]
+
+
+@simulated
+async def test_only_an_admin_of_the_cluster_lets_a_job_in_under_another_name() -> None:
+    async with closed(issuers=(CORP,)) as cluster:
+        await edit(cluster, ADA | {"bob": user("bob")})
+        await make(cluster, "bob/web", "bob-all")
+        for secret, job, by in (
+            ("bob-all", {"issuer": "corp", "sub": "1", "by": "eve/pc"}, "bob/all"),
+            ("bob-all", {"by": "eve/pc"}, "bob/all"),
+            ("ada-all", {"by": "eve/pc"}, "eve/pc"),
+            ("bob-all", {"sub": "2"}, "bob/all"),
+        ):
+            await edit(cluster, {"bob/web": {"jobs": {"ci": job}}}, by=Credential.of(secret))
+            await cluster[A].service.access.ask()
+            assert cluster[A].service.access.snapshot.repository("bob/web").jobs["ci"].by == by
