@@ -10,13 +10,15 @@ from contextlib import AsyncExitStack
 from datetime import timedelta
 from weakref import WeakValueDictionary
 
+import structlog
+
 from node.access.edit import Changed, LoginTaken, TokenExists, edited, stamped, takes_cluster_admin
 from node.access.packs import packed
 from node.access.records import REGISTER, Name, check_name, encode, tag_of, tokens_of
 from node.access.rules import CLUSTER, Answer, Credential, Right, Who, client_of, right_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
-from node.ports.errors import AccessRefused, Busy, ReadUnavailable, RepositoryAbsent
+from node.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable, RepositoryAbsent
 from node.ports.service import Command, Consistency, NewToken, TokenWish
 from node.protocol.ids import ZERO_OID, RefName
 from node.protocol.names import RepositoryName
@@ -31,8 +33,12 @@ TRIES = 20
 """Changes on one node take turns, so only those on other nodes can come in between."""
 WAITING_MAX = 16
 """Changes of one client that wait on this node: whoever locks somebody out stands behind them."""
+FORGET_S = 2.0
+"""How long the answer to a deletion waits for the removal of the repository's record."""
 
 Patch = Mapping[str, object]
+
+log = structlog.get_logger()
 
 
 class AccessEdits:
@@ -88,11 +94,22 @@ class AccessEdits:
         after = None if self._access.open else await self._forget(by, name)
         return await self._writes.create(name, by=by, head=head, key=key, after=after)
 
+    async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
+        """See ``ports.Service``. Its tokens and grants go afterwards; if that fails, ``create`` removes them."""
+        outcome = await self._writes.delete(name, by=by, key=key)
+        if outcome.kind is OutcomeKind.COMMITTED and not self._access.open:
+            try:
+                async with asyncio.timeout(FORGET_S):
+                    await self._forget(by, name)
+            except (NodeError, TimeoutError) as error:
+                log.warning("access record not removed", repository=name.key, reason=str(error) or "timed out")
+        return outcome
+
     async def _forget(self, by: Credential, name: RepositoryName) -> int:
         """Remove what was set for a repository that does not exist. The record is read before that is checked, and exactly that
         one is removed: the slower of two creators must not take the faster one's settings away.
 
-        Returns the version of the last deletion, 0 if there was none: what was deleted later still has its record."""
+        Returns the version of the last deletion, 0 if there was none: what was deleted later may have a record."""
         for _ in range(TRIES):
             exists, deleted_at = await self._last_deletion(name)
             if exists or not deleted_at:

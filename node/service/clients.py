@@ -53,12 +53,13 @@ class ClientService:
         self.reads = reads = Reads(context, registry, healing)
         self.read, self.look = reads.read, reads.look
         self.writes = writes = Writes(context, registry, records, disk, healing, reads, access)
-        self.delete, self.set_head, self.check_push = writes.delete, writes.set_head, writes.check
+        self.set_head, self.check_push = writes.set_head, writes.check
         pushes = Pushes(context, registry, distributor, disk, healing, reads, writes, access)
         self.push = pushes.push
         self.access = access
         edits = AccessEdits(access, reads, writes, pushes)
-        self.create, self.edit_access, self.create_token = edits.create, edits.edit, edits.create_token
+        self.create, self.delete = edits.create, edits.delete
+        self.edit_access, self.create_token = edits.edit, edits.create_token
         self.access_log = AccessLog(context, reads).page
 
     async def close(self) -> None:

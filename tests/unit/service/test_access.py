@@ -23,7 +23,7 @@ from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
 from node.service import access_edits
 from node.service.access import FOLLOW_S
-from tests.kit.access import user
+from tests.kit.access import tokens, user
 from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated, until
 from tests.kit.runtime import stream as pack
 
@@ -232,7 +232,7 @@ async def test_a_new_repository_inherits_nothing_whoever_tries() -> None:
         await edit(cluster, {"ada": user("ada"), "eve": user("eve")})
         await make(cluster, "ada/web", "ada-all")
         await edit(cluster, {"ada/web": {"grants": {"eve": "admin"}}}, by=Credential.of("ada-all"))
-        await cluster[A].service.delete(named("ada/web"), by=Credential.of("ada-all"), key=None)
+        await cluster[A].service.writes.delete(named("ada/web"), by=Credential.of("ada-all"), key=None)  # leaves the record
 
         async def keep_busy() -> None:
             for number in range(10):
@@ -291,14 +291,15 @@ async def test_nobody_prevents_being_locked_out() -> None:
 async def test_what_is_created_while_it_is_deleted_inherits_nothing() -> None:
     """[sent at the same moment, the creation took the place of what had just been deleted, with its grants]"""
     outcomes = set()
-    for node, delay_s in itertools.product((A, B), (0.0, 0.01, 0.05, 0.1, 0.2)):
+    for node, delay_s, tidy in itertools.product((A, B), (0.0, 0.01, 0.05, 0.1, 0.2), (False, True)):
         async with closed() as cluster:
             await edit(cluster, {"ada": user("ada"), "eve": user("eve")})
             await make(cluster, "ada/web", "ada-all")
             await edit(cluster, {"ada/web": {"grants": {"eve": "admin"}}}, by=Credential.of("ada-all"))
             await asyncio.sleep(3)
             cluster.network.rule = lambda sender, to, message: 0.05
-            deleting = asyncio.create_task(cluster[A].service.delete(named("ada/web"), by=Credential.of("ada-all"), key=None))
+            delete = cluster[A].service.delete if tidy else cluster[A].service.writes.delete
+            deleting = asyncio.create_task(delete(named("ada/web"), by=Credential.of("ada-all"), key=None))
             await asyncio.sleep(delay_s)
             made = await cluster[node].service.create(named("ada/web"), by=Credential.of("ada-all"), head=None, key=None)
             assert (await deleting).kind is OutcomeKind.COMMITTED
@@ -381,3 +382,27 @@ async def test_only_an_admin_of_the_cluster_lets_a_job_in_under_another_name() -
             await edit(cluster, {"bob/web": {"jobs": {"ci": job}}}, by=Credential.of(secret))
             await cluster[A].service.access.ask()
             assert cluster[A].service.access.snapshot.repository("bob/web").jobs["ci"].by == by
+
+
+@simulated
+async def test_a_deleted_repository_takes_its_tokens_along() -> None:
+    async with closed() as cluster:
+        await edit(cluster, ADA | {"bob": user("bob")})
+        await make(cluster, "ada/Web", "ada-all")
+        await edit(cluster, {"ada/web": {"tokens": tokens("ada/web", "read"), "grants": {"bob": "admin"}}})
+        await cluster[A].service.delete(named("ada/Web"), by=Credential.of("bob-all"), key=None)
+        await asyncio.sleep(0.02)
+        assert await answer(cluster, B, "ada/web-read", on="ada/web") is Answer.UNIDENTIFIED
+
+
+@simulated
+async def test_a_deletion_is_committed_though_its_record_cannot_be_removed() -> None:
+    async with closed() as cluster:
+        await edit(cluster, ADA)
+        await make(cluster, "ada/web", "ada-all")
+        await edit(cluster, {"ada/web": {"public": True}})
+        with capture_logs() as logs:
+            (await cluster[A].replica(REGISTER)).alarm("it is wrong", set_aside=True)
+            outcome = await cluster[A].service.delete(named("ada/web"), by=OPERATOR, key=None)
+        assert outcome.kind is OutcomeKind.COMMITTED
+        assert "access record not removed" in [line["event"] for line in logs]
