@@ -5,7 +5,7 @@ other's work:
 
     {"acme/web": {"public": true, "grants": {"dave": null}}, "bob": null}
 
-The caller asks ``rules.decide`` for ``ADMIN`` on each name first, because a refusal from here tells what a record contains. It
+The caller asks ``rules.decide`` for ``right_for`` on each name first, because a refusal from here tells what a record has. It
 stores the result only if these records have not moved since the snapshot; otherwise it starts again from a newer one.
 """
 
@@ -31,6 +31,7 @@ from node.access.records import (
     tag_of,
     tokens_of,
 )
+from node.access.rules import Credential, Right
 from node.access.snapshot import Snapshot
 
 RECORD_BYTES_MAX = 48 * 1024
@@ -94,6 +95,16 @@ def stamped(access: Snapshot, changed: Changed, by: str, *, cluster_admin: bool 
             if changed[name] == access.records.get(name):
                 del changed[name]
     return changed
+
+
+def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> Right:
+    """What a patch needs on each of its names. Any token of an account may revoke itself, with the one that it has replaced."""
+    held = access.tokens.get(by.sha256)
+    if held and access.user(held.holder):
+        for names in ([held.name], [held.name, f"{held.name}~"]):
+            if patch == {held.holder: {"tokens": dict.fromkeys(names)}}:
+                return Right.READ
+    return Right.ADMIN
 
 
 def takes_cluster_admin(access: Snapshot, changed: Changed) -> bool:

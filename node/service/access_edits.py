@@ -5,14 +5,13 @@ import asyncio
 import secrets
 from collections import Counter
 from collections.abc import Callable, Mapping
-from collections.abc import Set as AbstractSet
 from contextlib import AsyncExitStack
 from datetime import timedelta
 from weakref import WeakValueDictionary
 
 import structlog
 
-from node.access.edit import Changed, LoginTaken, TokenExists, edited, stamped, takes_cluster_admin
+from node.access.edit import Changed, LoginTaken, TokenExists, edited, right_for, stamped, takes_cluster_admin
 from node.access.packs import packed
 from node.access.records import REGISTER, Name, check_name, encode, tag_of, tokens_of
 from node.access.rules import CLUSTER, Answer, Credential, Right, Who, client_of, right_of
@@ -37,6 +36,8 @@ FORGET_S = 2.0
 """How long the answer to a deletion waits for the removal of the repository's record."""
 
 Patch = Mapping[str, object]
+Needed = Mapping[Name, Right]
+"""The rights that a change takes. Never empty."""
 
 log = structlog.get_logger()
 
@@ -56,6 +57,7 @@ class AccessEdits:
         """See ``ports.Service``."""
 
         def wished(access: Snapshot, who: Who) -> Changed:
+            self._judge_all(by, dict.fromkeys(names, right_for(access, by, patch)))  # the token may have been replaced since
             cluster_admin = right_of(access, who, CLUSTER) >= Right.ADMIN
             try:
                 changed = stamped(access, edited(access, patch), who.name, cluster_admin=cluster_admin)
@@ -64,10 +66,11 @@ class AccessEdits:
                 raise
             if takes_cluster_admin(access, changed):
                 self._judge(by, CLUSTER)
-                needed.add(CLUSTER)
+                needed[CLUSTER] = Right.ADMIN
             return changed
 
-        needed: set[Name] = {check_name(name) for name in patch}
+        names = [check_name(name) for name in patch] or [CLUSTER]
+        needed = dict.fromkeys(names, right_for(self._access.snapshot, by, patch))
         return await self._change(by, needed, wished)
 
     async def create_token(self, by: Credential, wish: TokenWish) -> NewToken:
@@ -84,7 +87,7 @@ class AccessEdits:
             made[:] = [Token(sha256_of(secret), may, ends, by=who.name)]
             return edited(access, {holder: {"tokens": added(wish.name, made[0], old, self._access.today)}})
 
-        outcome = await self._change(by, {holder}, wished)
+        outcome = await self._change(by, {holder: Right.ADMIN}, wished)
         assert outcome is not None, "a new secret is always a change"
         return NewToken(secret, f"{holder}/{wish.name}", made[0], outcome)
 
@@ -121,7 +124,7 @@ class AccessEdits:
                 return deleted_at
             if (await self._last_deletion(name)) != (False, deleted_at):
                 continue
-            if (await self._write(by, {name.key}, {name.key: None}, old)).kind is OutcomeKind.COMMITTED:
+            if (await self._write(by, {name.key: Right.ADMIN}, {name.key: None}, old)).kind is OutcomeKind.COMMITTED:
                 return deleted_at
         raise Busy("others keep changing what was set for an earlier repository of this name")
 
@@ -142,14 +145,12 @@ class AccessEdits:
 
     # ------------------------------------------------------------ how
 
-    async def _change(
-        self, by: Credential, needed: AbstractSet[Name], wished: Callable[[Snapshot, Who], Changed]
-    ) -> Outcome | None:
-        """``needed``: what ``by`` has to be an admin of. Changes of one record take turns, and only those who may change it get
-        one, a few each: nobody can keep a record busy, and so prevent being locked out."""
+    async def _change(self, by: Credential, needed: Needed, wished: Callable[[Snapshot, Who], Changed]) -> Outcome | None:
+        """Changes of one record take turns, and only those who may change it get one, a few each: nobody can keep a record
+        busy, and so prevent being locked out."""
         client = ""
-        for name in sorted(needed or {CLUSTER}):
-            client = client_of((await self._access.require(by, Right.ADMIN, name)).name)
+        for name, right in sorted(needed.items()):
+            client = client_of((await self._access.require(by, right, name)).name)
         if by.operator is None and self._waiting[client] >= WAITING_MAX:
             raise Busy(f"{WAITING_MAX} changes of access rights by {client} are under way: try again in a moment")
         self._waiting[client] += 1
@@ -163,9 +164,7 @@ class AccessEdits:
             if not self._waiting[client]:
                 del self._waiting[client]
 
-    async def _change_now(
-        self, by: Credential, needed: AbstractSet[Name], wished: Callable[[Snapshot, Who], Changed]
-    ) -> Outcome | None:
+    async def _change_now(self, by: Credential, needed: Needed, wished: Callable[[Snapshot, Who], Changed]) -> Outcome | None:
         for _ in range(TRIES):
             if not await self._access.ask():
                 raise ReadUnavailable("access rights cannot be changed without a majority")
@@ -183,10 +182,10 @@ class AccessEdits:
                 return outcome
         raise Busy("others keep changing the same access records")
 
-    async def _write(self, by: Credential, needed: AbstractSet[Name], changed: Changed, old: Mapping[RefName, Ref]) -> Outcome:
+    async def _write(self, by: Credential, needed: Needed, changed: Changed, old: Mapping[RefName, Ref]) -> Outcome:
         async def admit() -> None:
-            for name in needed:
-                await self._access.require(by, Right.ADMIN, name)
+            for name, right in needed.items():
+                await self._access.require(by, right, name)
 
         contents = {tag_of(name): encode(record) for name, record in changed.items() if record is not None}
         pack, oids = packed(list(contents.values()))
@@ -199,13 +198,13 @@ class AccessEdits:
             await self._writes.make(REGISTER, actor, admit)  # REJECTED: it exists
         return await self._pushes.take(REGISTER, commands, whole(pack), actor=actor, admit=admit, atomic=True)
 
-    def _judge_all(self, by: Credential, names: AbstractSet[Name]) -> Who:
+    def _judge_all(self, by: Credential, needed: Needed) -> Who:
         """Whether all of them may be changed. Raises ``AccessRefused``."""
-        who, *_ = [self._judge(by, name) for name in names or {CLUSTER}]
+        who, *_ = [self._judge(by, name, right) for name, right in needed.items()]
         return who
 
-    def _judge(self, by: Credential, name: Name) -> Who:
-        decision = self._access.judge(by, Right.ADMIN, name)
+    def _judge(self, by: Credential, name: Name, right: Right = Right.ADMIN) -> Who:
+        decision = self._access.judge(by, right, name)
         if decision.answer is not Answer.ALLOWED:
             raise AccessRefused(decision)
         return decision.who

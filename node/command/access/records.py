@@ -58,6 +58,9 @@ def record(url: str, name: str) -> Record:
     if found is not None:
         return found
     if "/" not in name:
+        who = get(url, "/whoami").body
+        if who.get("account") == name:
+            raise CommandError(f"the token {who['name']} may only revoke itself: for more, use one made with --may all")
         raise CommandError(f"there is no {name}, or you may not see its record: that takes an admin's token", Exit.NOT_FOUND)
     answer = get(url, f"/repos/{name}/access")  # perhaps nothing is set for it
     if not answer.ok:

@@ -406,3 +406,36 @@ async def test_a_deletion_is_committed_though_its_record_cannot_be_removed() -> 
             outcome = await cluster[A].service.delete(named("ada/web"), by=OPERATOR, key=None)
         assert outcome.kind is OutcomeKind.COMMITTED
         assert "access record not removed" in [line["event"] for line in logs]
+
+
+@simulated
+async def test_a_weak_token_revokes_itself_and_does_nothing_else() -> None:
+    async with closed() as cluster:
+        await edit(cluster, ADA)
+        weak, itself = Credential.of("ada-read"), {"read": None, "read~": None}
+        for more in (
+            {"ada": {"tokens": None}},
+            {"ada": {"tokens": {**itself, "all": None}}},
+            {"ada": {"tokens": {"read": {"may": None}}}},
+            {"ada": {"tokens": itself, "links": None}},
+            {"ada": {"tokens": itself}, "ada/web": None},
+        ):
+            with pytest.raises(AccessRefused, match="allows only read"):
+                await edit(cluster, more, by=weak)
+        await edit(cluster, {"ada": {"tokens": itself}}, by=weak)
+        await asyncio.sleep(0.02)
+        assert await answer(cluster, B, "ada-read") is Answer.UNIDENTIFIED
+
+
+@simulated
+async def test_a_token_that_is_replaced_while_it_waits_does_not_revoke_the_new_one() -> None:
+    async with closed() as cluster:
+        await edit(cluster, ADA)
+        await cluster[A].service.access.ask()
+        rotating = asyncio.create_task(
+            cluster[A].service.create_token(OPERATOR, TokenWish("ada", "read", None, 1, rotate=True))
+        )
+        await asyncio.sleep(0)
+        with pytest.raises(AccessRefused, match="ada/read~ allows only read"):
+            await edit(cluster, {"ada": {"tokens": {"read": None}}}, by=Credential.of("ada-read"))
+        await rotating

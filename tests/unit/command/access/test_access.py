@@ -272,6 +272,13 @@ def test_everybodys_tokens_end_and_ones_own_last(node: AccessNode, monkeypatch: 
     assert not node.snapshot.tokens
 
 
+def test_a_weak_token_is_not_told_that_its_account_does_not_exist(node: AccessNode) -> None:
+    node.answer("GET /access?limit=1000", 200, {"records": {}, "next": None})
+    node.answer("GET /whoami", 200, {"name": "bob/write", "account": "bob"})
+    with refused(Exit.FAILED, "the token bob/write may only revoke itself: .*--may all"):
+        tokens.show_list(node.url, Holder("bob"), Recorder())
+
+
 # ---------------------------------------------------------------- repositories
 
 
