@@ -6,8 +6,8 @@ The role is for the repositories that are named under the group.
 from collections.abc import Callable
 from typing import Any
 
-from node.command.access.records import change, owner_name, records, taken_over
-from node.command.output import CommandError, Output, table
+from node.command.access.records import change, check_kind, owner_name, records, taken_over
+from node.command.output import CommandError, Exit, Output, table
 
 LOOK = "gitquorum group list"
 
@@ -49,10 +49,12 @@ def set_member(url: str, name: str, member: str, role: str, output: Output) -> d
 def remove(url: str, name: str, output: Output, confirm: Callable[[str], bool]) -> dict[str, Any]:
     """For good: old grants must not pass to others."""
     group = owner_name(name)
+    check_kind(url, group, "group")
     left = taken_over(url, group)
     if not confirm(f"Remove the group {group}? Nobody can ever have this name again."):
         raise CommandError(f"{group} was not removed")
-    change(url, {group: None}, f"{group} was not removed", look=LOOK)
+    if not change(url, {group: None}, f"{group} was not removed", look=LOOK):
+        raise CommandError(f"there is no group {group}; see: {LOOK}", Exit.NOT_FOUND)
     lines = [f"removed {group}"]
     if left:
         lines.append(f"these repositories belong to the cluster's admins now: {', '.join(left)}")

@@ -123,6 +123,14 @@ def change(url: str, patch: dict[str, Any], failed: str, *, look: str) -> bool:
     return bool(settled(answer, failed).get("changed"))
 
 
+def check_kind(url: str, name: str, kind: str) -> None:
+    """Raises ``CommandError`` if a user is taken for a group, or the reverse. A record that is not listed passes: one that the
+    node cannot read can still be removed."""
+    found = records(url).get(name, {}).get("kind", kind)
+    if found not in (kind, "removed"):
+        raise CommandError(f"{name} is a {found}, not a {kind}; see: gitquorum {found} list", Exit.NOT_FOUND)
+
+
 def taken_over(url: str, owner: str) -> list[str]:
     """The repositories that are named under an account or a group, which may be older than that."""
     return [repo["repo_id"] for repo in list_repos(url, REPOSITORIES_MAX)[0] if repo["repo_id"].lower().startswith(f"{owner}/")]

@@ -4,9 +4,9 @@ from collections.abc import Callable
 from typing import Any
 
 from node.command.access import tokens
-from node.command.access.records import change, made_by, owner_name, records, taken_over
+from node.command.access.records import change, check_kind, made_by, owner_name, records, taken_over
 from node.command.client import NodeSilent
-from node.command.output import CommandError, Output, table
+from node.command.output import CommandError, Exit, Output, table
 
 LOOK = "gitquorum user list"
 OUTDATED_S = 10
@@ -110,10 +110,12 @@ def enable(url: str, name: str, output: Output) -> dict[str, Any]:
 def remove(url: str, name: str, output: Output, confirm: Callable[[str], bool]) -> dict[str, Any]:
     """For good: old grants must not pass to somebody else."""
     account = owner_name(name)
+    check_kind(url, account, "user")
     left = taken_over(url, account)
     if not confirm(f"Remove {account} and all tokens of this account? The name cannot be used again."):
         raise CommandError(f"{account} was not removed")
-    change(url, {account: None}, f"{account} was not removed", look=LOOK)
+    if not change(url, {account: None}, f"{account} was not removed", look=LOOK):
+        raise CommandError(f"there is no account {account}; see: {LOOK}", Exit.NOT_FOUND)
     known, said = made_by(url, account)
     lines = [f"removed {account}", *said]
     if left:

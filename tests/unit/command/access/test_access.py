@@ -183,6 +183,19 @@ def test_a_group_has_members_with_roles(node: AccessNode, capsys: Capture) -> No
         groups.add(node.url, "team", Recorder())
 
 
+def test_only_what_exists_and_is_of_that_kind_is_removed(node: AccessNode) -> None:
+    before = node.snapshot.records
+    for remove, name, said in (
+        (groups.remove, "bob", "bob is a user, not a group"),
+        (users.remove, "acme", "acme is a group, not a user"),
+        (groups.remove, "amce", "there is no group amce"),
+        (users.remove, "bbo", "there is no account bbo"),
+    ):
+        with refused(Exit.NOT_FOUND, said):
+            remove(node.url, name, Recorder(), lambda _: True)
+    assert node.snapshot.records == before
+
+
 # ---------------------------------------------------------------- tokens
 
 
