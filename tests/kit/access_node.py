@@ -39,10 +39,13 @@ class AccessNode(Server):
     def _answer(self, asked: Asked) -> Answer:
         parts = urlsplit(asked.path)
         wish = json.loads(asked.body) if asked.body else {}
+        secret = asked.headers.get("Authorization", "").removeprefix("Bearer ")
+        if secret and not secret.startswith("gqo_") and sha256_of(secret) not in self.snapshot.tokens:
+            return 401, {"detail": "This token is unknown or was revoked."}, {}
         try:
             match asked.method, parts.path:
                 case "GET", "/whoami":
-                    return 200, self._who(asked.headers.get("Authorization", "").removeprefix("Bearer ")), {}
+                    return 200, self._who(secret), {}
                 case "GET", "/access":
                     return 200, self._page(parse_qs(parts.query)), {}
                 case "PATCH", "/access":

@@ -131,7 +131,14 @@ def revoke_everybodys(url: str, output: Output, confirm: Callable[[str], bool]) 
         failed = f"the tokens of {done} holders are revoked, of {len(holders) - done} they still work; run it again"
         change(url, portion, failed, look="gitquorum user list")
         done += len(portion)
-    if again := [name for name, each in records(url).items() if each.get("tokens") and name not in holders]:
+    try:
+        after = records(url)
+    except CommandError:
+        if who.body.get("account") not in holders:
+            raise
+        after = {}
+        output.warning("your token is revoked too; to see whether any was made meanwhile, as operator: gitquorum access log")
+    if again := [name for name, each in after.items() if each.get("tokens") and name not in holders]:
         raise CommandError(f"somebody has made tokens meanwhile, for {', '.join(again[:5])}: run it again")
     output.result({"revoked": holders}, f"all tokens of {len(holders)} accounts and repositories are revoked")
     return {"revoked": holders}
