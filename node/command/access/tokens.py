@@ -111,9 +111,11 @@ def revoke(url: str, holder: Holder, name: str, output: Output) -> dict[str, Any
 
 def revoke_all(url: str, holder: Holder, output: Output) -> dict[str, Any]:
     failed, look = f"{holder.name}'s tokens still work", f"gitquorum token list{holder.option}"
+    left, said = made_by(url, holder.name)  # before: one of them may be the token that asks
     change(url, {holder.name: {"tokens": None}}, failed, look=look)
-    output.result({"revoked": holder.name}, f"all tokens of {holder.name} are revoked")
-    return {"revoked": holder.name}
+    result = {"revoked": holder.name, "left": left}
+    output.result(result, "\n".join([f"all tokens of {holder.name} are revoked", *said]))
+    return result
 
 
 def revoke_everybodys(url: str, output: Output, confirm: Callable[[str], bool]) -> dict[str, Any]:

@@ -116,6 +116,8 @@ def test_whatever_somebody_has_made_is_named_when_they_go(node: AccessNode, caps
     tokens.revoke(node.url, Holder("bob"), "read", Output())
     commands = ["gitquorum token revoke ci --repo alice/project", "gitquorum repo job alice/project mine --off"]
     assert [line.strip() for line in printed(capsys)[-2:]] == commands
+    tokens.revoke_all(node.url, Holder("bob"), Output())
+    assert [line.strip() for line in printed(capsys)[-2:]] == commands
     users.remove(node.url, "bob", Output(), lambda _: True)
     assert [line.strip() for line in printed(capsys) if line.startswith("  gitquorum")] == commands
 
