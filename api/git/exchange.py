@@ -63,6 +63,8 @@ class GitExchange:
         """How it was read, likewise."""
         self.client = ""
         """Who gets the turn when many wait."""
+        self.warning = ""
+        """What a push is told about its token."""
         self.started = False
         self.linger = (LINGER_BYTES_MAX, LINGER_S)
         """How much of the request, and for how long, is read on behind an answer."""

@@ -47,7 +47,8 @@ async def receive_pack(
                 await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
                 exchange.linger = (config.pack_bytes_max, LINGER_S)
             said = report(request.commands, outcome, atomic=request.atomic, url=config.client_url)
-            await band.finish(said if request.wants_report else b"", remark(outcome))
+            remarks = "\n".join(filter(None, (remark(outcome), exchange.warning)))
+            await band.finish(said if request.wants_report else b"", remarks)
 
 
 async def _read_request(pieces: AsyncIterator[bytes], bytes_max: int, take: Callable[[int], None]) -> tuple[PushRequest, bytes]:

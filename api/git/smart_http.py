@@ -34,7 +34,7 @@ from api.git.receive_pack import receive_pack
 from api.git.upload_pack import send_pieces, upload_pack
 from api.hosts import check_host
 from api.problems import Problem, problem
-from node.access.rules import Credential
+from node.access.rules import Credential, warning
 from node.config import Config
 from node.ports.errors import (
     AccessRefused,
@@ -127,6 +127,7 @@ class SmartHttp:
         by = await access.credential(secret_of(given, basic=True))
         who = await admitted(access, by, GIT[service], name.key, scope, self._ceiling)
         exchange.client = client_of(access, who, scope)
+        exchange.warning = warning(who, access.today)
         self._ceiling.count(exchange.client)
         if shows:
             note(access, who, service, name.key, scope, reads=service == "git-upload-pack")

@@ -23,6 +23,9 @@ CLUSTER = OwnerId("*")
 SELF = OwnerId("-")
 """Stands for whoever asks: everybody with a valid credential has all rights on that."""
 
+WARNING_DAYS = 14
+"""Each push says that its token ends, in so many last days."""
+
 
 class Right(IntEnum):
     """What somebody has, and what a request needs. Each right includes those before it."""
@@ -230,6 +233,13 @@ def decide(access: Snapshot, credential: Credential, today: date, right: Right, 
     if has >= right:
         return Decision(Answer.FORBIDDEN, who, f"{needs}, and the token {who.name} allows only {who.may}: use another one")
     return Decision(Answer.FORBIDDEN, who, f"{needs}, and {who.holder} has {has}: ask an {max(right, Right.ADMIN)}")
+
+
+def warning(who: Who, today: date) -> str:
+    """For a push whose token ends soon, else empty."""
+    if who.ends is None or (who.ends - today).days >= WARNING_DAYS:
+        return ""
+    return f"warning: the token {who.name} ends on {who.ends}: get a new one with gitquorum token rotate, or from an admin"
 
 
 def hidden(who: Who, repository: Name) -> Decision:

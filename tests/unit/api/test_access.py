@@ -4,9 +4,11 @@ import json
 from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import suppress
+from datetime import date
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from fastapi import FastAPI
@@ -15,6 +17,7 @@ from structlog.testing import capture_logs
 from api import ceiling
 from api.access import GIT, ROUTES
 from api.app import create_app
+from api.git.pkt import FLUSH_PKT, pkt
 from api.git.smart_http import SmartHttp
 from node.access.log import RecordChange
 from node.access.records import check_name
@@ -388,3 +391,18 @@ async def test_a_node_that_does_not_know_the_rights_is_not_ready(service: FakeSe
         answer = await ask(app_of(service, tmp_path), "GET", path)
         assert (answer.status, answer.json["type"]) == (503, "/problems/access-unknown")
         assert "access rights" in answer.json["detail"]
+
+
+@pytest.mark.parametrize(("day", "warned"), [(17, False), (18, True), (31, True)])
+async def test_a_push_warns_in_the_last_14_days_of_its_token(
+    service: FakeService, tmp_path: Path, day: int, warned: bool
+) -> None:
+    committed = await service.create(RepositoryName("late", "web"), by=Credential(), head=None, key=None)
+    service.push = AsyncMock(return_value=committed)
+    service.access = earlier = FakeAccess(WORLD)
+    earlier.today = date(2027, 5, day)
+    body = pkt(f"{'1' * 40} {'0' * 40} refs/heads/x\0report-status side-band-64k quiet".encode()) + FLUSH_PKT
+    headers = {"Authorization": "Bearer late-all", "Content-Type": "application/x-git-receive-pack-request"}
+    answer = await ask(app_of(service, tmp_path), "POST", "/late/web.git/git-receive-pack", body, headers)
+    assert b"ok refs/heads/x" in answer.body
+    assert (b"\x02warning: the token late/old ends on 2027-05-31" in answer.body) == warned
