@@ -119,7 +119,7 @@ def _finish(answer: HTTPResponse, output: Output) -> None:
     _, ref, reason = refused.split(" ", 2)
     if "outcome unknown" in reason:
         raise CommandError(reason, Exit.UNKNOWN)
-    if reason.startswith("quorum not"):
+    if reason.startswith("quorum not") or reason.endswith("nothing was sent"):
         raise CommandError(reason, Exit.UNAVAILABLE)
     unpack = lines[0].removeprefix("unpack ")
     raise CommandError(unpack if unpack != "ok" else f"{ref}: {reason}")

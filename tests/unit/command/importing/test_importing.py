@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from api.git.pkt import FLUSH_PKT, pkt
 from node.command.client import get
 from node.command.importing import importing, portions
 from node.command.importing.importing import import_
@@ -185,6 +186,18 @@ def test_without_a_quorum_an_import_gives_up_and_leaves_nothing(node: Server, mo
         import_(address(node), str(path), "team/alone", Recorder())
     assert refused.value.code is Exit.UNAVAILABLE
     assert get(address(node), "/repos/team/alone").status == 404
+
+
+def test_a_push_that_waited_too_long_is_tried_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    lines = [
+        b"ng refs/heads/main waited too long for other changes of this repository; nothing was sent",
+        b"ok refs/heads/main",
+    ]
+    reports = (pkt(b"\x01" + pkt(b"unpack ok") + pkt(line) + FLUSH_PKT) + FLUSH_PKT for line in lines)
+    monkeypatch.setattr(portions, "PAUSE_S", 0)
+    with answering(Answers(otherwise=lambda asked: (200, next(reports), {}))) as busy:
+        list(portions.written(busy.url, "team/web", {"refs/heads/main": "1" * 40}, None, Recorder()))
+    assert len(busy.asked) == 2
 
 
 def latest(node: Server, name: str) -> str:
