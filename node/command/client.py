@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
-from ssl import SSLCertVerificationError
+from ssl import SSLCertVerificationError, SSLError
 from typing import Any, Protocol, TypeVar
 from urllib.parse import urlsplit
 
@@ -166,13 +166,15 @@ def first_alive(urls: Iterable[str], timeout_s: float = 2.0) -> str:
         CommandError: UNAVAILABLE.
     """
     asked = list(urls)
+    reason = f"no node answers ({', '.join(asked)}); start the cluster with: gitquorum up"
     for url in asked:
         try:
             if request(url, "GET", "/livez", timeout_s=timeout_s, unknown=True).ok:
                 return url
-        except NodeSilent:
-            continue
-    raise CommandError(f"no node answers ({', '.join(asked)}); start the cluster with: gitquorum up", Exit.UNAVAILABLE)
+        except NodeSilent as error:
+            if isinstance(error.__cause__, SSLError):  # it runs: starting it would not help
+                reason = str(error)
+    raise CommandError(reason, Exit.UNAVAILABLE)
 
 
 def refuse(answer: NodeAnswer, what: str) -> CommandError:

@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from node.command.client import NodeSilent, get
+from node.command.client import NodeSilent, first_alive, get
+from node.command.output import CommandError
 from tests.kit.front_end import serving
 
 
@@ -14,5 +15,7 @@ async def test_a_node_over_tls_is_asked_if_an_authority_vouches_for_it(tmp_path:
         url = f"https://localhost:{server.port}"
         with pytest.raises(NodeSilent, match=r"its certificate is not accepted: .*SSL_CERT_FILE"):
             await asyncio.to_thread(get, url, "/livez")
+        with pytest.raises(CommandError, match="its certificate is not accepted"):
+            await asyncio.to_thread(first_alive, [url, "https://localhost:1"])
         monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "cert.pem"))
         assert (await asyncio.to_thread(get, url, "/livez")).ok
