@@ -38,10 +38,12 @@ def _groups(url: str) -> dict[str, dict[str, Any]]:
 
 
 def set_member(url: str, name: str, member: str, role: str, output: Output) -> dict[str, Any]:
-    """``role``: read, write, admin; or ``none``, which takes the account out. Prints nothing: what was asked for is so."""
+    """``role``: read, write, admin; or ``none``, which takes the account out. Warns if it was no member."""
     group, account = owner_name(name), owner_name(member)
     wanted = None if role == "none" else role
     changed = change(url, {group: {"members": {account: wanted}}}, f"{group} is as it was", look=LOOK)
+    if wanted is None and not changed:
+        output.warning(f"{account} was no member of {group}; check the spelling with: {LOOK}")
     output.result({"group": group, "account": account, "role": wanted, "changed": changed})
     return {"changed": changed}
 

@@ -1,22 +1,31 @@
 """``gitquorum repo grant | access | edit | protect``: who may do what with a repository, and what it is like."""
 
 from collections.abc import Mapping, Sequence
+from fnmatch import fnmatchcase
 from typing import Any
 
+from node.access.protect import ALWAYS
 from node.command.access.records import change, owner_name, record, repository_key
-from node.command.client import get, refuse
+from node.command.client import NodeSilent, get, refuse
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repos import path_of, repository_name
 from node.command.writes import settled, write
 
 
 def grant(url: str, name: str, who: str, role: str, output: Output) -> dict[str, Any]:
-    """``role``: read, write, admin; or ``none``, which withdraws it. Prints nothing: what was asked for is so."""
+    """``role``: read, write, admin; or ``none``, which withdraws it. Warns if that does less than it seems to."""
     repository, holder = repository_key(name), owner_name(who)
     wanted = None if role == "none" else role
+    missing = wanted is None and holder not in record(url, repository).get("grants", {})
     changed = change(
         url, {repository: {"grants": {holder: wanted}}}, f"{who}'s access to {name} is as it was", look=_look(name)
     )
+    if missing:
+        output.warning(f"{holder} had no grant on {name}; check the spelling with: {_look(name)}")
+    if wanted is None:
+        for each in _shown(url, name, "/access").get("access", ()):
+            if each["who"] in (holder, "everybody"):
+                output.warning(f"{each['who']} still has {each['may']} on {name}: {each['because']}")
     output.result({"repo_id": repository, "who": holder, "role": wanted, "changed": changed})
     return {"changed": changed}
 
@@ -61,7 +70,16 @@ def protect(
         raise CommandError("--off removes the rule: leave out --push and --force", Exit.USAGE)
     repository, refs = repository_key(name), full_pattern(pattern)
     rule = None if off else {key: list(names) for key, names in (("push", push), ("force", force)) if names}
+    rules = {*ALWAYS, *record(url, repository).get("protect", {})}
     changed = change(url, {repository: {"protect": {refs: rule}}}, f"{refs} is protected as it was", look=_look(name))
+    if off and refs in ALWAYS:
+        output.warning(f"{refs} keeps the default rule; to open it: gitquorum repo protect {name} '{refs}' --force write")
+    elif off and refs not in rules:
+        output.warning(f"there was no rule for {refs}; see: gitquorum repo protect {name}")
+    head = _shown(url, name).get("head", "HEAD")
+    for other in sorted(rules - {refs}):
+        if _overlap(refs, other, head):
+            output.warning(f"the rule for {other} applies too, and may still refuse; see: gitquorum repo protect {name}")
     output.result({"repo_id": repository, "protect": {refs: rule}, "changed": changed})
     return {"changed": changed}
 
@@ -79,6 +97,21 @@ def show_protected(url: str, name: str, output: Output) -> dict[str, Any]:
 def full_pattern(pattern: str) -> str:
     """``release/*`` means branches."""
     return pattern if pattern == "HEAD" or pattern.startswith("refs/") else f"refs/heads/{pattern}"
+
+
+def _overlap(one: str, other: str, head: str) -> bool:
+    """Whether some ref matches both patterns."""
+    one, other = (head if each == "HEAD" else each for each in (one, other))
+    return fnmatchcase(one, other) or fnmatchcase(other, one)
+
+
+def _shown(url: str, name: str, part: str = "") -> dict[str, Any]:
+    """For a warning after a change. Empty, and no error, if it cannot be had: the change is made."""
+    try:
+        answer = get(url, path_of(repository_name(name)) + part)
+    except NodeSilent:
+        return {}
+    return answer.body if answer.ok else {}
 
 
 def _look(name: str) -> str:

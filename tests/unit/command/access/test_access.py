@@ -349,6 +349,38 @@ def test_a_job_is_let_in_by_what_its_issuer_says_and_its_claims_are_replaced(nod
     assert "jobs" not in node.record(name)
 
 
+def test_a_withdrawal_that_takes_less_than_it_seems_to_says_so(node: AccessNode) -> None:
+    output = Recorder()
+    settings.grant(node.url, "carol/old", "bbo", "none", output)
+    groups.set_member(node.url, "acme", "bbo", "none", output)
+    settings.grant(node.url, "alice/project", "acme", "read", output)
+    settings.grant(node.url, "alice/project", "bob", "none", output)
+    settings.grant(node.url, "alice/project", "acme", "none", output)
+    assert [line.partition(";")[0] for line in output.said] == [
+        "bbo had no grant on carol/old",
+        "bbo was no member of acme",
+        "bob still has read on alice/project: member of acme",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("pattern", "off", "said"),
+    [
+        ("HEAD", True, ["HEAD keeps the default rule"]),
+        ("mian", True, ["there was no rule for refs/heads/mian"]),
+        ("main", False, ["the rule for HEAD applies too, and may still refuse"]),
+        ("refs/tags/v*", False, ["the rule for refs/tags/* applies too, and may still refuse"]),
+        ("HEAD", False, []),
+        ("release/*", False, []),
+    ],
+)
+def test_a_rule_that_still_refuses_is_named(node: AccessNode, pattern: str, off: bool, said: list[str]) -> None:
+    node.answer("GET /repos/alice/project", 200, {"head": "refs/heads/main"})
+    output = Recorder()
+    settings.protect(node.url, "alice/project", pattern, output, push=(), force=() if off else ["write"], off=off)
+    assert [line.partition(";")[0] for line in output.said] == said
+
+
 # ---------------------------------------------------------------- who did it
 
 
