@@ -10,7 +10,7 @@ stores the result only if these records have not moved since the snapshot; other
 """
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 import msgspec
 
@@ -95,6 +95,15 @@ def stamped(access: Snapshot, changed: Changed, by: str, *, cluster_admin: bool 
             if changed[name] == access.records.get(name):
                 del changed[name]
     return changed
+
+
+def check_issuers(access: Snapshot, changed: Changed, known: Sequence[str]) -> None:
+    """Raises ``RecordRefused`` for a new login or job that could never sign in."""
+    for name, after in changed.items():
+        for issuer, _ in sorted(subjects_of(after) - subjects_of(access.records.get(name))):
+            if issuer not in known:
+                has = ", ".join(known) or "none"
+                raise RecordRefused(f"node.toml has no issuer {issuer} (it has {has}): check the spelling, or add it first")
 
 
 def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> Right:

@@ -4,14 +4,14 @@ never overwrite each other: whoever loses the race is judged anew, by the record
 import asyncio
 import secrets
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from datetime import timedelta
 from weakref import WeakValueDictionary
 
 import structlog
 
-from node.access.edit import Changed, LoginTaken, TokenExists, edited, right_for, stamped, takes_cluster_admin
+from node.access.edit import Changed, LoginTaken, TokenExists, check_issuers, edited, right_for, stamped, takes_cluster_admin
 from node.access.packs import packed
 from node.access.records import REGISTER, Name, check_name, encode, tag_of, tokens_of
 from node.access.rules import CLUSTER, Answer, Credential, Right, Who, client_of, right_of
@@ -45,11 +45,12 @@ log = structlog.get_logger()
 class AccessEdits:
     """Takes the changes that come to one node."""
 
-    def __init__(self, access: Access, reads: Reads, writes: Writes, pushes: Pushes) -> None:
+    def __init__(self, access: Access, reads: Reads, writes: Writes, pushes: Pushes, issuers: Sequence[str]) -> None:
         self._access = access
         self._reads = reads
         self._writes = writes
         self._pushes = pushes
+        self._issuers = issuers
         self._turns: WeakValueDictionary[Name, asyncio.Lock] = WeakValueDictionary()
         self._waiting: Counter[str] = Counter()
 
@@ -67,6 +68,7 @@ class AccessEdits:
             if takes_cluster_admin(access, changed):
                 self._judge(by, CLUSTER)
                 needed[CLUSTER] = Right.ADMIN
+            check_issuers(access, changed, self._issuers)
             return changed
 
         names = [check_name(name) for name in patch] or [CLUSTER]

@@ -57,7 +57,7 @@ class ClientService:
         pushes = Pushes(context, registry, distributor, disk, healing, reads, writes, access)
         self.push = pushes.push
         self.access = access
-        edits = AccessEdits(access, reads, writes, pushes)
+        edits = AccessEdits(access, reads, writes, pushes, [issuer.name for issuer in config.issuers])
         self.create, self.delete = edits.create, edits.delete
         self.edit_access, self.create_token = edits.edit, edits.create_token
         self.access_log = AccessLog(context, reads).page

@@ -247,7 +247,7 @@ async def test_a_new_repository_inherits_nothing_whoever_tries() -> None:
 
 @simulated
 async def test_whose_login_it_is_only_admins_are_told() -> None:
-    async with closed() as cluster:
+    async with closed(issuers=(CORP,)) as cluster:
         await edit(cluster, {**ADA, "bob": user("bob"), "eve": user("eve", links={"corp": "00u1"})})
         taken = {"bob": {"links": {"corp": "00u1"}}}
         with pytest.raises(AccessRefused, match="needs admin on the cluster"):
@@ -439,3 +439,13 @@ async def test_a_token_that_is_replaced_while_it_waits_does_not_revoke_the_new_o
         with pytest.raises(AccessRefused, match="ada/read~ allows only read"):
             await edit(cluster, {"ada": {"tokens": {"read": None}}}, by=Credential.of("ada-read"))
         await rotating
+
+
+@simulated
+async def test_a_login_or_a_job_needs_an_issuer_that_the_node_has() -> None:
+    async with closed(issuers=(CORP,)) as cluster:
+        await edit(cluster, ADA)
+        await make(cluster, "ada/web", "ada-all")
+        for patch in ({"ada": {"links": {"crop": "1"}}}, {"ada/web": {"jobs": {"ci": {"issuer": "crop", "sub": "1"}}}}):
+            with pytest.raises(RecordRefused, match=r"no issuer crop \(it has corp\)"):
+                await edit(cluster, patch)
