@@ -9,6 +9,19 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
 
+USAGE = x509.KeyUsage(
+    digital_signature=True,
+    key_cert_sign=True,
+    crl_sign=True,
+    content_commitment=False,
+    key_encipherment=False,
+    data_encipherment=False,
+    key_agreement=False,
+    encipher_only=False,
+    decipher_only=False,
+)
+"""From Python 3.13 on, an authority has to say what its key is for."""
+
 
 def certify(folder: Path, ends_in: timedelta = timedelta(days=90), *names: str) -> tuple[Path, Path]:
     """Write ``cert.pem`` and ``tls.pem`` into ``folder``: a certificate that vouches for itself, and its key."""
@@ -25,6 +38,8 @@ def certify(folder: Path, ends_in: timedelta = timedelta(days=90), *names: str) 
         .not_valid_after(now + ends_in)
         .add_extension(x509.SubjectAlternativeName([x509.DNSName(each) for each in names or ("localhost",)]), critical=False)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+        .add_extension(USAGE, critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .sign(key, SHA256())
     )
     public, private = folder / "cert.pem", folder / "tls.pem"
