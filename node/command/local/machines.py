@@ -10,6 +10,8 @@ It writes to the current folder and overwrites nothing.
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
+from ipaddress import ip_address
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -67,7 +69,7 @@ def _node_toml(me: Member, members: Sequence[Member], cluster: str) -> str:
         "# Made by gitquorum init --url. Every setting is described in docs/reference.md.",
         f"node_id = {toml_string(me.id)}",
         f"cluster = {toml_string(cluster)}",
-        'host = "0.0.0.0"',
+        f"host = {toml_string(_host(me.url))}",
         f"port = {urlsplit(me.url).port or 443}",
         'data_dir = "data"',
         'private_key = "key.pem"',
@@ -79,6 +81,15 @@ def _node_toml(me: Member, members: Sequence[Member], cluster: str) -> str:
         lines += ["", "[[members]]", f"id = {toml_string(member.id)}", f"url = {toml_string(member.url)}"]
         lines.append(f"public_keys = [{toml_string(member.public_keys[0])}]")
     return "\n".join(lines) + "\n"
+
+
+def _host(url: str) -> str:
+    """Where a node listens: everywhere, unless its URL has a loopback address."""
+    host = urlsplit(url).hostname or ""
+    with suppress(ValueError):  # a name
+        if ip_address(host).is_loopback:
+            return host
+    return "0.0.0.0"
 
 
 UNIT = """\

@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 import node.__main__ as command
-from node.command.output import Exit
+from node.command.local.machines import init_machines
+from node.command.output import Exit, Output
 from node.config import Config
 from node.keys import Keyring, read_private
 from node.protocol.ids import NodeId
@@ -70,3 +71,10 @@ def test_a_key_that_exists_is_never_replaced(capsys: pytest.CaptureFixture[str])
     assert "a.example-2 exists" in capsys.readouterr().err
     assert Path("a.example-2/key.pem").read_bytes() == key
     assert not Path("a.example-3").exists()
+
+
+def test_a_node_with_a_loopback_address_listens_only_there(tmp_path: Path) -> None:
+    hosts = {"127.0.0.2": "127.0.0.2", "192.0.2.1": "0.0.0.0", "git.example.org": "0.0.0.0"}
+    init_machines(tmp_path, [f"https://{name}" for name in hosts], "berlin", Output())
+    for name, host in hosts.items():
+        assert f'host = "{host}"' in (tmp_path / name / "node.toml").read_text()
