@@ -17,6 +17,7 @@ import msgspec
 from node.access.records import (
     RESERVED,
     Group,
+    Key,
     Name,
     Record,
     RecordRefused,
@@ -118,7 +119,7 @@ def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> 
 
 def takes_cluster_admin(access: Snapshot, changed: Changed) -> bool:
     """Whether ``ADMIN`` on the changed names is not enough: accounts and groups come, go or get power, an account gets a login,
-    or somebody else than this node has made a token's secret."""
+    somebody else than this node has made a token's secret, or there is a new SSH key, which nothing checks yet."""
     return any(_takes_cluster_admin(access.records.get(name), after) for name, after in changed.items())
 
 
@@ -131,8 +132,12 @@ def _takes_cluster_admin(before: Record | None, after: Record | None) -> bool:
         case User(), User() if not subjects_of(after) <= subjects_of(before):
             return True
         case (User(), User()) | (Repository() | None, Repository() | None):
-            return not tokens_of(after).items() <= tokens_of(before).items()
+            return not (tokens_of(after).items() <= tokens_of(before).items() and _keys(after) <= _keys(before))
     return True
+
+
+def _keys(record: Record | None) -> set[tuple[str, Key]]:
+    return set(record.keys.items()) if isinstance(record, User | Repository) else set()
 
 
 def merged(target: object, patch: object) -> object:

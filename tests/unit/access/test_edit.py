@@ -164,6 +164,8 @@ def test_a_record_that_cannot_be_read_can_only_be_removed() -> None:
     ("patch", "cluster"),
     [
         ({"bob": {"links": {"corp": "2"}}}, True),
+        ({"bob": {"keys": {"desk": {"key": "x"}}}}, True),
+        ({"acme/web": {"keys": {"desk": {"key": "x"}}}}, True),
         ({"acme/web": {"jobs": {"ci": {"issuer": "github", "sub": "1"}}}}, False),
         ({"acme/web": {"public": True, "grants": {"bob": "admin"}, "tokens": None}}, False),
         ({"acme/web": None}, False),
