@@ -276,6 +276,7 @@ class RepositoryRoutes:
             version=register.position.version,
             digest=register.position.digest,
             size=size,
+            about=self._service.access.snapshot.repository(name.key).about,
         )
         return answer(shown, headers=read_headers(register, fresh.consistency))
 

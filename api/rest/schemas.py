@@ -218,6 +218,7 @@ class Repository(BaseModel):
             "version": 42,
             "digest": DIGEST,
             "size": 123456,
+            "about": "The shop",
         }
     )
     repo_id: str
@@ -226,6 +227,7 @@ class Repository(BaseModel):
     version: int = Field(description="Number of committed changes.")
     digest: str = Field(description="Chained over all of them; equal digests, equal repositories.")
     size: int = Field(description="Bytes on this node's disk.")
+    about: str = Field(description="Its description, or empty.")
 
 
 class RefState(BaseModel):

@@ -39,7 +39,7 @@ WORLD = access(
         "acme": group(ada="admin", bob="write"),
         "rivals": group(eve="admin"),
         "acme/web": {"tokens": tokens("acme/web", "read")},
-        "acme/open": {"public": True},
+        "acme/open": {"public": True, "about": "The shop"},
     }
 )
 COLUMNS = {
@@ -406,3 +406,7 @@ async def test_a_push_warns_in_the_last_14_days_of_its_token(
     answer = await ask(app_of(service, tmp_path), "POST", "/late/web.git/git-receive-pack", body, headers)
     assert b"ok refs/heads/x" in answer.body
     assert (b"\x02warning: the token late/old ends on 2027-05-31" in answer.body) == warned
+
+
+async def test_whoever_may_read_a_repository_sees_its_description(service: FakeService, tmp_path: Path) -> None:
+    assert (await ask(app_of(service, tmp_path), "GET", "/repos/acme/open")).json["about"] == "The shop"

@@ -149,6 +149,7 @@ async def test_a_repository_is_shown_with_version_digest_and_size(app: Any, serv
         "version": 1,
         "digest": service.registers[RepoId("alice/project")].position.digest,
         "size": 4096,
+        "about": "",
     }
     assert answer.headers["x-gitquorum-version"] == "1"
     assert answer.headers["x-gitquorum-consistency"] == "linearizable"
