@@ -8,7 +8,7 @@ from datetime import date
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from fastapi import FastAPI
@@ -197,7 +197,9 @@ async def test_git_for_everybody(
 
 
 async def test_private_and_absent_look_alike(service: FakeService, tmp_path: Path) -> None:
-    app = app_of(service, tmp_path)
+    """In time too: the node is asked for nothing but the decision."""
+    watched = Mock(wraps=service, access=service.access)
+    app = app_of(watched, tmp_path)
     for secret in ("", "bob-all"):
         headers = [("X-Request-Id", "same")] + ([("Authorization", f"Bearer {secret}")] if secret else [])
         for path in ("/repos/eve/{}", "/repos/eve/{}/refs", "/eve/{}.git/info/refs?service=git-upload-pack"):
@@ -205,6 +207,9 @@ async def test_private_and_absent_look_alike(service: FakeService, tmp_path: Pat
             assert one.status == other.status
             assert one.headers.keys() == other.headers.keys()
             assert one.body.replace(b"secret", b"absent") == other.body
+    assert not watched.method_calls
+    await ask(app, "GET", "/repos/acme/open")
+    assert watched.method_calls
 
 
 async def test_a_page_can_neither_read_nor_write(service: FakeService, tmp_path: Path) -> None:

@@ -449,3 +449,18 @@ async def test_a_login_or_a_job_needs_an_issuer_that_the_node_has() -> None:
         for patch in ({"ada": {"links": {"crop": "1"}}}, {"ada/web": {"jobs": {"ci": {"issuer": "crop", "sub": "1"}}}}):
             with pytest.raises(RecordRefused, match=r"no issuer crop \(it has corp\)"):
                 await edit(cluster, patch)
+
+
+@simulated
+async def test_private_and_absent_are_refused_after_the_same_time() -> None:
+    took_s = []
+    for name in ("ada/secret", "ada/absent"):
+        async with closed() as cluster:
+            await edit(cluster, ADA | {"bob": user("bob")})
+            await make(cluster, "ada/secret", "ada-all")
+            await edit(cluster, {"ada/secret": {"about": "plans"}})
+            await cluster[A].service.access.ask()
+            asked_at = cluster[A].clock.now()
+            assert await answer(cluster, A, "bob-all", on=name) is Answer.HIDDEN
+            took_s.append(cluster[A].clock.now() - asked_at)
+    assert took_s[0] == pytest.approx(took_s[1], abs=1e-4)
