@@ -12,7 +12,7 @@ TIMEOUT_S = 60
 
 
 def git(home: Path, folder: Path, *arguments: str) -> None:
-    """Git as if nobody had configured it; what it says goes to stderr."""
+    """Git as if nobody had configured it; what it says is shown only if it fails."""
     run(["git", *arguments], git_environment(home), sys.stderr, folder)
 
 
@@ -23,12 +23,15 @@ def run(command: list[str], environment: dict[str, str], out: IO[str] | int, fol
     Raises:
         CalledProcessError: it failed, or was killed because it took too long.
     """
-    with subprocess.Popen(command, cwd=folder, env=environment, stdin=subprocess.DEVNULL, stdout=out) as process:
+    with subprocess.Popen(
+        command, cwd=folder, env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=subprocess.PIPE
+    ) as process:
         guard = threading.Timer(TIMEOUT_S, process.kill)
         guard.start()
         try:
-            code = process.wait()
+            _, said = process.communicate()
         finally:
             guard.cancel()
-    if code:
+    if code := process.returncode:
+        sys.stderr.buffer.write(said)
         raise subprocess.CalledProcessError(code, command)
