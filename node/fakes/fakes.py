@@ -500,6 +500,10 @@ class FakeObjects:
         here = self.repositories[name].packs if name in self.repositories else {}
         return [Finding("pack", f"{pack.name} is not here", pack) for pack in packs if pack.sha256 not in here]
 
+    async def whole_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
+        """None: each is left to ``verify_pack``, which tests watch."""
+        return frozenset()
+
     async def verify_index(self, name: str) -> Finding | None:
         return None
 

@@ -237,6 +237,10 @@ class ObjectStore(Protocol):
         """Which of these packs are missing or have the wrong length. Their content is not read."""
         ...
 
+    async def whole_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
+        """Those of these small packs whose files have the right checksums. ``verify_pack`` says more of the others."""
+        ...
+
     async def verify_index(self, name: str) -> Finding | None:
         """Whether the index over all packs, if there is one, is as git wrote it."""
         ...

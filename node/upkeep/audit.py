@@ -13,6 +13,7 @@ from node.ports.objects import Finding, Spend
 from node.ports.surroundings import Clock
 from node.protocol.change import PackRef
 from node.protocol.ids import RepoId
+from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.registry import Registry
@@ -142,10 +143,19 @@ class Examiner:
             absent = await store.verify_presence(register.name, packs)
             broken += absent
             gone = {finding.pack for finding in absent}
-            for pack in [pack for pack in packs if (named is None or pack.name in named) and pack not in gone]:
+            to_read = [pack for pack in packs if (named is None or pack.name in named) and pack not in gone]
+            for pack in await self._not_seen_whole(register, to_read, spend):
                 if (wrong := await store.verify_pack(register.name, pack, spend)) is not None:
                     broken.append(wrong)
         return broken
+
+    async def _not_seen_whole(self, register: Register, packs: Sequence[PackRef], spend: Spend) -> list[PackRef]:
+        """Reads the small ones in one job. Returns those that need a check of their own, which takes seven."""
+        small = [pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= INLINE_PACK_BYTES_MAX]
+        whole = await self._context.store.whole_packs(register.name, small) if small else frozenset()
+        if whole:
+            await spend(sum(pack.size_bytes + pack.index_size_bytes for pack in whole))
+        return [pack for pack in packs if pack not in whole]
 
     async def _packs(self, register: Register) -> AsyncIterator[list[PackRef]]:
         """Every pack that the repository should contain, page by page: the packs of all changes since its last creation."""

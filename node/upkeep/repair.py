@@ -15,10 +15,12 @@ that it missed. What cannot be repaired now stays set aside, and the scrub tries
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from hashlib import sha256
+from typing import TypeVar
 from weakref import WeakValueDictionary
 
 import structlog
@@ -31,6 +33,7 @@ from node.ports.errors import (
     JournalDamaged,
     NodeError,
     PackRefused,
+    RepositoryAbsent,
     StorageError,
     TransportError,
     WrongKind,
@@ -55,6 +58,8 @@ from node.replica.context import Context
 from node.replica.materialise import ObjectsMissing, place
 from node.replica.registry import Registry
 from node.upkeep.audit import Examiner
+
+T = TypeVar("T")
 
 ROUNDS = 3
 """A repair can reveal damage that could not be checked before: a repository that was gone has no packs either."""
@@ -230,7 +235,8 @@ class Repair:
                 lengths = any(finding.part == "repository" for finding in findings)  # then no pack was looked at yet
                 try:
                     await self._repair_files(repository, findings, actions)
-                except WrongKind:  # more was damaged meanwhile: the next look finds it, and reads again what was to be repaired
+                except (WrongKind, RepositoryAbsent):
+                    # More was damaged meanwhile. The next look finds it, and reads again what was to be repaired.
                     unsure |= {finding.pack.name for finding in findings if finding.pack is not None}
                     lengths = True
                 findings = await self._examiner.glance(repository, unsure, lengths=lengths)
@@ -347,26 +353,17 @@ class Repair:
         register = (await self._registry.get(repository)).applied_register
         small = {pack.sha256: pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= INLINE_PACK_BYTES_MAX}
         if len(small) > DOWNLOADS_MAX:
-            found = await self._ride_along(register, small)
-            async with self._undeleted(register):
-                await self._context.store.restore_small(register.name, [(small[inline.sha256], inline) for inline in found])
-            actions.append(f"{len(found)} small packs downloaded together")
-            here = {inline.sha256 for inline in found}
-            packs = [pack for pack in packs if pack.sha256 not in here]
-        turns = asyncio.Semaphore(DOWNLOADS_MAX)
+            missing = dict(small)
+            pages = range(register.deleted_at_version, register.position.version, HISTORY_PAGE)
+            await _side_by_side(partial(self._restore_page, register, missing), pages)
+            actions.append(f"{len(small) - len(missing)} small packs downloaded together")
+            packs = [pack for pack in packs if pack.sha256 in missing or pack.sha256 not in small]
 
         async def download(pack: PackRef) -> None:
-            async with turns:
-                await self._download_pack(register, pack)
+            await self._download_pack(register, pack)
             actions.append(f"{pack.name} downloaded")
 
-        tasks = [asyncio.create_task(download(pack)) for pack in packs]
-        try:
-            await asyncio.gather(*tasks)
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+        await _side_by_side(download, packs)
 
     @asynccontextmanager
     async def _undeleted(self, register: Register) -> AsyncIterator[None]:
@@ -377,21 +374,22 @@ class Repair:
                 raise Unrepaired(f"{register.name} was deleted meanwhile")
             yield
 
-    async def _ride_along(self, register: Register, small: Mapping[Digest, PackRef]) -> list[InlinePack]:
-        """The small packs that peers include in their history. Used if hundreds are missing, as after the loss of a folder."""
-        found: dict[Digest, InlinePack] = {}
-        for peer in self._peers(register):
-            since = register.deleted_at_version
+    async def _restore_page(self, register: Register, missing: dict[Digest, PackRef], since: int) -> None:
+        """Restores the small packs that peers include in one page of their history, and takes them out of ``missing``. Used if
+        many are missing, as after the loss of a folder."""
+        question = History(register.repository, since, HISTORY_PAGE)
+        for peer in self._peers(register) if missing else ():
             with suppress(TransportError):
-                while len(found) < len(small):
-                    page = await self._context.peers.ask(
-                        peer, History(register.repository, since, HISTORY_PAGE), timeout_s=ASK_TIMEOUT_S
-                    )
-                    if not isinstance(page, HistoryPage) or not page.entries:
-                        break
-                    found |= {inline.sha256: inline for inline in page.packs if inline.sha256 in small and _is(inline, small)}
-                    since = page.entries[-1].change.position.version
-        return list(found.values())
+                page = await self._context.peers.ask(peer, question, timeout_s=ASK_TIMEOUT_S)
+                if not isinstance(page, HistoryPage) or not page.entries:
+                    continue
+                found = [
+                    (missing.pop(each.sha256), each) for each in page.packs if each.sha256 in missing and _is(each, missing)
+                ]
+                async with self._undeleted(register):
+                    await self._context.store.restore_small(register.name, found)
+                if not any(pack.sha256 in missing for entry in page.entries for pack in entry.change.packs):
+                    return
 
     async def _download_pack(self, register: Register, pack: PackRef) -> None:
         failures: list[str] = []
@@ -498,6 +496,23 @@ class Repair:
     async def _bytes(self, peer: NodeId, message: Download) -> bytes:
         stream = self._context.peers.download(peer, message, stall_s=self._context.config.stage_stall_timeout_s)
         return b"".join([chunk async for chunk in stream])
+
+
+async def _side_by_side(work: Callable[[T], Awaitable[None]], things: Iterable[T]) -> None:
+    """``DOWNLOADS_MAX`` at once. The first error ends all."""
+    left = iter(things)
+
+    async def worker() -> None:
+        for thing in left:
+            await work(thing)
+
+    tasks = [asyncio.create_task(worker()) for _ in range(DOWNLOADS_MAX)]
+    try:
+        await asyncio.gather(*tasks)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
 
 
 def _is(inline: InlinePack, wanted: Mapping[Digest, PackRef]) -> bool:

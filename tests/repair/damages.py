@@ -212,7 +212,8 @@ class Damages:
         self.going.clear()
         plan = request(self.cluster.url(VICTIM), "GET", f"/repair/{name}", timeout_s=LOOKED_S).body
         self.going.set()
-        damage.found = plan.get("found", [str(plan)])
+        late = [each for each in self.reports()[before:] if each["repository"] == name.lower()]
+        damage.found = late[0]["found"] if late else plan.get("found", [str(plan)])
         damage.outcome = "missed" if damage.found else "overwritten"
         return damage
 

@@ -117,7 +117,9 @@ class Git:
             numbered |= {f"GIT_CONFIG_KEY_{number}": key, f"GIT_CONFIG_VALUE_{number}": value}
         return {**self._environment, **numbered, **extra}
 
-    def spawn(self, args: Sequence[str], environment: Mapping[str, str], folder: Path, *, binary: str = "", nice: int = 0) -> "Spawned":
+    def spawn(
+        self, args: Sequence[str], environment: Mapping[str, str], folder: Path, *, binary: str = "", nice: int = 0
+    ) -> "Spawned":
         """Starts ``git args…``, or another program with git's limits; runs in a worker thread. ``nice`` is added to that of
         this process."""
         errors = tempfile.TemporaryFile()  # noqa: SIM115 - Spawned.end closes it

@@ -52,8 +52,8 @@ LOOSE_REFS_MAX = 256
 
 _LOCKS = 64
 
-SYNCS_MAX = 8
-"""Files that are synced at once: this costs the disk little more than one. 800 files took 0.5 s in turn, and 0.2 s so."""
+SYNCS_MAX, SYNCS_EACH = 32, 8
+"""Threads that sync at once, and how many files are worth one more. 2,000 files took 0.46 s with 8, and 0.24 s with 32."""
 
 CONFIG = b"""\
 [core]
@@ -403,11 +403,12 @@ def _stripe(name: str) -> int:
 
 
 def _fsync_all(paths: Sequence[str]) -> None:
-    if len(paths) <= SYNCS_MAX:
+    threads = min(len(paths) // SYNCS_EACH, SYNCS_MAX)
+    if threads <= 1:
         _fsync_each(paths)
         return
-    with ThreadPoolExecutor(SYNCS_MAX, "fsync") as pool:
-        for _ in pool.map(_fsync_each, (paths[first::SYNCS_MAX] for first in range(SYNCS_MAX))):
+    with ThreadPoolExecutor(threads, "fsync") as pool:
+        for _ in pool.map(_fsync_each, (paths[first::threads] for first in range(threads))):
             pass  # raises the exception of a failed fsync
 
 

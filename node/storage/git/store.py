@@ -167,6 +167,9 @@ class DiskObjects:
     async def verify_presence(self, name: str, packs: Sequence[PackRef]) -> Sequence[Finding]:
         return await self._threads.run(verify.verify_presence, self._repositories, name, packs)
 
+    async def whole_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
+        return await self._threads.run(verify.whole_packs, self._repositories, name, packs)
+
     async def verify_index(self, name: str) -> Finding | None:
         return await self._threads.run(verify.verify_index, self._repositories, name)
 

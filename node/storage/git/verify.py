@@ -11,6 +11,7 @@ import os
 import re
 import stat
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from hashlib import sha1, sha256
 from pathlib import Path
 
@@ -18,6 +19,7 @@ from node.ports.errors import RepositoryAbsent, StorageError
 from node.ports.objects import INDEX_OVER_PACKS, PART_INDEX, Finding
 from node.protocol.change import PackRef
 from node.protocol.ids import Oid, RefName
+from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.register import Ref, Register
 from node.storage.git.imprint import FOREIGN
 from node.storage.git.process import Git
@@ -148,16 +150,37 @@ def verify_presence(repositories: Repositories, name: str, packs: Sequence[PackR
     return [Finding("pack", f"{pack.name} is not here in full length", pack) for pack in absent]
 
 
+def whole_packs(repositories: Repositories, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
+    """The small packs whose files have the right checksums. Blocking."""
+    folder = repositories.find(name)
+    return frozenset(
+        pack
+        for pack in packs
+        if folder is not None
+        and _is(f"{pack_base(folder, pack)}.pack", pack.sha256)
+        and _is(f"{pack_base(folder, pack)}.idx", pack.index_sha256)
+    )
+
+
+def _is(path: str, wanted: str) -> bool:
+    try:
+        with closing(Hashing(path)) as hashing:
+            hashing.step(INLINE_PACK_BYTES_MAX + 1)
+            return hashing.hexdigest() == wanted
+    except OSError:
+        return False
+
+
 class Hashing:
     """Reads a file piece by piece, each piece in a thread, and computes its checksum."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: str | Path) -> None:
         self._descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
         self._hash = sha256()
 
-    def step(self) -> int:
+    def step(self, size: int = READ_BYTES) -> int:
         """Reads one piece. Returns its length; 0 at the end."""
-        piece = os.read(self._descriptor, READ_BYTES)
+        piece = os.read(self._descriptor, size)
         self._hash.update(piece)
         return len(piece)
 

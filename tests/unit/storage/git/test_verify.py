@@ -257,3 +257,17 @@ async def test_a_rescued_repository_keeps_all_it_had_out_of_service(objects: Dis
     assert await objects.rescue(value, "again") == ""
     assert await objects.sweep(set(), set())
     assert refs_by_git(place) == expected, "a start sweeps it not away"
+
+
+@pytest.mark.parametrize("which", [0, 1])
+async def test_a_small_pack_is_whole_only_if_both_its_files_are(objects: DiskObjects, which: int) -> None:
+    value = await filled(objects)
+    files = pack_here(objects, value)
+    ref, path = ref_of(*files), files[which]
+    right = path.read_bytes()
+    path.chmod(0o644)
+    for content in (right, b"?" + right[1:], right + b"?", b""):
+        path.write_bytes(content)
+        assert await objects.whole_packs(value.name, [ref]) == ({ref} if content == right else set())
+    path.unlink()
+    assert not await objects.whole_packs(value.name, [ref])
