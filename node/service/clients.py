@@ -21,9 +21,9 @@ from node.service.access import Access
 from node.service.access_edits import AccessEdits
 from node.service.access_log import AccessLog
 from node.service.disk import Disk
-from node.service.fetch_turns import Fetches
 from node.service.push import Pushes
 from node.service.read import Reads
+from node.service.shared_fetches import Fetches
 from node.service.status import NodeStatus
 from node.service.write import Writes
 from node.upkeep.healing import Healing

@@ -5,7 +5,7 @@ The newest part is in memory, the rest in a spool, as long as there is room for 
 Its first piece stays in memory too: whoever sends the answer may have to look at how it begins.
 Without room the answer is closed to newcomers, what every reader has is forgotten, and git waits for the slowest of them. One
 that is too slow while others wait is let go: its client hears of it when it reads on, by an answer that breaks off. What is too
-slow depends on how long the others wait (``fetch_turns.py``).
+slow depends on how long the others wait (``shared_fetches.py``).
 
 Only a reader that holds what it was given can be slow: time in which git makes the next piece is not the client's.
 """

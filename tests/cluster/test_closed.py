@@ -20,7 +20,7 @@ def closed(tmp_path: Path) -> Iterator[Cluster]:
     cluster.folder.mkdir()
     cluster.base_port = free_port_range(len(NODES))
     ran = cluster.cli("up", "--base-port", str(cluster.base_port), "--broker", "direct", timeout_s=120, env=CLOSED)
-    assert "you are ada, an admin of this cluster" in ran.out
+    assert "your admin account is ada" in ran.out
     yield cluster
     cluster.close()
 

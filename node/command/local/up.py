@@ -201,5 +201,5 @@ def next_steps(result: dict[str, Any], program: str) -> str:
     if management:
         lines.append(f"  {management}        RabbitMQ; user {OPERATOR}, password in {result['broker']['passwords']}")
     if name := result["account"]:
-        lines.append(f'you are {name}, an admin of this cluster; to use that in this shell: eval "$({program} env)"')
+        lines.append(f'your admin account is {name}; to sign in from this shell: eval "$({program} env)"')
     return "\n".join(lines)

@@ -4,7 +4,7 @@ import resource
 
 from api.server.limits import Limits
 from node.serve import take_descriptors
-from node.service.fetch_turns import KEPT_MAX
+from node.service.shared_fetches import KEPT_MAX
 
 
 def test_a_crowd_does_not_use_up_the_descriptors() -> None:

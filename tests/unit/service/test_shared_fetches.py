@@ -8,8 +8,7 @@ import pytest
 from node.fakes.fakes import FakeObjects, FakeSpool, LoopClock
 from node.ports.errors import Busy, DiskFull, FetchBroke
 from node.ports.service import Waiting
-from node.service import fetch_turns
-from node.service.fetch_turns import KEEP_S, WAIT_S, Fetches
+from node.service import shared_fetches
 from node.service.shared_answer import (
     GRACE_S,
     LOOK_S,
@@ -20,6 +19,7 @@ from node.service.shared_answer import (
     WORD_S,
     AnswerReader,
 )
+from node.service.shared_fetches import KEEP_S, WAIT_S, Fetches
 from tests.kit.runtime import simulated
 
 PIECE_BYTES = 64 * 1024
@@ -167,7 +167,7 @@ async def test_an_answer_that_broke_off_is_given_to_nobody_else() -> None:
 
 @simulated
 async def test_nobody_joins_what_has_lost_its_beginning(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fetch_turns, "ALONE_BYTES_MAX", 2 * MEMORY_BYTES)
+    monkeypatch.setattr(shared_fetches, "ALONE_BYTES_MAX", 2 * MEMORY_BYTES)
     node, git = Node(turns=4), Git(MANY, takes_s=0.01)
     first = reading(node.fetch("same", git), every_s=0.01)
     await asyncio.sleep(0.01 * (MANY - 2))
@@ -178,7 +178,7 @@ async def test_nobody_joins_what_has_lost_its_beginning(monkeypatch: pytest.Monk
 
 @simulated
 async def test_what_is_kept_makes_room_for_what_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fetch_turns, "STORED_BYTES_MAX", 5 * MEMORY_BYTES)
+    monkeypatch.setattr(shared_fetches, "STORED_BYTES_MAX", 5 * MEMORY_BYTES)
     node, git = Node(turns=1), Git(MANY)
     for key in ("a", "b", "c"):
         for _ in range(2):
@@ -196,7 +196,7 @@ class FullSpool(FakeSpool):
 @simulated
 async def test_who_stops_reading_keeps_no_room_that_others_need(monkeypatch: pytest.MonkeyPatch) -> None:
     """Else a few clients that trickle take the spool away from everybody, for as long as they like."""
-    monkeypatch.setattr(fetch_turns, "STORED_BYTES_MAX", 10 * MEMORY_BYTES)
+    monkeypatch.setattr(shared_fetches, "STORED_BYTES_MAX", 10 * MEMORY_BYTES)
     node = Node(turns=16)
     stalled = [node.fetch(key, Git(MANY)) for key in "ab"]
     steady = reading(node.fetch("c", Git(MANY)), every_s=0.9 * PIECE_BYTES / PACE_BYTES_PER_S)
@@ -260,13 +260,13 @@ async def test_who_waits_for_a_check_of_the_repository_has_no_turn_meanwhile() -
 @simulated
 async def test_the_order_of_those_who_wait_is_found_once_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
     """For each of 2,000 it took more time than there is."""
-    order, found = fetch_turns.Turns._order, list[float]()
+    order, found = shared_fetches.Turns._order, list[float]()
 
-    def counted(turns: fetch_turns.Turns) -> object:
+    def counted(turns: shared_fetches.Turns) -> object:
         found.append(LoopClock().now())
         return order(turns)
 
-    monkeypatch.setattr(fetch_turns.Turns, "_order", counted)
+    monkeypatch.setattr(shared_fetches.Turns, "_order", counted)
     node, heard = Node(turns=1), list[object]()
 
     async def wait(reader: AnswerReader) -> None:
@@ -401,7 +401,7 @@ async def test_a_slow_reader_stays_while_nobody_waits_for_long() -> None:
 
 @simulated
 async def test_who_reads_quickly_keeps_his_turn_however_long_others_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fetch_turns, "STRICTER_S", 1.0)
+    monkeypatch.setattr(shared_fetches, "STRICTER_S", 1.0)
     node, git = Node(turns=1, room=0), Git(10 * MANY)
     quick = reading(node.fetch("quick", git), at(600))
     began_at = LoopClock().now()
