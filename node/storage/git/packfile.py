@@ -46,6 +46,8 @@ _LONG = struct.Struct(">Q")
 _INDEX_MAGIC = b"\xfftOc\x00\x00\x00\x02"
 _HASH_BYTES = 20
 _CHUNK_BYTES = 1024**2
+_DELTA_HEADER_BYTES_MAX = 20
+"""Two sizes of 64 bits. Reading a longer number takes quadratic time."""
 _ENTRY_BYTES_MAX = 32
 """The header of an entry: its type and size, and the position of its source."""
 _PIECE_BYTES = 4096
@@ -116,7 +118,7 @@ def _distance(data: bytes, at: int) -> tuple[int, int]:
 
 def delta_sizes(head: bytes) -> tuple[int, int]:
     """(source size, target size) from the first bytes of an inflated delta. Raises ``MalformedPack``."""
-    sizes, at = [], 0
+    sizes, at, head = [], 0, head[:_DELTA_HEADER_BYTES_MAX]
     try:
         for _ in range(2):
             size, shift, more = 0, 0, True

@@ -7,7 +7,7 @@ import pytest
 
 from node.protocol.change import RefUpdate
 from node.protocol.ids import ZERO_OID, Oid, RefName
-from node.storage.git.packfile import EntryKind, MalformedPack, Pack
+from node.storage.git.packfile import EntryKind, MalformedPack, Pack, delta_sizes
 from node.storage.git.ref_targets import ObjectLookup
 from tests.cluster.harness import git
 
@@ -61,3 +61,9 @@ def test_what_a_damaged_pack_holds_is_missing_to_a_push(base: Path, suffix: str)
     with ObjectLookup([base.parent]) as objects:
         update = RefUpdate(RefName("refs/tags/again"), ZERO_OID, tip)
         assert objects.examine([update]) == ((), {update.ref: "missing necessary objects"})
+
+
+def test_a_delta_whose_sizes_never_end_is_not_read_on() -> None:
+    """[a pack of 1 KB cost the node a minute]"""
+    with pytest.raises(MalformedPack):
+        delta_sizes(b"\xff" * 3000 + b"\1\1")
