@@ -96,14 +96,14 @@ class Examiner:
     async def glance(self, repository: RepoId, packs: Collection[str] | None, *, lengths: bool = True) -> list[Finding]:
         """A faster ``findings`` for a request that waits; the rate is not limited. It checks the refs, that every pack exists
         in full length, and the content of the packs in ``packs`` (``None``: of all). It does not ask git whether all objects
-        can be found: an unchanged pack still contains what it contained. Without ``lengths`` and ``packs`` it reads no
-        history, and takes no longer in a repository of many pushes. Raises what ``findings`` raises."""
+        can be found: an unchanged pack still contains what it contained. Without ``lengths`` it looks at no other
+        packs, and without ``packs`` too it reads no history. Raises what ``findings`` raises."""
         async with self.still(repository) as register:
             found = [*await self._context.store.verify_refs(register)]
         if not register.exists or any(finding.part == "repository" for finding in found):
             return found
         if lengths or packs is None or packs:
-            found += await self._broken(register, _at_once, packs)
+            found += await self._broken(register, _at_once, packs, lengths=lengths)
         index = await self._context.store.verify_index(register.name)
         return [*found, *([index] if index is not None else [])]
 
@@ -136,10 +136,15 @@ class Examiner:
             return replica.applied_register
         return (await self._context.journal.load(repository, self._context.config.voters)).register
 
-    async def _broken(self, register: Register, spend: Spend, named: Collection[str] | None = None) -> list[Finding]:
-        """Packs that are not as they were written. If ``named`` is given, other packs are checked for their length only."""
+    async def _broken(
+        self, register: Register, spend: Spend, named: Collection[str] | None = None, *, lengths: bool = True
+    ) -> list[Finding]:
+        """Packs that are not as they were written. If ``named`` is given, of other packs at most ``lengths`` are checked."""
         store, broken = self._context.store, list[Finding]()
-        async for packs in self._packs(register):
+        async for page in self._packs(register):
+            packs = [pack for pack in page if lengths or named is None or pack.name in named]
+            if not packs:
+                continue
             absent = await store.verify_presence(register.name, packs)
             broken += absent
             gone = {finding.pack for finding in absent}

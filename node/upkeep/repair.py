@@ -228,17 +228,19 @@ class Repair:
         read again: a repository of 3 GB with one damaged file is back as soon as that file is."""
         aside = SetAside(Cause.DAMAGED, str(findings[0]))
         async with self._examiner.still(repository) as register:
-            deleted_at_version = register.deleted_at_version
+            name, deleted_at_version = register.name, register.deleted_at_version
         try:
             unsure: set[str] = set()
             for _ in range(ROUNDS):
+                packs = [finding.pack for finding in findings if finding.pack is not None]
                 lengths = any(finding.part == "repository" for finding in findings)  # then no pack was looked at yet
                 try:
                     await self._repair_files(repository, findings, actions)
                 except (WrongKind, RepositoryAbsent):
                     # More was damaged meanwhile. The next look finds it, and reads again what was to be repaired.
-                    unsure |= {finding.pack.name for finding in findings if finding.pack is not None}
+                    unsure |= {pack.name for pack in packs}
                     lengths = True
+                lengths = lengths or bool(packs and await self._context.store.verify_presence(name, packs))  # lost again
                 findings = await self._examiner.glance(repository, unsure, lengths=lengths)
                 if not findings:
                     async with self._examiner.still(repository) as register:
@@ -355,7 +357,7 @@ class Repair:
         if len(small) > DOWNLOADS_MAX:
             missing = dict(small)
             pages = range(register.deleted_at_version, register.position.version, HISTORY_PAGE)
-            await _side_by_side(partial(self._restore_page, register, missing), pages)
+            await _side_by_side(partial(self._restore_page, register, missing, set()), pages)
             actions.append(f"{len(small) - len(missing)} small packs downloaded together")
             packs = [pack for pack in packs if pack.sha256 in missing or pack.sha256 not in small]
 
@@ -374,22 +376,24 @@ class Repair:
                 raise Unrepaired(f"{register.name} was deleted meanwhile")
             yield
 
-    async def _restore_page(self, register: Register, missing: dict[Digest, PackRef], since: int) -> None:
+    async def _restore_page(self, register: Register, missing: dict[Digest, PackRef], failed: set[NodeId], since: int) -> None:
         """Restores the small packs that peers include in one page of their history, and takes them out of ``missing``. Used if
-        many are missing, as after the loss of a folder."""
+        many are missing, as after the loss of a folder. A peer that has ``failed`` is not waited for again."""
         question = History(register.repository, since, HISTORY_PAGE)
-        for peer in self._peers(register) if missing else ():
-            with suppress(TransportError):
+        for peer in (peer for peer in self._peers(register) if missing and peer not in failed):
+            try:
                 page = await self._context.peers.ask(peer, question, timeout_s=ASK_TIMEOUT_S)
-                if not isinstance(page, HistoryPage) or not page.entries:
-                    continue
-                found = [
-                    (missing.pop(each.sha256), each) for each in page.packs if each.sha256 in missing and _is(each, missing)
-                ]
+            except TransportError:
+                failed.add(peer)
+                continue
+            if not isinstance(page, HistoryPage) or not page.entries:
+                continue
+            right = (inline for inline in page.packs if inline.sha256 in missing and _is(inline, missing))
+            if found := [(missing.pop(inline.sha256), inline) for inline in right]:
                 async with self._undeleted(register):
                     await self._context.store.restore_small(register.name, found)
-                if not any(pack.sha256 in missing for entry in page.entries for pack in entry.change.packs):
-                    return
+            if not any(pack.sha256 in missing for entry in page.entries for pack in entry.change.packs):
+                return
 
     async def _download_pack(self, register: Register, pack: PackRef) -> None:
         failures: list[str] = []

@@ -459,3 +459,21 @@ async def test_the_report_on_many_lost_packs_is_short() -> None:
         (report,) = scrub(cluster, B).reports
         assert report.found[20:] == ("and 10 more",)
         assert len(cluster[B].store.repositories[str(NAME)].packs) == 30
+
+
+@simulated
+async def test_a_pack_that_is_lost_again_while_it_is_repaired_is_downloaded_again() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        store = cluster[B].store
+        packs, restore = store.repositories[str(NAME)].packs, store.restore_pack
+        before = dict(packs)
+
+        async def lost_again(name: str, pack: PackRef) -> None:
+            store.restore_pack = restore
+            del packs[pack.sha256]
+
+        store.restore_pack = lost_again
+        damaged_pack(cluster, noticed=True)
+        await healing(cluster).whole(await applied(cluster))
+        assert packs == before
