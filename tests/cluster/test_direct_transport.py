@@ -144,7 +144,7 @@ async def test_a_stream_that_stalls_ends_too_early_or_too_late_is_an_error(clust
         await drained(cluster.peers[ONE], stall_s=0.3)
     assert time.monotonic() - began < 3
     for chunks, words in (([BYTES[:400]], "600 bytes too few"), ([BYTES[:1001]], "more of")):
-        cluster.servers[TWO]._download_handler = serving(chunks)
+        cluster.servers[TWO]._respondent.on_download = serving(chunks)
         with pytest.raises(NoAnswer, match=words):
             await drained(cluster.peers[ONE])
 

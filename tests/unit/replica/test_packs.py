@@ -323,7 +323,7 @@ async def test_a_staged_pack_that_a_change_names_stays(stage: DiskStage) -> None
     stage.hold(change, [pack])
     await asyncio.sleep(1.5)
     assert path.exists()
-    await stage.release(change)
+    stage.release(change)
     assert path.exists(), "a change that is just being formed again finds it"
     await stage.close()
 
