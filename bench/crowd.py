@@ -91,6 +91,7 @@ def main() -> int:
     options = _options()
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gitquorum-crowd-")))
+        farm = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gitquorum-farm-", dir=options.into)))
         count = stack.enter_context(counted(folder))
         cluster = stack.enter_context(lab(options.broker))
         server = stack.enter_context(http_backend(folder / "backend", options.clones + 4))
@@ -109,14 +110,14 @@ def main() -> int:
         for number in range(options.rounds):
             for side in ("ours", "theirs") if number % 2 else ("theirs", "ours"):
                 if side == "theirs":
-                    theirs.append(crowd(folder, [backend], options.clones, servers))
+                    theirs.append(crowd(farm, [backend], options.clones, servers))
                     continue
                 before = count()
                 with unread(nodes[0], options.repository):
-                    ours.append(crowd(folder, nodes, options.clones, members))
+                    ours.append(crowd(farm, nodes, options.clones, members))
                 started.append(count() - before)
-        pushed = crowd(folder, nodes, options.clones, members, pusher)
-        pushed_there = crowd(folder, [backend], options.clones, servers, other)
+        pushed = crowd(farm, nodes, options.clones, members, pusher)
+        pushed_there = crowd(farm, [backend], options.clones, servers, other)
     ratio = statistics.median(mine.seconds / other.seconds for mine, other in zip(ours, theirs, strict=True))
     served = statistics.median(mine.served_s / other.served_s for mine, other in zip(ours, theirs, strict=True))
     push_ms, backend_push_ms = (
@@ -231,6 +232,7 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--pushes", type=int, default=1, help="in how many pushes its history arrives")
     parser.add_argument("--clones", type=int, default=48)
     parser.add_argument("--through", type=int, default=1, choices=(1, 2, 3), help="how many of the three nodes serve them")
+    parser.add_argument("--into", type=Path, help="where the clones go, such as /dev/shm; default: the disk of the servers")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--broker", default=os.environ.get("GITQUORUM_BROKER", "direct"))
     parser.add_argument("--json", action="store_true")
