@@ -5,7 +5,8 @@ cheap (no process), or must be known *before* git gets the pack:
 
 - ``scan`` walks the entries of a small pack and adds up their inflated sizes. 317 bytes can hold a delta that makes
   500 MiB out of 64 KiB: git itself never makes a delta whose source is less than about half its target
-  (``try_delta``), so ``EXPANSION_MAX`` is generous. It inflates at most 1,032 times the small pack, and keeps nothing.
+  (``try_delta``), so ``EXPANSION_MAX`` is generous. It inflates at most 1,032 times the small pack, and keeps only the
+  parents of its commits.
 - ``verify_*`` is O2 for voters: SHA-256 of both files, the pack's own trailer, the index's two.
 - ``Pack`` says whether an object is in it, and of which type, from headers alone, so a huge blob is never loaded.
 """
