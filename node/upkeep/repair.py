@@ -1,10 +1,7 @@
 """Repair without an operator (R3): damaged data is made again from intact data, on this node or on the peers, and verified.
 
-    refs, HEAD, configuration      from the journal's register
-    packs and their indexes        downloaded from any voter, by the checksums that their change names
-    a committed change             downloaded from any voter; the next change, or the acceptor record, names its digest
-    a certificate                  downloaded from any voter, verified by its signatures
-    refs and value in the journal  from its history
+    packs, refs, HEAD              ``repair_files.py``
+    history and refs, as rows      ``repair_journal.py``
     an acceptor record             not repaired: the node has forgotten what it promised. It rejoins (R4)
     pages of the journal's file    likewise; the file is written anew before the node learns anything
 
@@ -15,12 +12,9 @@ that it missed. What cannot be repaired now stays set aside, and the scrub tries
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
-from hashlib import sha256
-from typing import TypeVar
 from weakref import WeakValueDictionary
 
 import structlog
@@ -29,50 +23,36 @@ from node.latest import Latest
 from node.membership.membership import Membership
 from node.ports.errors import (
     DamagedPart,
-    DiskFailed,
     JournalDamaged,
     NodeError,
-    PackRefused,
     RepositoryAbsent,
     StorageError,
     TransportError,
     WrongKind,
 )
-from node.ports.objects import PART_INDEX, Finding
+from node.ports.objects import Finding
 from node.ports.upkeep import RepairReport
-from node.protocol.change import PackRef
-from node.protocol.ids import Digest, NodeId, Position, RepoId
+from node.protocol.ids import RepoId
 from node.protocol.messages import (
-    INLINE_PACK_BYTES_MAX,
-    Download,
-    History,
-    HistoryEntry,
-    HistoryPage,
-    InlinePack,
     Query,
     Status,
 )
-from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
 from node.replica.context import Context
-from node.replica.materialise import ObjectsMissing, place
 from node.replica.registry import Registry
 from node.upkeep.audit import Examiner
-
-T = TypeVar("T")
+from node.upkeep.repair_files import FileRepair
+from node.upkeep.repair_journal import JournalRepair
+from node.upkeep.repair_sources import ASK_TIMEOUT_S, Unrepaired, sources
 
 ROUNDS = 3
 """A repair can reveal damage that could not be checked before: a repository that was gone has no packs either."""
 
-HISTORY_PAGE = 64
-ASK_TIMEOUT_S = 5.0
 BREAK_OFF_S = 30.0
 """How long to wait for the end of a repair that is broken off. By then it only waits for a git check to finish."""
 SHOWN_MAX = 5
 REPORTED_MAX = 20
 """Lines of a report. A folder that is gone may have had thousands of packs."""
-DOWNLOADS_MAX = 8
-"""Packs of one repository that are downloaded at once."""
 
 REPAIR_NUMBERS_MAX = 4096
 """Repositories whose last repair is remembered."""
@@ -89,10 +69,6 @@ class _Running:
     ended: asyncio.Event
 
 
-class Unrepaired(NodeError):
-    """It cannot be repaired now; the message says why."""
-
-
 class Repair:
     """Repairs repositories independently of each other."""
 
@@ -101,6 +77,8 @@ class Repair:
         self._registry = registry
         self._examiner = examiner
         self._membership = membership
+        self._files = FileRepair(context, registry, examiner)
+        self._rows = JournalRepair(context, registry, examiner)
         self._locks: WeakValueDictionary[RepoId, asyncio.Lock] = WeakValueDictionary()
         self._under_way: dict[RepoId, _Running] = {}
         self._repair_numbers = Latest[RepoId, int](REPAIR_NUMBERS_MAX)
@@ -213,9 +191,9 @@ class Repair:
         await self._set_aside(repository, known or SetAside(Cause.DAMAGED, str((*damages, *findings)[0])))
         for _ in range(ROUNDS):
             if damages:
-                await self._repair_journal(repository, damages, actions)
+                await self._rows.run(repository, actions)
             if findings:
-                await self._repair_files(repository, findings, actions)
+                await self._files.run(repository, findings, actions)
             damages = await self._examiner.damages(repository)
             findings = [] if damages else await self._examiner.findings(repository)
             if not damages and not findings:
@@ -235,7 +213,7 @@ class Repair:
                 packs = [finding.pack for finding in findings if finding.pack is not None]
                 lengths = any(finding.part == "repository" for finding in findings)  # then no pack was looked at yet
                 try:
-                    await self._repair_files(repository, findings, actions)
+                    await self._files.run(repository, findings, actions)
                 except (WrongKind, RepositoryAbsent):
                     # More was damaged meanwhile. The next look finds it, and reads again what was to be repaired.
                     unsure |= {pack.name for pack in packs}
@@ -244,7 +222,7 @@ class Repair:
                 findings = await self._examiner.glance(repository, unsure, lengths=lengths)
                 if not findings:
                     async with self._examiner.still(repository) as register:
-                        await self._durably(repository, self._context.store.sync(register.name))
+                        await self._files.sync(register)
                     return
             raise _left(list(map(str, findings)))
         except (NodeError, OSError):
@@ -285,7 +263,7 @@ class Repair:
         journal = self._context.journal
         loaded = await journal.load(repository, self._context.config.voters)
         if loaded.register.exists:
-            await self._written_anew(loaded.register)
+            await self._files.write_anew(loaded.register)
         await journal.mark_synced(repository, loaded.register.position.version)
         await journal.flush()
         for damage in journal.damages:
@@ -299,230 +277,11 @@ class Repair:
         if left or replica.aside:
             raise Unrepaired(f"repaired, but it was set aside meanwhile: {left or replica.aside}")
         actions.append("taken back")
-        for peer in self._peers(replica.register):
+        for peer in sources(self._context, replica.register):
             with suppress(TransportError):
                 status = await self._context.peers.ask(peer, Query(repository), timeout_s=ASK_TIMEOUT_S)
                 if isinstance(status, Status) and not status.set_aside:
                     replica.catch_up(status.committed.version, (peer,), status.committed)
-
-    async def _written_anew(self, register: Register) -> None:
-        """An fsync may have failed in this repair, or in one before a restart, and the data that it lost may still be readable.
-        So everything that may not be on the disk is written again: refs, HEAD, configuration, and small packs that are not
-        synced. Other packs are links to files of the stage, which are synced before they get their names."""
-        context, repository = self._context, register.repository
-        unsynced = {key: synced for key, _, synced in await context.journal.unsynced()}
-        try:
-            await place(context.journal, context.store, register, unsynced.get(repository, register.position.version))
-        except ObjectsMissing as error:
-            raise Unrepaired(str(error)) from error
-        await self._durably(repository, context.store.sync(register.name))
-
-    async def _durably(self, repository: RepoId, work: Awaitable[object]) -> None:
-        """A failed fsync is never simply tried again: the next one would succeed and prove nothing."""
-        try:
-            await work
-        except DiskFailed as error:
-            self._context.journal.fail(f"{repository} could not be made durable: {error}")
-            raise
-
-    def _peers(self, register: Register) -> list[NodeId]:
-        """The other voters, suspected ones last."""
-        others = register.voters.others(self._context.config.me)
-        return sorted(others, key=lambda node: node in self._context.peers.suspected)
-
-    # ------------------------------------------------------------ the repository on disk
-
-    async def _repair_files(self, repository: RepoId, findings: Sequence[Finding], actions: list[str]) -> None:
-        if any(finding.part == "objects" for finding in findings):
-            # All packs match their checksums, so a download would not help: no change ever brought the objects that git misses.
-            raise Unrepaired(f"git misses objects although every pack is whole: {findings[0].detail}")
-        packs = {finding.pack.sha256: finding.pack for finding in findings if finding.pack is not None}
-        if packs:
-            await self._download_packs(repository, list(packs.values()), actions)
-        parts = {finding.part for finding in findings if finding.pack is None}
-        if parts - {PART_INDEX}:
-            async with self._examiner.still(repository) as register:
-                await self._durably(repository, self._context.store.repair_refs(register))
-            actions.append("refs, HEAD and configuration written from the journal")
-        if PART_INDEX in parts:
-            async with self._examiner.still(repository) as register:
-                name = register.name
-            await self._context.store.repair_index(name)
-            actions.append("the index over all packs made again")
-
-    async def _download_packs(self, repository: RepoId, packs: Sequence[PackRef], actions: list[str]) -> None:
-        """Downloads a few packs at a time. The first that no peer has ends it."""
-        register = (await self._registry.get(repository)).applied_register
-        small = {pack.sha256: pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= INLINE_PACK_BYTES_MAX}
-        if len(small) > DOWNLOADS_MAX:
-            missing = dict(small)
-            pages = range(register.deleted_at_version, register.position.version, HISTORY_PAGE)
-            await _side_by_side(partial(self._restore_page, register, missing, set()), pages)
-            actions.append(f"{len(small) - len(missing)} small packs downloaded together")
-            packs = [pack for pack in packs if pack.sha256 in missing or pack.sha256 not in small]
-
-        async def download(pack: PackRef) -> None:
-            await self._download_pack(register, pack)
-            actions.append(f"{pack.name} downloaded")
-
-        await _side_by_side(download, packs)
-
-    @asynccontextmanager
-    async def _undeleted(self, register: Register) -> AsyncIterator[None]:
-        """No change is applied within. If a pack of a deleted repository got into a new one, this node alone would accept a
-        push that depends on it. Raises ``Unrepaired``."""
-        async with self._examiner.still(register.repository) as now:
-            if now.deleted_at_version != register.deleted_at_version:
-                raise Unrepaired(f"{register.name} was deleted meanwhile")
-            yield
-
-    async def _restore_page(self, register: Register, missing: dict[Digest, PackRef], failed: set[NodeId], since: int) -> None:
-        """Restores the small packs that peers include in one page of their history, and takes them out of ``missing``. Used if
-        many are missing, as after the loss of a folder. A peer that has ``failed`` is not waited for again."""
-        question = History(register.repository, since, HISTORY_PAGE)
-        for peer in (peer for peer in self._peers(register) if missing and peer not in failed):
-            try:
-                page = await self._context.peers.ask(peer, question, timeout_s=ASK_TIMEOUT_S)
-            except TransportError:
-                failed.add(peer)
-                continue
-            if not isinstance(page, HistoryPage) or not page.entries:
-                continue
-            right = (inline for inline in page.packs if inline.sha256 in missing and _is(inline, missing))
-            if found := [(missing.pop(inline.sha256), inline) for inline in right]:
-                async with self._undeleted(register):
-                    await self._context.store.restore_small(register.name, found)
-            if not any(pack.sha256 in missing for entry in page.entries for pack in entry.change.packs):
-                return
-
-    async def _download_pack(self, register: Register, pack: PackRef) -> None:
-        failures: list[str] = []
-        for peer in self._peers(register):
-
-            def read(index: bool, offset: int, peer: NodeId = peer) -> AsyncIterator[bytes]:
-                message = Download(register.repository, pack, index, offset)
-                return self._context.peers.download(peer, message, stall_s=self._context.config.stage_stall_timeout_s)
-
-            try:
-                await self._context.store.stage_anew(pack, read)
-            except (TransportError, PackRefused) as error:
-                failures.append(f"{peer}: {error}")
-            else:
-                async with self._undeleted(register):
-                    await self._context.store.restore_pack(register.name, pack)
-                return
-        raise Unrepaired(f"{pack.name} cannot be downloaded ({'; '.join(failures) or 'there is no other voter'})")
-
-    # ------------------------------------------------------------ the journal's rows
-
-    async def _repair_journal(self, repository: RepoId, damages: Sequence[JournalDamaged], actions: list[str]) -> None:
-        """The order matters: history proves everything else."""
-        care = self._context.journal.care
-        await care.reindex()  # with a damaged index, rows seem to be missing
-        damages = await self._examiner.damages(repository)
-        parts = {damage.part for damage in damages}
-        versions = {d.version for d in damages if d.part in (DamagedPart.HISTORY, DamagedPart.CERTIFICATE)}
-        for version in sorted(versions, reverse=True):
-            await care.repair_history(await self._entry(repository, version))
-            actions.append(f"version {version} of the history downloaded")
-        if parts & {DamagedPart.VALUE, DamagedPart.REFS}:
-            for _ in range(ROUNDS):
-                if await care.repair_value(await self._value(repository)):
-                    break
-            actions.append("value and refs made again from history")
-        if DamagedPart.INDEX in parts:
-            await care.repair_index(repository)
-            actions.append("indexes made again from history")
-        if DamagedPart.PACK in parts:
-            await self._repair_small(repository, actions)
-        if not parts:
-            actions.append("indexes made again")
-
-    async def _entry(self, repository: RepoId, version: int) -> HistoryEntry:
-        """The committed change of that version from a peer, proved by this node's next change or acceptor record."""
-        wanted = await self._proved(repository, version)
-        replica = self._registry.peek(repository)
-        register = replica.register if replica else Register(repository, self._context.config.voters)
-        for peer in self._peers(register):
-            with suppress(TransportError):
-                page = await self._context.peers.ask(peer, History(repository, version - 1, 1), timeout_s=ASK_TIMEOUT_S)
-                entry = page.entries[0] if isinstance(page, HistoryPage) and page.entries else None
-                if entry is None or entry.change.position != wanted or entry.change.repository != repository:
-                    continue
-                proof = entry.certificate
-                flawed = proof is not None and (
-                    proof.position != wanted or proof.flaw(register.voters, self._context.signer.verify_history) is not None
-                )
-                return HistoryEntry(entry.change, None if flawed else proof, entry.committed_at_ms)
-        raise Unrepaired(f"no voter in reach has version {version} of {repository} as it was committed here")
-
-    async def _proved(self, repository: RepoId, version: int) -> Position:
-        committed = await self._context.journal.care.committed(repository)
-        if version == committed.version:
-            return committed
-        (after,) = await self._context.journal.history(repository, version, 1)
-        return after.change.base
-
-    async def _value(self, repository: RepoId) -> Register:
-        """The value that follows from history."""
-        register = Register(repository, self._context.config.voters)
-        while entries := await self._context.journal.history(repository, register.position.version, HISTORY_PAGE):
-            for entry in entries:
-                register = register.applied(entry.change)
-            await asyncio.sleep(0)
-        return register
-
-    async def _repair_small(self, repository: RepoId, actions: list[str]) -> None:
-        """Small packs that wait in the journal: downloaded, or dropped if the repository contains them already."""
-        journal, store = self._context.journal, self._context.store
-        register = (await journal.load(repository, self._context.config.voters)).register
-        for pack in await journal.care.waited_for(repository):
-            try:
-                await journal.inline_pack(pack)
-            except JournalDamaged:
-                if register.exists and await store.verify_pack(register.name, pack, self._examiner.pace.spend) is None:
-                    await journal.care.drop_pack(pack.sha256)
-                    actions.append(f"{pack.name} dropped from the journal, the repository holds it")
-                else:
-                    await journal.care.repair_pack(await self._small(register, pack))
-                    actions.append(f"{pack.name} downloaded into the journal")
-
-    async def _small(self, register: Register, pack: PackRef) -> InlinePack:
-        for peer in self._peers(register):
-            with suppress(TransportError):
-                content = await self._bytes(peer, Download(register.repository, pack, False))
-                index = await self._bytes(peer, Download(register.repository, pack, True))
-                inline = InlinePack(pack.sha256, content, index)
-                if _is(inline, {pack.sha256: pack}):
-                    return inline
-        raise Unrepaired(f"{pack.name} cannot be downloaded")
-
-    async def _bytes(self, peer: NodeId, message: Download) -> bytes:
-        stream = self._context.peers.download(peer, message, stall_s=self._context.config.stage_stall_timeout_s)
-        return b"".join([chunk async for chunk in stream])
-
-
-async def _side_by_side(work: Callable[[T], Awaitable[None]], things: Iterable[T]) -> None:
-    """``DOWNLOADS_MAX`` at once. The first error ends all."""
-    left = iter(things)
-
-    async def worker() -> None:
-        for thing in left:
-            await work(thing)
-
-    tasks = [asyncio.create_task(worker()) for _ in range(DOWNLOADS_MAX)]
-    try:
-        await asyncio.gather(*tasks)
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
-
-
-def _is(inline: InlinePack, wanted: Mapping[Digest, PackRef]) -> bool:
-    """Whether its checksums are those of the pack that it claims to be."""
-    sums = (sha256(inline.pack).hexdigest(), sha256(inline.index).hexdigest())
-    return sums == (inline.sha256, wanted[inline.sha256].index_sha256)
 
 
 def _first_of(lines: Sequence[str]) -> tuple[str, ...]:
