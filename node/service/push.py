@@ -1,6 +1,6 @@
 """A push, from its first byte to its outcome. Every way in for git clients ends in this one call; it knows nothing of HTTP.
 
-    select     take out commands that cannot become a change: bad names, duplicates
+    select     take out bad names and duplicates                            ``bad_refs.py``
     receive    git checks the pack in a quarantine                          ``storage/git/quarantine.py``
     examine    each new value exists, and its ref may point at it           ``storage/git/ref_targets.py``
     protect    the repository's rules and the operator's program allow it   ``protection.py``
@@ -12,7 +12,6 @@ and nothing is sent, and a client that vanishes leaves nothing behind. From then
 Who may push is decided before ``select``, where nothing has been read from the client, and again when the push has its turn.
 """
 
-from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -22,16 +21,17 @@ from node.access.rules import Answer, Credential, Decision, Right, Who
 from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused
 from node.ports.objects import Quarantine
 from node.ports.service import Command
-from node.protocol.change import UPDATES_PER_REQUEST_MAX, ChangeKind, RefUpdate, Request
-from node.protocol.ids import Oid, RefName, TxnId
+from node.protocol.change import ChangeKind, RefUpdate, Request
+from node.protocol.ids import Oid, TxnId
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
-from node.protocol.names import NameRefused, RepositoryName
+from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.distribute import Distributor
 from node.replica.registry import Registry
 from node.service.access import Access
+from node.service.bad_refs import select
 from node.service.disk import Disk
 from node.service.protection import Protection, Refusals
 from node.service.read import Reads
@@ -205,27 +205,6 @@ class Pushes:
         except NodeError as error:
             problem = str(error)
         return Outcome(OutcomeKind.ABORTED, request.txn, self._context.config.write_quorum, reason=problem, sent=False)
-
-
-def select(commands: Sequence[Command]) -> tuple[Sequence[RefUpdate], Refusals]:
-    """The commands that can become a change, and why the others cannot."""
-    times = Counter(command.ref for command in commands)
-    updates: list[RefUpdate] = []
-    refusals: Refusals = {}
-    for command in commands:
-        ref = RefName(command.ref)
-        if times[ref] > 1:
-            refusals[ref] = "multiple updates for one ref are not allowed"
-        elif command.old == command.new and command.deletes:
-            refusals[ref] = "reference does not exist"
-        elif len(updates) >= UPDATES_PER_REQUEST_MAX:
-            refusals[ref] = f"more than {UPDATES_PER_REQUEST_MAX} refs in one push, push it again"
-        else:
-            try:
-                updates.append(RefUpdate(ref, command.old, command.new))
-            except NameRefused as error:
-                refusals[ref] = str(error)
-    return updates, refusals
 
 
 def _rejected(txn: TxnId, refusals: Refusals) -> Outcome:

@@ -30,7 +30,7 @@ from node.protocol.messages import Abort, Claim, Commit, Message, Ping, Prepare,
 from tests.cluster.harness import NODES, Cluster, Work, git, timed, wait
 from tests.kit.broker_samples import codec
 from tests.kit.storage import Thing, blob, commit, history, pack_of, ref_delta, tree, varint
-from tests.kit.wire import ZERO, Reply, call, call_json, push, push_body, push_parser
+from tests.kit.wire import ZERO, Reply, call, call_json, push, push_body, push_request
 
 pytestmark = pytest.mark.cluster
 
@@ -200,7 +200,7 @@ def test_a_ref_to_an_object_that_was_not_sent_is_refused(rabbitmq: Cluster, targ
 def test_a_pusher_that_vanishes_leaves_nothing(rabbitmq: Cluster, target: tuple[str, list[Thing]]) -> None:
     name, _ = target
     things = history(1, LARGE)
-    whole = push_parser(name, push_body([(ZERO, things[-1].oid, "refs/heads/gone")], pack_of(*things)))
+    whole = push_request(name, push_body([(ZERO, things[-1].oid, "refs/heads/gone")], pack_of(*things)))
     head = whole.index(b"\r\n\r\n") + 4
     with moving_nothing(rabbitmq, name):
         for sent in (head // 2, head + 20, head + 300, head + 150_000):

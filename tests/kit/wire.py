@@ -94,7 +94,7 @@ def push_body(commands: Iterable[tuple[str, str, str]], pack: bytes = EMPTY_PACK
     return b"".join(pkt(line.encode()) for line in lines) + FLUSH_PKT + pack
 
 
-def push_parser(name: str, body: bytes, announced: int | None = None) -> bytes:
+def push_request(name: str, body: bytes, announced: int | None = None) -> bytes:
     """A push as it goes over a socket. ``announced``: how long it says that its body is."""
     length = len(body) if announced is None else announced
     head = f"POST /{name}.git/git-receive-pack HTTP/1.1\r\nHost: localhost\r\nContent-Type: {PUSH_TYPE}"

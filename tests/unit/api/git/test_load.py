@@ -15,7 +15,7 @@ import pytest
 
 from tests import ROOT
 from tests.kit.git_server import Server, serve
-from tests.kit.wire import ZERO, push_body, push_parser
+from tests.kit.wire import ZERO, push_body, push_request
 
 BIG_BYTES = 100 * 1024**2
 GROWTH_BYTES_MAX = 40 * 1024**2
@@ -104,7 +104,7 @@ def test_a_refusal_reaches_a_client_that_is_still_sending_its_pack(server: Serve
 
 def connect(server: Server, body: bytes, announced: int) -> socket.socket:
     connection = socket.create_connection(("127.0.0.1", server.port), timeout=10)
-    connection.sendall(push_parser("alice/project", body, announced))
+    connection.sendall(push_request("alice/project", body, announced))
     return connection
 
 
@@ -154,7 +154,7 @@ def exchange(connection: socket.socket, request: bytes) -> bytes:
 
 def test_one_connection_carries_request_after_request(server: Server) -> None:
     ask = b"GET /alice/project.git/info/refs?service=git-receive-pack HTTP/1.1\r\nHost: localhost\r\n\r\n"
-    push = push_parser("alice/project", push_body([FORBIDDEN], b"x" * 50_000, "report-status"))
+    push = push_request("alice/project", push_body([FORBIDDEN], b"x" * 50_000, "report-status"))
     with socket.create_connection(("127.0.0.1", server.port), timeout=10) as connection:
         for request in (ask, ask, push, ask):
             assert exchange(connection, request).startswith(b"HTTP/1.1 200 OK")

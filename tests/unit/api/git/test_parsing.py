@@ -15,7 +15,7 @@ from node.ports.errors import Busy, NodeError, PackRefused
 from node.ports.service import Command
 from node.protocol.ids import ZERO_OID, Oid, RefName, TxnId
 from node.protocol.outcome import Outcome, OutcomeKind
-from node.service.push import select
+from node.service.bad_refs import select
 from tests.kit.fake_service import committed
 
 A, B = Oid("a" * 40), Oid("b" * 40)
@@ -147,7 +147,7 @@ def test_every_command_that_cannot_become_a_change_is_taken_out_with_its_reason(
 
 
 def test_more_refs_than_a_request_may_carry_are_left_for_the_next_push(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.service.push.UPDATES_PER_REQUEST_MAX", 2)
+    monkeypatch.setattr("node.service.bad_refs.UPDATES_PER_REQUEST_MAX", 2)
     updates, refused = select([Command(f"refs/tags/{n}", ZERO_OID, A) for n in range(3)])
     assert len(updates) == 2
     assert list(refused) == ["refs/tags/2"]

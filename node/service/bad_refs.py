@@ -1,0 +1,31 @@
+"""The first step of a push: refuses refs with a bad name, refs that are named twice, and those beyond the limit."""
+
+from collections import Counter
+from collections.abc import Sequence
+
+from node.ports.service import Command
+from node.protocol.change import UPDATES_PER_REQUEST_MAX, RefUpdate
+from node.protocol.ids import RefName
+from node.protocol.names import NameRefused
+from node.service.protection import Refusals
+
+
+def select(commands: Sequence[Command]) -> tuple[Sequence[RefUpdate], Refusals]:
+    """The commands that can become a change, and why the others cannot."""
+    times = Counter(command.ref for command in commands)
+    updates: list[RefUpdate] = []
+    refusals: Refusals = {}
+    for command in commands:
+        ref = RefName(command.ref)
+        if times[ref] > 1:
+            refusals[ref] = "multiple updates for one ref are not allowed"
+        elif command.old == command.new and command.deletes:
+            refusals[ref] = "reference does not exist"
+        elif len(updates) >= UPDATES_PER_REQUEST_MAX:
+            refusals[ref] = f"more than {UPDATES_PER_REQUEST_MAX} refs in one push, push it again"
+        else:
+            try:
+                updates.append(RefUpdate(ref, command.old, command.new))
+            except NameRefused as error:
+                refusals[ref] = str(error)
+    return updates, refusals
