@@ -68,6 +68,11 @@ class NodeSilent(Exception):
         super().__init__(message)
         self.sent = sent
 
+    @property
+    def tls_failed(self) -> bool:
+        """The node runs, so starting it would not help."""
+        return isinstance(self.__cause__, SSLError)
+
 
 @dataclass(frozen=True, slots=True)
 class NodeAnswer:
@@ -172,7 +177,7 @@ def first_alive(urls: Iterable[str], timeout_s: float = 2.0) -> str:
             if request(url, "GET", "/livez", timeout_s=timeout_s, unknown=True).ok:
                 return url
         except NodeSilent as error:
-            if isinstance(error.__cause__, SSLError):  # it runs: starting it would not help
+            if error.tls_failed:
                 reason = str(error)
     raise CommandError(reason, Exit.UNAVAILABLE)
 

@@ -58,7 +58,7 @@ def node_status(node: NodePlace) -> dict[str, Any]:
         ready = get(node.url, "/readyz?role=write", ASK_TIMEOUT_S)
         health = get(node.url, "/health", ASK_TIMEOUT_S)
     except NodeSilent as error:
-        return {**state, "reason": str(error)}
+        return {**state, "running": state["running"] or error.tls_failed, "reason": str(error)}
     return {
         **state,
         "serving": True,

@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 from rich.console import Group
 
-from node.command.client import NodeSilent, at_once, get, refuse, request
+from node.command.client import NodeSilent, at_once, first_alive, get, refuse, request
 from node.command.local.home import Home, NodePlace
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repos import list_repos
@@ -28,7 +28,8 @@ def verify(home: Home, name: str | None, output: Output) -> dict[str, Any]:
     nodes = at_once(lambda node: _scrub(node, path, output), home.load().nodes)
     alive = [node for node in nodes if not node["problem"]]
     if not alive:
-        raise CommandError("no node answers; start the cluster with: gitquorum up", Exit.UNAVAILABLE)
+        first_alive(node["url"] for node in nodes)  # raises with the right advice if none can be reached
+        raise CommandError("; ".join(f"{node['id']}: {node['problem']}" for node in nodes), Exit.UNAVAILABLE)
     replicas = _compare(alive[0]["url"], name)
     found = sum(len(node["reports"]) for node in nodes)
     silent = [node["id"] for node in nodes if node["problem"]]

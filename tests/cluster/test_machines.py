@@ -11,7 +11,11 @@ from pathlib import Path
 import pytest
 
 from node.command.client import NodeSilent, get, request
+from node.command.local.home import Home
 from node.command.local.machines import init_machines
+from node.command.output import CommandError
+from node.command.status import status
+from node.command.verify import verify
 from tests.cluster.harness import git, wait
 from tests.kit.certificates import certify
 from tests.kit.command_cluster import Recorder, base_port
@@ -23,15 +27,15 @@ class Machines:
     def __init__(self, folder: Path) -> None:
         ports = range(start := base_port(), start + 3)
         self.urls = [f"https://localhost:{port}" for port in ports]
-        self._folders = [folder / name for name in init_machines(folder, self.urls, "machines", Recorder())["made"]]
+        self.folders = [folder / name for name in init_machines(folder, self.urls, "machines", Recorder())["made"]]
         files = certify(folder)
-        for each in self._folders:
+        for each in self.folders:
             for file in files:
                 shutil.copy(file, each)
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
 
     def start(self, number: int) -> None:
-        folder = self._folders[number]
+        folder = self.folders[number]
         command = [sys.executable, "-P", "-m", "node", "serve", "--config", str(folder / "node.toml")]
         with open(folder / "log", "ab") as log:
             environment = {**os.environ, "GITQUORUM_ACCESS": "open", "GITQUORUM_HOST": "127.0.0.1"}
@@ -79,3 +83,14 @@ def test_nodes_on_three_machines_vote_and_catch_up_over_tls(machines: Machines, 
     wait(machines.ready, 60, "the third is back")
     git("clone", "--quiet", f"{machines.urls[2]}/alice/project.git", "clone", cwd=tmp_path, **trusted)
     assert (tmp_path / "clone" / "large").read_bytes() == (work / "large").read_bytes()
+
+
+def test_a_node_whose_certificate_is_not_accepted_is_not_called_down(
+    machines: Machines, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    machines.stop(2)
+    monkeypatch.delenv("SSL_CERT_FILE")
+    home = Home(machines.folders[0])
+    assert [node["running"] for node in status(home, Recorder())["nodes"]] == [True, True, False]
+    with pytest.raises(CommandError, match="its certificate is not accepted"):
+        verify(home, None, Recorder())
