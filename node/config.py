@@ -192,7 +192,10 @@ class Config(BaseSettings):
         default="linearizable", description="Consistency of reads that do not ask for one: linearizable or local."
     )
 
-    prepare_timeout_s: Positive = Field(default=2.0, description="Time in which a write must get its quorum.")
+    prepare_timeout_s: Positive = Field(
+        default=2.0,
+        description="Time in which a write of up to 2,500 refs must get its quorum; a larger one has more, in proportion.",
+    )
     abort_timeout_s: Positive = Field(
         default=0.6, description="Extra time for the abort. After it, the client is told that the outcome is unknown."
     )

@@ -22,7 +22,7 @@ from node.protocol.names import (
 from node.protocol.quorum import VoterSet
 
 PACKS_PER_REQUEST_MAX = 8
-UPDATES_PER_REQUEST_MAX = 20_000
+UPDATES_PER_REQUEST_MAX = 25_000
 REQUESTS_PER_CHANGE_MAX = 64
 
 
@@ -107,6 +107,10 @@ class Request:
         if len(self.actor) > 256 or (self.key is not None and len(self.key) > 256):
             raise ValueError("actor and idempotency key are at most 256 characters long")
 
+    @property
+    def update_count(self) -> int:
+        return len(self.updates)
+
 
 class _Remembered:
     """Cached values of a ``Change``, which are not part of its ``==``, ``hash``, ``repr`` or encoding."""
@@ -155,6 +159,10 @@ class Change(_Remembered):
     @property
     def txns(self) -> tuple[TxnId, ...]:
         return tuple(request.txn for request in self.requests)
+
+    @property
+    def update_count(self) -> int:
+        return sum(len(request.updates) for request in self.requests)
 
     @property
     def packs(self) -> tuple[PackRef, ...]:

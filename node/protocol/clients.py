@@ -159,7 +159,7 @@ class Clients:
         again, as long as its client is patient."""
         for pending in pendings:
             submitted = pending.submitted
-            deadline_at = min(now + self._timing.prepare_s, submitted.patient_until)
+            deadline_at = min(now + self._timing.of(submitted.request).prepare_s, submitted.patient_until)
             if deadline_at > submitted.deadline_at:
                 pending.submitted = replace(submitted, deadline_at=deadline_at)
 

@@ -232,7 +232,7 @@ class Coordinator:
             self._note(f"objects of the found change: {event.problem}")
             self._pause(now)
         else:
-            self._issue(ProposalKind.FOUND, found.base, found, now + self._timing.prepare_s, now)
+            self._issue(ProposalKind.FOUND, found.base, found, now + self._timing.of(found).prepare_s, now)
 
     # ------------------------------------------------------------ votes
 
@@ -413,13 +413,14 @@ class Coordinator:
 
     def _send(self, proposal: Proposal, peers: Iterable[NodeId], now: float) -> None:
         repository, voters = self.register.repository, self.register.voters.digest
-        left_s = max(proposal.deadline_at - now, self._timing.resend_s)
+        resend_s = self._timing.of(proposal.change).resend_s
+        left_s = max(proposal.deadline_at - now, resend_s)
         message: TransportRequest
         if proposal.change is None:
             message = Abort(repository, voters, proposal.ballot, proposal.base, proposal.quorum, left_s)
         else:
             message = Prepare(repository, voters, proposal.ballot, proposal.change, proposal.quorum, left_s)
-        proposal.resend_at = now + self._timing.resend_s
+        proposal.resend_at = now + resend_s
         self._out += (Send(peer, message) for peer in peers)
 
     def _on_committed(self, event: Committed, now: float) -> None:
@@ -478,7 +479,7 @@ class Coordinator:
         change, a no is final."""
         if now >= proposal.resend_at:
             if now >= proposal.deadline_at:
-                proposal.deadline_at = now + self._timing.prepare_s
+                proposal.deadline_at = now + self._timing.of(proposal.change).prepare_s
             if proposal.kind is not ProposalKind.NEW:
                 proposal.noes.clear()
             missing = [peer for peer in self._reach.peers if peer not in proposal.yes and peer not in proposal.noes]

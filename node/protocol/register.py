@@ -112,7 +112,8 @@ class Draft:
 
     def take(self, update: RefUpdate) -> None:
         if self._folders is not None and update.deletes != (update.ref not in self._refs):
-            self._folders.update(dict.fromkeys(_parents(update.ref), -1 if update.deletes else 1))
+            for parent in _parents(update.ref):
+                self._folders[parent] += -1 if update.deletes else 1
         _update(self._refs, (update,))
 
     def refuses_head(self, head: RefName | None) -> str | None:
@@ -140,7 +141,7 @@ class Draft:
                 return f"cannot create '{ref}': '{parent}' exists"
         if self._folders is None:
             self._folders = Counter(parent for other in self._refs for parent in _parents(other))
-        if not self._folders[ref]:
+        if not self._folders.get(ref):
             return None
         below = next(other for other in self._refs if other.startswith(f"{ref}/"))
         return f"cannot create '{ref}': '{below}' exists"
@@ -171,4 +172,4 @@ def _update(refs: dict[RefName, Ref], updates: Iterable[RefUpdate]) -> None:
 def _parents(ref: RefName) -> Iterable[RefName]:
     """``refs/heads/a/b`` → ``refs/heads/a``; the namespaces themselves are not refs and are left out."""
     parts = ref.split("/")
-    return (RefName("/".join(parts[:n])) for n in range(3, len(parts)))
+    return (RefName("/".join(parts[:n])) for n in range(3, len(parts))) if len(parts) > 3 else ()

@@ -1,6 +1,8 @@
 """How long things may take. For liveness only: no safety rule depends on these values."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+
+from node.protocol.change import Change, Request
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,3 +24,10 @@ class Timing:
     """Interval between identical resends of what must not be given up."""
     grace_s: float = 0.1
     """After a decision: how long the answer waits for the other live voters, so that it can name them."""
+    updates_in_time: int = 2_500
+    """These times are for a change of at most so many ref updates."""
+
+    def of(self, work: Change | Request | None) -> "Timing":
+        """C1: a larger change has more time, in proportion. Every voter reads, checks and stores each of its updates."""
+        factor = work.update_count / self.updates_in_time if work else 0
+        return self if factor <= 1 else replace(self, prepare_s=factor * self.prepare_s, resend_s=factor * self.resend_s)

@@ -105,7 +105,7 @@ class Voter:
 
     def _on_request(self, event: Requested, now: float) -> None:
         message = event.message
-        wait_s = self._timing.prepare_s
+        wait_s = self._timing.of(message.change if isinstance(message, Prepare) else None).prepare_s
         if not isinstance(message, Commit):
             wait_s = min(max(message.deadline_s, 0.0), wait_s)
         session = VoterSession(event.request, event.sender, message, now + wait_s, event.obstacle)
@@ -359,7 +359,7 @@ class Voter:
             self.record = record
 
     def _next_settle(self, now: float) -> float:
-        return now + self._timing.prepare_s + self._spread * self._timing.doubt_jitter_s
+        return now + self._timing.of(self.record.in_doubt).prepare_s + self._spread * self._timing.doubt_jitter_s
 
     def _in_phase(self, *phases: Phase) -> list[VoterSession]:
         return [session for session in self._sessions.values() if session.phase in phases]

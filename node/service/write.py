@@ -165,7 +165,7 @@ class Writes:
         async with self.gate.turn(name.key, client_of(request.actor)):
             await admit()
             # The deadline starts here: a request that waits for its turn has not been sent to any voter.
-            deadline_at = self._context.clock.now() + config.prepare_timeout_s
+            deadline_at = self._context.clock.now() + config.timing.of(request).prepare_s
             # Not for longer: meanwhile it keeps a place that others wait for, and what it may do was asked before.
             patient_until = deadline_at + config.prepare_timeout_s
             replica = await self._registry.get(name.key)  # again: it may have been closed while the request waited

@@ -189,7 +189,7 @@ class Node:
         request = Request(txn, "alice", self.name, int((world.now + self.wall_skew_s) * 1000), updates, head, packs)
         self.disk.keep(txn, packs)
         name = str(REPOSITORY) if kind is ChangeKind.CREATE else ""
-        deadline_at = self.clock() + world.timing.prepare_s
+        deadline_at = self.clock() + world.timing.of(request).prepare_s
         self.feed(Submitted(kind, request, deadline_at, name=name, patient_until=deadline_at + PATIENCE_S))
 
     def suspect(self, nodes: frozenset[NodeId]) -> None:

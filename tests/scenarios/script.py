@@ -7,6 +7,7 @@ readers. Messages take 10 ms, a write to a journal 1 ms, direct questions 5 ms; 
     wipe NODE                     the node dies and its disk is lost; after a start it has to rejoin (R4)
     snapshot NODE / restore NODE  copy its disk / it dies, and gets the copy: it remembers less than it has said
     push NODE TXN BRANCH OLD NEW [pack]     a, b … are git commits, - is none
+    branches NODE TXN COUNT       one push that creates so many branches
     run SECONDS                   let time pass
     drop|hold|double KIND FROM TO [COUNT]   the next COUNT (1) messages of that kind are lost, kept back, or come twice
     release [reversed]            messages that were kept back arrive now
@@ -174,6 +175,11 @@ class Script:
         self._say(self.world.now, NodeId(node), f"push {txn}: {branch} {old} → {new}")
         packs = (pack(txn),) if packed else ()
         self.world.nodes[NodeId(node)].submit(TxnId(txn), ChangeKind.UPDATE, (update(branch, old, new),), packs)
+
+    def _do_branches(self, node: str, txn: str, count: str) -> None:
+        self._say(self.world.now, NodeId(node), f"push {txn}: {count} branches")
+        updates = tuple(update(f"b{number}", "-", "a") for number in range(int(count)))
+        self.world.nodes[NodeId(node)].submit(TxnId(txn), ChangeKind.UPDATE, updates)
 
     def _do_run(self, seconds: str) -> None:
         self.world.run(round(self.world.now + float(seconds), 6))

@@ -22,6 +22,7 @@ WANTED = {
     "group_commit",
     "happy_push",
     "lagging_voter_catches_up",
+    "large_change_has_more_time",
     "late_votes_after_an_abort",
     "lost_vote",
     "prepare_overtaken_by_a_claim",

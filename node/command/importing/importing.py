@@ -3,7 +3,7 @@
 1. Stock git reads the source, with this user's own settings and passwords.
 2. The new repository is created, so that a name or a right that is missing shows before a long download.
 3. Stock git downloads everything into a temporary folder.
-4. One push writes all refs, or none (``push.py``). A node takes 20,000 refs at once; if there are more, branches come last.
+4. One push writes all refs, or none (``push.py``). A node takes 25,000 refs at once; if there are more, branches come last.
 
 Until then a clone is empty, and the new repository is deleted if a step fails. So nothing half-written looks whole.
 """

@@ -1,4 +1,4 @@
-"""Writes refs in as few changes as the nodes can take: 20,000 refs at once, or fewer if they are slow."""
+"""Writes refs in as few changes as the nodes can take: 25,000 refs at once, or fewer if they are slow."""
 
 import re
 import time

@@ -1,6 +1,6 @@
 """One push that creates many refs, or none.
 
-``git push`` would compare the tags with each other first: with 20,000 of them, that takes minutes. Here they are only listed,
+``git push`` would compare the tags with each other first: with 25,000 of them, that takes minutes. Here they are only listed,
 and the pack is sent as it was downloaded.
 Reference: gitprotocol-pack(5).
 """

@@ -38,6 +38,17 @@ async def test_a_push_through_any_node_is_on_all_disks() -> None:
         assert all(len(box.store.repositories[str(NAME)].packs) == 4 for box in cluster.boxes.values())
 
 
+@pytest.mark.parametrize(("refs", "committed"), [(2_500, False), (10_000, True)])
+@simulated
+async def test_a_push_of_many_refs_waits_longer_for_its_votes(refs: int, committed: bool) -> None:
+    async with Cluster() as cluster:
+        await cluster.create()
+        cluster.network.rule = lambda sender, to, message: 3.0 if isinstance(message, Vote) else 0.003
+        commands = [Command(ref=f"refs/tags/v{number}", old=oid(0), new=oid(1)) for number in range(refs)]
+        outcome = await cluster[A].service.push(NAME, commands, stream(b"pack"), by=Credential())
+        assert (outcome.kind is COMMITTED) is committed, outcome.reason
+
+
 @simulated
 async def test_the_default_branch_moves_and_the_old_one_can_be_deleted() -> None:
     async with Cluster() as cluster:
