@@ -167,7 +167,7 @@ class Journal(Protocol):
         ...
 
     async def history(self, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
-        """Committed changes of versions ``since + 1 …``, oldest first."""
+        """Committed changes of versions ``since + 1 …``, oldest first. Fewer than ``limit`` if they are large."""
         ...
 
     async def find(self, txn: TxnId) -> tuple[RepoId, HistoryEntry] | None:

@@ -7,6 +7,7 @@ import asyncio
 import sqlite3
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from queue import SimpleQueue
 from types import MappingProxyType
@@ -34,6 +35,9 @@ from node.storage.journal.rows import (
 from node.storage.journal.schema import connect_reader
 
 T = TypeVar("T")
+
+HISTORY_PAGE_BYTES = 2 * 1024**2
+"""A page ends with the first certified change beyond this size: it has to fit in a message, and to prove itself (R2)."""
 
 READERS = 2
 READS_MAX = 10_000
@@ -127,8 +131,14 @@ def in_doubt(db: sqlite3.Connection) -> list[RepoId]:
 
 
 def history(db: sqlite3.Connection, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
-    rows = db.execute(_READ_HISTORY, (repository, since, limit)).fetchall()
-    return tuple(_entry(*row) for row in rows)
+    entries, size = [], 0
+    with closing(db.execute(_READ_HISTORY, (repository, since, limit))) as rows:
+        for key, version, digest, change, certificate, *rest in rows:
+            entries.append(_entry(key, version, digest, change, certificate, *rest))
+            size += len(change)
+            if size > HISTORY_PAGE_BYTES and certificate:
+                break
+    return tuple(entries)
 
 
 def find(db: sqlite3.Connection, txn: TxnId) -> tuple[RepoId, HistoryEntry] | None:

@@ -438,3 +438,20 @@ async def test_a_write_that_cannot_be_stored_does_not_fail_its_neighbours(bench:
     for name in ("o/a", "o/b"):
         assert (await bench.load(RepoId(name))).record.promised == ballot(1)
     assert (await bench.load()).record == AcceptorRecord()
+
+
+async def test_a_page_of_large_changes_ends_early_but_with_a_certificate(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.storage.journal.reads.HISTORY_PAGE_BYTES", 10)
+    first = create()
+    second = update(first, "t-2", point(new=5))
+    third = update(second, "t-3", point(old=5, new=6))
+    journal = await asyncio.to_thread(SqliteJournal.open, tmp_path, node=ME, cluster="test", transactions_max=TRANSACTIONS_MAX)
+    try:
+        for change, proof in ((first, None), (second, certificate(second)), (third, certificate(third))):
+            await journal.write(commit(change), certificate=proof, at_ms=7)
+        assert [entry.change for entry in await journal.history(REPO, 0, 10)] == [first, second]
+        assert [entry.change for entry in await journal.history(REPO, 2, 10)] == [third]
+    finally:
+        await journal.close()
