@@ -264,7 +264,10 @@ async def _stage_all(
         if change.position.version <= deleted_at_version:
             return ""  # a later deletion removed its objects
         async with turns:
-            problem = await packs.stage_change(change, holders)
+            try:
+                problem = await packs.stage_change(change, holders)
+            except StorageError as error:  # the task group would hide it from the callers in an ExceptionGroup
+                return str(error)
         if problem and lossy:
             log.error("rejoined without objects", repository=change.repository, version=change.position.version, error=problem)
         return "" if lossy else problem

@@ -2,6 +2,10 @@
 
 import asyncio
 from collections.abc import Sequence
+from unittest.mock import AsyncMock
+
+import pytest
+from structlog.testing import capture_logs
 
 from node.fakes.fakes import pack_of
 from node.ports.errors import DiskRefused
@@ -12,6 +16,7 @@ from node.protocol.outcome import OutcomeKind
 from node.protocol.register import Register
 from node.replica import applier as applying
 from node.replica.catch_up import HISTORY_PAGE
+from node.replica.packs import Packs
 from tests.kit.runtime import NAME, A, B, C, Cluster, simulated
 
 BEHIND = 150
@@ -235,3 +240,16 @@ async def test_what_is_applied_is_synced_while_a_long_catch_up_goes_on() -> None
             applying.RUN_MAX = monkey
         assert len(synced) > 5
         assert synced[0] < 21
+
+
+@simulated
+async def test_a_disk_that_refuses_while_objects_are_staged_is_an_ordinary_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with Cluster() as cluster:
+        await leave_behind(cluster, 3)
+        with monkeypatch.context() as patch, capture_logs() as logs:
+            patch.setattr(Packs, "stage_change", AsyncMock(side_effect=DiskRefused("no room")))
+            await cluster[C].start()
+            await cluster.settle(3)
+        assert any(line["event"] == "catch-up moves to another peer" and "no room" in line["error"] for line in logs)
+        await cluster.settle(5)
+        assert len(await cluster.positions()) == 1
