@@ -61,6 +61,7 @@ def node_status(node: NodePlace) -> dict[str, Any]:
         return {**state, "running": state["running"] or error.tls_failed, "reason": str(error)}
     return {
         **state,
+        "running": True,
         "serving": True,
         "ready": ready.ok,
         "reason": (health.body.get("problem") or None) if ready.ok else ready.reason,
