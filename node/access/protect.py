@@ -57,7 +57,7 @@ def _is(access: Snapshot, who: Who, has: Right, name: str) -> bool:
 
 
 def _by_pattern(reasons: Mapping[str, str]) -> Callable[[RefName], str]:
-    """Looks up prefixes, once for each length that they have: a push may have 20,000 refs."""
+    """Looks up prefixes, once for each length that they have: a push may have 25,000 refs."""
     lengths = {len(pattern) - 1 for pattern in reasons if pattern.endswith("*")}
 
     def reason(ref: RefName) -> str:

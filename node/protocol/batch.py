@@ -31,7 +31,7 @@ class Pending:
     """Id of the current try; the first try has ``submitted.request.txn``."""
     tries: int = 1
     alone: bool = False
-    """After a no vote, the requests of a batch are tried again one by one."""
+    """It gets a change of its own: it is large, or its batch met a no vote."""
     answered: bool = False
     """The client has an answer already (``unknown``); the settled outcome is only recorded."""
     rejections: tuple[tuple[RefName, str], ...] = ()

@@ -116,6 +116,8 @@ class Clients:
         least_s = self._timing.prepare_s * 0.2
         fresh, late = _split(self._queue, lambda pending: pending.submitted.deadline_at - now >= least_s)
         answers = [self.refuse(each, "waited too long for other changes of this repository; nothing was sent") for each in late]
+        for pending in fresh:  # a batch has the earliest deadline of its requests, and a large one needs its own
+            pending.alone |= pending.submitted.request.update_count > self._timing.updates_in_time
         batch = form(register, fresh)
         self._queue = batch.left
         answers += (self.refuse(pending, reason, OutcomeKind.REJECTED) for pending, reason in batch.rejected)

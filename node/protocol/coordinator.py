@@ -141,7 +141,7 @@ class Coordinator:
         if self.state not in _BETWEEN_CLAIMS:
             return
         wanted = self._clients.undecided or self._settling
-        if self.state is State.WAITING and now < self._resume_at:
+        if self.state is State.WAITING and now < self._pause_end():
             return
         if not wanted:
             if self.state is State.WAITING:
@@ -159,7 +159,7 @@ class Coordinator:
         self._ballot = Ballot(self._seen_round, self.me, 0)
         self._promises = Promises()
         self._found = None
-        self._claim_deadline_at = now + self._timing.prepare_s
+        self._claim_deadline_at = now + self._timing.of(self.record.in_doubt).prepare_s
         self._out.append(Write(PromiseOp(self.register.repository, self._ballot)))
 
     def _issue_next(self, now: float) -> None:
@@ -391,8 +391,9 @@ class Coordinator:
 
     def _send_claim(self, now: float) -> None:
         """Send the claim to peers that have not promised. A repeated claim gets the same promise (V1)."""
-        self._claim_resend_at = now + self._timing.resend_s
-        claim = Claim(self.register.repository, self.register.voters.digest, self._ballot, self._timing.prepare_s)
+        timing = self._timing.of(self.record.in_doubt)  # promises may carry that change
+        self._claim_resend_at = now + timing.resend_s
+        claim = Claim(self.register.repository, self.register.voters.digest, self._ballot, timing.prepare_s)
         self._out += (Send(peer, claim) for peer in self._reach.peers if peer not in self._promises)
 
     def _on_own_acceptance(self, event: Written, proposal: Proposal, now: float) -> None:
@@ -502,7 +503,7 @@ class Coordinator:
         if self.state is State.LEARNING:
             wishes.append(self._claim_deadline_at + self._timing.prepare_s)
         if self.state is State.WAITING:
-            wishes.append(self._resume_at)
+            wishes.append(self._pause_end())
         if wishes:
             self._out.append(Wake(max(now, min(wishes))))
 
@@ -518,6 +519,13 @@ class Coordinator:
         draw = (self._spread + self._pauses * 0.618) % 1.0
         self._pauses = min(self._pauses + 1, 10)
         self._resume_at = now + longest_s * (0.25 + 0.5 * draw if first else 0.5 + draw)
+
+    def _pause_end(self) -> float:
+        """C7: a live rival gets the extra time of a large change in doubt. Else two nodes overtake each other for ever."""
+        rival = self.record.promised.node
+        if rival == self.me or rival in self._reach.suspected:
+            return self._resume_at
+        return self._resume_at + (self._timing.of(self.record.in_doubt).prepare_s - self._timing.prepare_s)
 
     # ------------------------------------------------------------ helpers
 

@@ -1,0 +1,74 @@
+"""C1, C7: a change whose prepare takes longer than the usual deadline gets an outcome, whatever other clients do meanwhile."""
+
+import re
+from functools import partial
+
+import pytest
+
+from node.protocol.ids import NodeId
+from node.protocol.messages import Prepare, Promise
+from node.protocol.timing import Timing
+from tests.scenarios.envelope import Envelope
+from tests.scenarios.script import Script, Stage
+from tests.scenarios.world import World
+
+LARGE = "branches node-1 large 40"
+"""Eight times what is in time here, as 20,000 refs are."""
+READS = "; ".join(["run 0.5; read node-2; run 0.5; read node-3"] * 20)
+
+
+class Slow(Stage):
+    """A message with the large change takes 3 s."""
+
+    kinds: tuple[type, ...] = (Prepare,)
+
+    def deliveries(self, world: World, sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
+        (message,) = envelope.letters
+        carrier = message.accepted if isinstance(message, Promise) else message if isinstance(message, Prepare) else None
+        if isinstance(message, self.kinds) and carrier and carrier.change and carrier.change.update_count > 5:
+            return [3.0]
+        return super().deliveries(world, sender, to, envelope)
+
+
+@pytest.fixture(autouse=True)
+def slow(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tests.scenarios.script.Stage", Slow)
+    monkeypatch.setattr("tests.scenarios.world.Timing", partial(Timing, updates_in_time=5))
+
+
+def played(commands: str) -> str:
+    script = Script()
+    for command in f"cluster 3; {commands}".split(";"):
+        script.do(command)
+    return "\n".join(script.said)
+
+
+@pytest.mark.parametrize(
+    "meanwhile",
+    [
+        "run 0.1; read node-2",
+        READS,
+        "push node-1 small x - a",
+        "run 3.005; push node-2 small x - a",
+    ],
+    ids=["a read", "many reads", "a push in the same moment", "a push through another node"],
+)
+def test_it_is_committed_in_its_time(meanwhile: str) -> None:
+    said = played(f"{LARGE}; {meanwhile}; run 20")
+    assert re.search(r"ANSWER large\S* committed", said)
+
+
+def test_steady_reads_abort_it_if_no_other_voter_can_learn_of_it_in_their_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Slow, "kinds", (Prepare, Promise))
+    said = played(f"{LARGE}; {READS}; run 20; push node-2 small x - a; run 1")
+    assert re.search(r"ANSWER large\S* aborted", said)
+    assert "ANSWER small committed at version 2" in said
+
+
+def test_others_finish_it_when_its_coordinator_dies(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Slow, "kinds", (Prepare, Promise))
+    assert "decided large" in played(f"{LARGE}; run 3.025; crash node-1; run 30")
+
+
+def test_the_node_that_gave_way_takes_pushes_as_soon_as_it_is_decided() -> None:
+    assert "ANSWER small committed" in played(f"{LARGE}; run 0.1; read node-2; run 12; push node-1 small x - a; run 1")
