@@ -36,16 +36,17 @@ def pytest_configure() -> None:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """The order stays random, but what takes long begins early, so that no process is left alone with it at the end."""
+    """The order is random within each turn."""
     items.sort(key=_turn)
 
 
 def _turn(item: pytest.Item) -> int:
-    """Containers come last: their clusters idle from then on, and the timing of the others is not theirs to disturb."""
+    """Groups take longest, so they begin. Their clusters keep deadlines, so light tests run beside them, and slow ones later.
+    Containers come last: their clusters idle from then on, which would cost the others processor time."""
     marks = {mark.name for mark in item.iter_markers()}
     if marks & {"container", "alone"}:
         return 3
-    return 0 if "xdist_group" in marks else 1 if "slow" in marks else 2
+    return 0 if "xdist_group" in marks else 2 if "slow" in marks else 1
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

@@ -48,6 +48,7 @@ class Tally:
 
 
 @pytest.mark.timeout(60 + 6 * ROUNDS)
+@pytest.mark.alone
 def test_of_two_pushes_to_one_branch_exactly_one_wins_every_round(cluster: Cluster, tmp_path: Path) -> None:
     name = cluster.create()
     clones = [cluster.clone(node, name, tmp_path / f"clone-{node}") for node in (1, 2)]
@@ -87,6 +88,7 @@ def begin_round(clone: Work, number: int) -> str:
     return clone.commit(f"round {number} by {clone.path.name}")
 
 
+@pytest.mark.alone
 def test_pushes_to_different_branches_through_all_nodes_all_win(cluster: Cluster, tmp_path: Path) -> None:
     """They meet in one register, and must not refuse each other: nobody's old value was touched."""
     name = cluster.create()

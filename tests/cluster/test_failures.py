@@ -61,6 +61,7 @@ def where(cluster: Cluster, name: str, oid: str) -> set[int]:
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_two_of_three_go_on_one_alone_refuses_and_both_come_back_by_themselves(cluster: Cluster, work: Work) -> None:
     name = cluster.create()
     url = cluster.url(1, name)

@@ -50,6 +50,7 @@ def test_every_kill_leaves_a_doubt_that_is_settled_as_it_must_be() -> None:
     assert set(seen["outcomes"]) <= {"committed", "aborted", "never committed"}
 
 
+@pytest.mark.alone
 def test_a_crowd_is_served_and_a_clone_of_it_costs_nothing(work: Work) -> None:
     (work.path / "noise").write_bytes(os.urandom(4 * 1024**2))
     work.git("add", "noise")

@@ -378,6 +378,7 @@ def watched(cluster: Cluster) -> Iterator[Memory]:
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_a_pack_of_a_hundred_megabytes_costs_no_node_its_memory(
     rabbitmq: Cluster, filled: str, work: Work, tmp_path: Path
 ) -> None:

@@ -304,6 +304,7 @@ class Crowd(Thread):
         assert not self.is_alive()
 
 
+@pytest.mark.alone
 def test_a_crowd_of_two_hundred_bad_clients_does_not_delay_a_push(rabbitmq: Cluster, work: Work) -> None:
     name = rabbitmq.create(label="crowd")
     work.commit()

@@ -176,6 +176,7 @@ def test_refs_are_paged_in_order_with_their_peeled_targets(rabbitmq: Cluster, wo
     assert {ref["peeled"] for ref in shown if ref["name"].startswith("refs/tags/")} == {work.tip()}
 
 
+@pytest.mark.alone
 def test_replicas_show_equal_digests_on_every_node(rabbitmq: Cluster, work: Work) -> None:
     name = fresh()
     create(rabbitmq, 1, name)

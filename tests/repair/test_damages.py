@@ -10,6 +10,7 @@ from tests.repair import damages, hostile
 @pytest.mark.cluster
 @pytest.mark.slow
 @pytest.mark.timeout(600)
+@pytest.mark.alone
 def test_what_is_damaged_under_clients_is_repaired_before_they_notice(tmp_path: Path) -> None:
     result = damages.run(count=20, seed=6, folder=tmp_path, clients=8)
     assert not damages.flaws(result), result
