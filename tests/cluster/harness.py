@@ -314,7 +314,7 @@ class Cluster:
     def start(self, *nodes: int) -> None:
         """Starts killed nodes, several of them in parallel. Returns when they serve."""
         if len(nodes) == 1:
-            self.cli("start", str(nodes[0]))
+            self.cli("start", str(nodes[0]), timeout_s=100)
         else:
             self.up()
         for node in nodes:

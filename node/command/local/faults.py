@@ -15,6 +15,8 @@ from node.command.local.up import POLL_S, check_ports
 from node.command.output import CommandError, Exit, Output
 
 START_TIMEOUT_S = 30.0
+"""Without news from the node. One that rejoins says how many repositories it still waits for."""
+START_S_MAX = 600.0
 
 
 def kill_node(home: Home, name: str, output: Output) -> dict[str, Any]:
@@ -42,22 +44,23 @@ def start_node(home: Home, name: str, output: Output, environ: Mapping[str, str]
 
 
 def _wait_alive(node: NodePlace) -> None:
-    give_up_at = time.monotonic() + START_TIMEOUT_S
+    began_at = news_at = time.monotonic()
     reason = ""
     while True:
         try:
             ready = get(node.url, "/readyz", timeout_s=3.0)
             if ready.ok or ready.body.get("type") == "/problems/access-unknown":  # the others may be started after it
                 return
-            reason = f": {ready.reason}"
+            if reason != (said := f": {ready.reason}"):
+                reason, news_at = said, time.monotonic()
         except NodeSilent:
             pass
         if processes.running(node) is None:
             lines = [line for line in processes.last_lines(node.log) if line.strip()] or ["no output"]
             raise CommandError(f"{node.id} ended: {lines[-1].strip()[:300]} (log: {node.log})")
-        if time.monotonic() >= give_up_at:
+        if (now := time.monotonic()) >= min(news_at + START_TIMEOUT_S, began_at + START_S_MAX):
             raise CommandError(
-                f"{node.id} does not serve after {START_TIMEOUT_S:.0f} s{reason} (log: {node.log})", Exit.UNAVAILABLE
+                f"{node.id} does not serve after {now - began_at:.0f} s{reason} (log: {node.log})", Exit.UNAVAILABLE
             )
         time.sleep(POLL_S)
 

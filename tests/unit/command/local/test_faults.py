@@ -1,0 +1,28 @@
+"""``gitquorum start`` waits for a node as long as it makes progress."""
+
+from collections.abc import Iterable
+from itertools import count, repeat
+from unittest.mock import Mock, patch
+
+import pytest
+
+from node.command.client import NodeAnswer
+from node.command.local import faults
+from node.command.output import CommandError
+
+
+def wait_for(left: Iterable[int]) -> None:
+    """Each look at the clock takes a second. The node serves when no repository is ``left``."""
+    answers = (NodeAnswer(503 if number else 200, {"detail": f"it waits for {number} repositories"}) for number in left)
+    with patch.multiple(faults, get=Mock(side_effect=answers), time=Mock(monotonic=count().__next__), processes=Mock()):
+        faults._wait_alive(Mock())
+
+
+def test_a_long_rejoin_is_no_failure() -> None:
+    wait_for(reversed(range(100)))
+
+
+@pytest.mark.parametrize(("left", "seconds"), [(repeat(7), 31), (count(1), 600)], ids=["stuck", "endless"])
+def test_the_wait_has_an_end(left: Iterable[int], seconds: int) -> None:
+    with pytest.raises(CommandError, match=f"does not serve after {seconds} s: it waits for"):
+        wait_for(left)
