@@ -69,7 +69,7 @@ x-rabbitmq: &rabbitmq
     test: ["CMD", "bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/5672"]
     interval: 2s
     timeout: 3s
-    start_period: 60s
+    start_period: 180s
     retries: 15
   logging: *logging
 
