@@ -12,6 +12,11 @@ from typing import Any
 
 import pytest
 import structlog
+from hypothesis import HealthCheck, settings
+
+# Hypothesis fails an example that takes over 0.2 s. On a busy machine that says nothing about the code.
+settings.register_profile("any speed", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.load_profile("any speed")
 
 _notes: dict[str, None] = {}
 """Lines about the collection, the same from every process."""
@@ -36,17 +41,16 @@ def pytest_configure() -> None:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """The order is random within each turn."""
+    """The order stays random, but what takes long begins early, so that no process is left alone with it at the end."""
     items.sort(key=_turn)
 
 
 def _turn(item: pytest.Item) -> int:
-    """Groups take longest, so they begin. Their clusters keep deadlines, so light tests run beside them, and slow ones later.
-    Containers come last: their clusters idle from then on, which would cost the others processor time."""
+    """Containers come last: their clusters idle from then on, and the timing of the others is not theirs to disturb."""
     marks = {mark.name for mark in item.iter_markers()}
     if marks & {"container", "alone"}:
         return 3
-    return 0 if "xdist_group" in marks else 2 if "slow" in marks else 1
+    return 0 if "xdist_group" in marks else 1 if "slow" in marks else 2
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
