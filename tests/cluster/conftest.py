@@ -31,13 +31,18 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
 
 _LENT = {"rabbitmq": "rabbitmq", "own_rabbitmq": "rabbitmq", "direct": "direct", "brokers": "brokers"}
-"""By fixture: what it lends, one for the whole run. ``cluster`` says so by its parameter."""
+"""By fixture: what it lends, one for the whole run."""
+
+_CLUSTERS = [pytest.param(name, marks=pytest.mark.lent(name)) for name in ("rabbitmq", "direct")]
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Tests that are lent the same cluster run in one process, one after another; other processes run other tests meanwhile."""
+    """Tests that are lent the same cluster run in one process, one after another; other processes run other tests meanwhile.
+    Those that run alone are a group of their own: at the end of another group they would keep its process waiting."""
     for item in items:
-        for name in {_LENT[name] for name in getattr(item, "fixturenames", ()) if name in _LENT}:
+        lent = {_LENT[name] for name in getattr(item, "fixturenames", ()) if name in _LENT}
+        lent |= {mark.args[0] for mark in item.iter_markers("lent")}
+        for name in {"alone"} if item.get_closest_marker("alone") else lent:
             item.add_marker(pytest.mark.xdist_group(name))
 
 
@@ -116,7 +121,7 @@ def _lent(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Cluster]
         print(cluster.logs())  # noqa: T201  # pytest shows it with the failure
 
 
-@pytest.fixture(params=[pytest.param(name, marks=pytest.mark.xdist_group(name)) for name in ("rabbitmq", "direct")])
+@pytest.fixture(params=_CLUSTERS)
 def cluster(request: pytest.FixtureRequest, clusters: Clusters) -> Iterator[Cluster]:
     """Three nodes, all well."""
     yield from _lent(request, clusters(request.param))
