@@ -53,7 +53,6 @@ class Repository:
         await journal.write(AcceptOp(self.key, ballot, change.base, change), at_ms=0)
         await journal.write(CommitOp(self.key, change), at_ms=0)
         self.position = change.position
-        await journal.mark_applied(self.key, self.position.version)
         await journal.mark_synced(self.key, self.position.version)
 
 

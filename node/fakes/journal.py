@@ -37,7 +37,6 @@ class _Row:
     register: Register | None = None
     history: list[HistoryEntry] = field(default_factory=list)
     sequence: int = 0
-    applied: int = 0
     synced: int = 0
     aside: SetAside | None = None
 
@@ -146,9 +145,6 @@ class MemoryJournal:
     async def add_certificate(self, certificate: Certificate) -> None:
         self._deferred.note_certificate(certificate)
 
-    async def mark_applied(self, repository: RepoId, version: int) -> None:
-        self._deferred.note_applied(repository, version)
-
     async def mark_synced(self, repository: RepoId, version: int) -> None:
         self._deferred.note_synced(repository, version)
 
@@ -176,13 +172,12 @@ class MemoryJournal:
         row = self._rows.get(repository) or _Row()
         register = row.register or Register(repository, members)
         version = register.position.version
-        applied = max(row.applied, min(self._deferred.applied(repository), version))
         synced = max(row.synced, min(self._deferred.synced(repository), version))
-        return Loaded(row.record, register, applied, row.aside, synced)
+        return Loaded(row.record, register, row.aside, synced)
 
-    async def unsynced(self) -> Sequence[tuple[RepoId, int, int]]:
+    async def unsynced(self) -> Sequence[tuple[RepoId, int]]:
         rows = sorted(self._rows.items())
-        return [(name, row.applied, row.synced) for name, row in rows if row.record.committed.version > row.synced]
+        return [(name, row.synced) for name, row in rows if row.record.committed.version > row.synced]
 
     async def in_doubt(self) -> Sequence[RepoId]:
         return [name for name, row in sorted(self._rows.items()) if row.record.in_doubt is not None]
@@ -273,13 +268,9 @@ class MemoryJournal:
             yield from ((name, entry.change) for entry in row.history[row.synced :])
 
     def _keep(self, notes: Notes) -> None:
-        for repository, version in notes.applied.items():
-            if row := self._rows.get(repository):
-                row.applied = max(row.applied, min(version, row.record.committed.version))
         for repository, version in notes.synced.items():
             if row := self._rows.get(repository):
                 row.synced = max(row.synced, min(version, row.record.committed.version))
-                row.applied = max(row.applied, row.synced)
         for certificate in notes.certificates.values():
             self._keep_certificate(certificate)
         self._transactions.update(notes.transactions)

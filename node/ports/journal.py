@@ -36,12 +36,10 @@ class Loaded:
 
     record: AcceptorRecord
     register: Register
-    applied: int
-    """Version up to which the repository on disk is known to agree with the journal."""
     aside: SetAside | None = None
     """Why this replica casts no votes and serves no reads."""
     synced: int = 0
-    """Version up to which it is known to be on stable storage."""
+    """Version up to which the repository is known to be on stable storage."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,16 +148,12 @@ class Journal(Protocol):
         """Store a certificate that arrived after its change was known to be committed."""
         ...
 
-    async def mark_applied(self, repository: RepoId, version: int) -> None:
-        """The repository on disk agrees with the journal up to ``version`` (perhaps not yet synced). Not urgent."""
-        ...
-
     async def mark_synced(self, repository: RepoId, version: int) -> None:
-        """… and is on stable storage: inline packs of changes up to ``version`` may be dropped from the journal."""
+        """The repository is on stable storage up to ``version``: the journal may drop its small packs. Not urgent."""
         ...
 
-    async def unsynced(self) -> Sequence[tuple[RepoId, int, int]]:
-        """(repository, applied, synced) of repositories that may not be durable on disk: replayed at start."""
+    async def unsynced(self) -> Sequence[tuple[RepoId, int]]:
+        """(repository, synced) of repositories that may not be durable on disk: replayed at start."""
         ...
 
     async def in_doubt(self) -> Sequence[RepoId]:

@@ -17,7 +17,7 @@ from typing import Protocol
 
 import structlog
 
-from node.ports.errors import DiskFailed, DiskFull, NodeError, StorageError
+from node.ports.errors import DiskFailed, DiskFull, NodeError
 from node.ports.journal import Loaded
 from node.protocol.change import Change, ChangeKind
 from node.protocol.ids import RepoId
@@ -62,7 +62,7 @@ class Applier:
         """The value that reads may get."""
         self._gap = loaded.synced < loaded.register.position.version and not loaded.aside
         """Whether part of the loaded value may not be on stable storage. A replica that is set aside is repaired instead."""
-        self.applied = loaded.synced if self._gap else loaded.applied
+        self.applied = loaded.synced
         """Version of the repository on disk, objects and refs."""
         self.deleted_at_version = 0
         """Version of the last known deletion: packs of changes up to it are gone everywhere, and not needed."""
@@ -219,7 +219,7 @@ class Applier:
                 await self._download(error.version)
                 downloaded = error.version
         self._gap = False
-        await self._reached(loaded)
+        self._reached(loaded)
 
     async def _download(self, version: int) -> None:
         """Download the packs of a committed change, from any node that has them."""
@@ -237,17 +237,11 @@ class Applier:
         for change in changes:
             self._to_apply.popleft()
             context.transactions.mark("apply", change.txns)
-        await self._reached(after)
+        self._reached(after)
 
-    async def _reached(self, after: Register) -> None:
+    def _reached(self, after: Register) -> None:
         self.register, self.applied = after, after.position.version
         self._wake()
-        try:
-            await self._context.journal.mark_applied(self._repository, after.position.version)
-        except StorageError as error:
-            log.warning(
-                "applied version not recorded", repository=self._repository, error=str(error)
-            )  # replayed at the next start
 
     def _wake(self) -> None:
         changed, self._changed = self._changed, asyncio.Event()

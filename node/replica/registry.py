@@ -87,7 +87,7 @@ class Registry:
     async def _load_doubts(self) -> None:
         """Load repositories with changes in doubt or missing objects: once in memory, they settle and download them."""
         await self._journal.flush()
-        unplaced = [repository for repository, *_ in await self._journal.unsynced()]
+        unplaced = [repository for repository, _ in await self._journal.unsynced()]
         for repository in dict.fromkeys((*await self._journal.in_doubt(), *unplaced)):
             try:
                 await self.get(repository)

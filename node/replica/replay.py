@@ -36,7 +36,7 @@ async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
     lost = journal.lives.member_record.state is MemberState.REJOINING
     swept = await store.sweep(await _packs_in_use(journal), existing, doubtful, keep=lost)
     unsynced = await journal.unsynced()
-    for repository, _, synced in unsynced:
+    for repository, synced in unsynced:
         try:
             await replay_one(config, journal, store, repository, synced)
         except JournalDamaged as error:
@@ -97,6 +97,5 @@ async def replay_one(config: Config, journal: Journal, store: ObjectStore, repos
         return False
     if register.exists:
         await store.sync(register.name)
-    await journal.mark_applied(repository, register.position.version)
     await journal.mark_synced(repository, register.position.version)
     return True

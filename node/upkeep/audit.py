@@ -123,7 +123,7 @@ class Examiner:
         applied to it, so it is not loaded: a pass over all repositories would evict those that clients use."""
         if self._registry.peek(repository) is None:
             loaded = await self._context.journal.load(repository, self._context.config.voters)
-            if loaded.aside or loaded.applied >= loaded.register.position.version:
+            if loaded.aside or loaded.synced >= loaded.register.position.version:
                 found = await self._context.store.verify_refs(loaded.register)
                 if self._registry.peek(repository) is None:
                     return loaded.register, found

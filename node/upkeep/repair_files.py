@@ -69,7 +69,7 @@ class FileRepair:
         So everything that may not be on the disk is written again: refs, HEAD, configuration, and small packs that are not
         synced. Other packs are links to files of the stage, which are synced before they get their names."""
         context, repository = self._context, register.repository
-        unsynced = {key: synced for key, _, synced in await context.journal.unsynced()}
+        unsynced = dict(await context.journal.unsynced())
         try:
             await place(context.journal, context.store, register, unsynced.get(repository, register.position.version))
         except ObjectsMissing as error:

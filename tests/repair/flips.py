@@ -315,7 +315,7 @@ class Flips:
         }
 
 
-NOTES = {"applied", "synced", "value_sum", "boot", "nonce", "since_ms"}
+NOTES = {"synced", "value_sum", "boot", "nonce", "since_ms"}
 """Columns that a crash may set back, or that each start counts up; with the sums over them."""
 
 

@@ -1,4 +1,4 @@
-"""Notes that need no fsync of their own: applied and synced marks, late certificates, records of transactions.
+"""Notes that need no fsync of their own: marks of synced versions, late certificates, records of transactions.
 
 None of them carries a promise. After a crash, marks are found again by replay and certificates by asking a peer; records of
 transactions are for people. So notes are written with the next transaction that is needed anyway. Until then this process reads
@@ -20,13 +20,12 @@ from node.protocol.ids import RepoId, TxnId
 class Notes:
     """The notes of one transaction."""
 
-    applied: dict[RepoId, int] = field(default_factory=dict)
     synced: dict[RepoId, int] = field(default_factory=dict)
     certificates: dict[tuple[RepoId, int], Certificate] = field(default_factory=dict)
     transactions: dict[TxnId, TransactionRecord] = field(default_factory=dict)
 
     def __len__(self) -> int:
-        return len(self.applied) + len(self.synced) + len(self.certificates) + len(self.transactions)
+        return len(self.synced) + len(self.certificates) + len(self.transactions)
 
 
 class Deferred:
@@ -42,13 +41,7 @@ class Deferred:
         with self._lock:
             return len(self._waiting)
 
-    def note_applied(self, repository: RepoId, version: int) -> None:
-        with self._lock:
-            self._check_room(repository not in self._waiting.applied)
-            _raise_to(self._waiting.applied, repository, version)
-
     def note_synced(self, repository: RepoId, version: int) -> None:
-        """A synced version is also applied."""
         with self._lock:
             self._check_room(repository not in self._waiting.synced)
             _raise_to(self._waiting.synced, repository, version)
@@ -64,14 +57,8 @@ class Deferred:
             self._check_room(record.txn not in self._waiting.transactions)
             self._waiting.transactions[record.txn] = record
 
-    def applied(self, repository: RepoId) -> int:
-        """The highest version that was noted as applied or synced and is not written yet; 0 if there is none."""
-        with self._lock:
-            places = (self._taken.applied, self._taken.synced, self._waiting.applied, self._waiting.synced)
-            return max(place.get(repository, 0) for place in places)
-
     def synced(self, repository: RepoId) -> int:
-        """Like ``applied``, but only versions that were noted as synced."""
+        """The highest version that was noted as synced and is not written yet; 0 if there is none."""
         with self._lock:
             return max(self._taken.synced.get(repository, 0), self._waiting.synced.get(repository, 0))
 
@@ -94,8 +81,6 @@ class Deferred:
         """The notes that were taken were not written. Notes that were added meanwhile are newer."""
         with self._lock:
             newer, self._waiting, self._taken = self._waiting, self._taken, Notes()
-            for repository, version in newer.applied.items():
-                _raise_to(self._waiting.applied, repository, version)
             for repository, version in newer.synced.items():
                 _raise_to(self._waiting.synced, repository, version)
             for key, certificate in newer.certificates.items():

@@ -215,10 +215,6 @@ class SqliteJournal:
         self._deferred.note_certificate(certificate)
         self._writer.flush_later()
 
-    async def mark_applied(self, repository: RepoId, version: int) -> None:
-        self._deferred.note_applied(repository, version)
-        self._writer.flush_later()
-
     async def mark_synced(self, repository: RepoId, version: int) -> None:
         self._deferred.note_synced(repository, version)
         self._writer.flush_later()
@@ -234,13 +230,11 @@ class SqliteJournal:
 
     async def load(self, repository: RepoId, members: VoterSet) -> Loaded:
         # Before the question: notes that are written meanwhile are then in both.
-        noted, noted_synced = self._deferred.applied(repository), self._deferred.synced(repository)
+        noted = self._deferred.synced(repository)
         loaded = await self._ask(lambda db: reads.load(db, repository, members))
-        version = loaded.register.position.version
-        applied, synced = max(loaded.applied, min(noted, version)), max(loaded.synced, min(noted_synced, version))
-        return replace(loaded, applied=applied, synced=synced)
+        return replace(loaded, synced=max(loaded.synced, min(noted, loaded.register.position.version)))
 
-    async def unsynced(self) -> Sequence[tuple[RepoId, int, int]]:
+    async def unsynced(self) -> Sequence[tuple[RepoId, int]]:
         return await self._ask(reads.unsynced)
 
     async def in_doubt(self) -> Sequence[RepoId]:

@@ -2,7 +2,7 @@
 synced as usual and never read again: a vote in it is worthless.
 
 The writer checks after each transaction, when it is durable and before its callers are woken. Three calls of stat(2) are
-enough: for the data directory, whose repositories contain what the journal calls applied, for the database and for its log.
+enough: for the data directory, whose repositories contain what the journal calls synced, for the database and for its log.
 SQLite keeps these two for as long as it has them open, through checkpoints, truncation and VACUUM. While they are open no other
 file can have their inode numbers. Once they are closed a copy may get them, and ``moved`` proves nothing any more. What was
 written *into* these files is recognised by its content: see ``beneath.py``.

@@ -104,8 +104,8 @@ def load(db: sqlite3.Connection, repository: RepoId, members: VoterSet) -> Loade
     row, accepted = read_row(db, repository)
     record = record_of(row, accepted)
     if row is None or record.committed == ORIGIN:
-        return Loaded(record, Register(repository, members), *((row.applied, row.set_aside, row.synced) if row else (0, None)))
-    return Loaded(record, register_of(row, refs(db, repository, row.refs_sum)), row.applied, row.set_aside, row.synced)
+        return Loaded(record, Register(repository, members), *((row.set_aside, row.synced) if row else ()))
+    return Loaded(record, register_of(row, refs(db, repository, row.refs_sum)), row.set_aside, row.synced)
 
 
 def refs(db: sqlite3.Connection, repository: RepoId, refs_sum: int) -> Mapping[RefName, Ref]:
@@ -120,9 +120,9 @@ def refs(db: sqlite3.Connection, repository: RepoId, refs_sum: int) -> Mapping[R
     return MappingProxyType(found)
 
 
-def unsynced(db: sqlite3.Connection) -> list[tuple[RepoId, int, int]]:
-    rows = db.execute("SELECT repository, applied, synced FROM registers WHERE version > synced ORDER BY repository")
-    return [(RepoId(repository), applied, synced) for repository, applied, synced in rows]
+def unsynced(db: sqlite3.Connection) -> list[tuple[RepoId, int]]:
+    rows = db.execute("SELECT repository, synced FROM registers WHERE version > synced ORDER BY repository")
+    return [(RepoId(repository), synced) for repository, synced in rows]
 
 
 def in_doubt(db: sqlite3.Connection) -> list[RepoId]:

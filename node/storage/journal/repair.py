@@ -86,7 +86,6 @@ def repair_value(db: sqlite3.Connection, value: Register) -> bool:
         voters=to_text(value.voters) if created else None,
         floor=value.deleted_at_version,
         refs_sum=total,
-        applied=kept.applied if whole else 0,
         synced=kept.synced if whole else 0,
     )
     write_row(db, repaired if whole else repaired.with_aside(harder(_believed(kept), REPAIRED)))

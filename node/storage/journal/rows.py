@@ -48,7 +48,6 @@ class RegisterRow(NamedTuple):
     floor: int = 0
     """``Register.deleted_at_version``."""
     refs_sum: int = 0
-    applied: int = 0
     synced: int = 0
     aside: str = ""
     """The name of the cause."""

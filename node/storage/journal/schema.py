@@ -24,7 +24,7 @@ from node.storage.journal.rows import row_sum
 
 FOLDER_NAME = ".journal"
 FILE_NAME = "journal.sqlite"
-SCHEMA = 6
+SCHEMA = 7
 BUSY_TIMEOUT_S = 5.0
 
 TABLES = """
@@ -47,7 +47,7 @@ CREATE TABLE registers (
     present INTEGER NOT NULL DEFAULT 0, name TEXT NOT NULL DEFAULT '', head TEXT NOT NULL DEFAULT '',
     voters TEXT, floor INTEGER NOT NULL DEFAULT 0,
     refs_sum INTEGER NOT NULL,             -- of all its refs, by XOR
-    applied INTEGER NOT NULL DEFAULT 0, synced INTEGER NOT NULL DEFAULT 0,
+    synced INTEGER NOT NULL DEFAULT 0,
     aside TEXT NOT NULL DEFAULT '', aside_detail TEXT NOT NULL DEFAULT '',  -- why it is set aside: Cause, and words
     sum INTEGER NOT NULL, value_sum INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID;

@@ -130,9 +130,9 @@ def keep_notes(db: sqlite3.Connection, notes: Notes) -> list[JournalDamaged]:
     """Writes all deferred notes. Marks never decrease and never pass the committed version. A damaged row cannot be marked: it
     is returned, and the others are written."""
     damaged: list[JournalDamaged] = []
-    for repository in notes.applied.keys() | notes.synced.keys():
+    for repository, version in notes.synced.items():
         try:
-            _mark(db, repository, notes.applied.get(repository, 0), notes.synced.get(repository, 0))
+            _mark(db, repository, version)
         except JournalDamaged as error:
             damaged.append(error)
     for certificate in notes.certificates.values():
@@ -201,18 +201,13 @@ def _drop_unused(db: sqlite3.Connection, candidates: Iterable[str]) -> None:
     db.executemany(_DROP_PACK, [(sha256, sha256) for sha256 in candidates])
 
 
-def _mark(db: sqlite3.Connection, repository: RepoId, applied: int, synced: int) -> None:
-    """A synced version is also applied. Drops packs that are no longer needed."""
+def _mark(db: sqlite3.Connection, repository: RepoId, synced: int) -> None:
+    """Drops packs that are no longer needed."""
     row, _ = read_row(db, repository)
-    if row is None:
+    if row is None or (synced := min(synced, row.version)) <= row.synced:
         return
-    synced = max(row.synced, min(synced, row.version))
-    applied = max(row.applied, min(applied, row.version), synced)
-    if (applied, synced) == (row.applied, row.synced):
-        return
-    write_row(db, row._replace(applied=applied, synced=synced))
-    named = [sha256 for (sha256,) in db.execute(_USES_SYNCED, (repository,))] if synced > row.synced else []
-    if named:
+    write_row(db, row._replace(synced=synced))
+    if named := [sha256 for (sha256,) in db.execute(_USES_SYNCED, (repository,))]:
         db.execute(_DROP_SYNCED_USES, (repository, repository))
         _drop_unused(db, named)
 

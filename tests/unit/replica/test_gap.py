@@ -372,7 +372,7 @@ async def test_repairing_a_value_does_not_delete_a_repository_that_was_created_a
 
         async def repaired(value: Register) -> bool:
             row = rows(box.journal)[KEY]
-            row.applied = row.synced = 0
+            row.synced = 0
             row.aside = SetAside(Cause.DAMAGED, "the journal was repaired, the repository is looked at")
             return await repair_value(value)
 

@@ -64,7 +64,6 @@ async def pushed(journal: SqliteJournal, store: DiskObjects, name: RepositoryNam
         await journal.write(CommitOp(name.key, change), at_ms=2, packs=received.inline)
         value = value.applied(change)
         await store.apply((change,), value, received.inline)
-    await journal.mark_applied(name.key, value.position.version)
     return value
 
 

@@ -6,7 +6,6 @@ import pytest
 
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.ports.service import Consistency
-from node.protocol.ids import RepoId
 from node.protocol.messages import Query
 from node.protocol.outcome import OutcomeKind
 from node.protocol.set_aside import Cause, SetAside
@@ -61,19 +60,14 @@ def test_a_read_that_waited_for_a_version_is_not_served_by_a_set_aside_replica(
             await cluster.create()
             await cluster.settle(3)
             box, replica = cluster[B], await cluster[B].replica()
-            mark = box.journal.mark_applied
-
-            async def marked(repository: RepoId, version: int) -> None:
-                replica.set_aside(SetAside(Cause.HISTORY, "a test"))  # in the very turn in which the version was reached
-                await mark(repository, version)
-
             apply = box.store.apply
 
             async def applied(*args: object) -> None:
                 await asyncio.sleep(1)
                 await apply(*args)  # type: ignore[arg-type]
+                # after the version is reached, and before the reader goes on
+                asyncio.get_running_loop().call_soon(replica.set_aside, SetAside(Cause.HISTORY, "a test"))
 
-            box.journal.mark_applied = marked  # type: ignore[method-assign]
             box.store.apply = applied  # type: ignore[method-assign, assignment]
             assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
             await cluster.settle(0.2)

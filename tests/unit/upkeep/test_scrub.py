@@ -128,7 +128,7 @@ async def test_what_replay_could_not_apply_is_repaired_although_nobody_asks_for_
         runtime, journal = cluster[B].runtime, cluster[B].journal
         await registry(runtime).leave("a start that replayed nothing of it")
         await journal.flush()
-        rows(journal)[KEY].applied = rows(journal)[KEY].synced = 1
+        rows(journal)[KEY].synced = 1
         rows(journal)[KEY].aside = SetAside(Cause.DAMAGED, "replay met a row")
         cluster[B].store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         for node in (A, C):

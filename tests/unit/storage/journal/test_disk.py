@@ -119,15 +119,14 @@ async def test_notes_ride_along_and_never_cost_a_push_an_fsync(journal: SqliteJo
     second = update(first, "t-2", point())
     record = TransactionRecord(TxnId("t-1"), REPO, "create", ME, "tester", 1, OutcomeKind.COMMITTED)
     await journal.write(commit(first), at_ms=1)
-    await journal.mark_applied(REPO, 1)
     await journal.mark_synced(REPO, 1)
     await journal.add_certificate(certificate(first))
     await journal.keep_transaction(record)
     assert journal.commits == 1
-    assert await journal.unsynced() == [(REPO, 0, 0)]
+    assert await journal.unsynced() == [(REPO, 0)]
     await journal.write(commit(second), at_ms=1)
     assert journal.commits == 2
-    assert await journal.unsynced() == [(REPO, 1, 1)]
+    assert await journal.unsynced() == [(REPO, 1)]
     assert (await journal.history(REPO, 0, 1))[0].certificate == certificate(first)
     assert repr(journal._deferred) == "<Deferred 0 waiting, 0 being written>"
     assert await journal.transaction(TxnId("t-1")) == record
@@ -150,10 +149,10 @@ async def test_notes_are_written_soon_when_nothing_else_is(tmp_path: Path) -> No
 async def test_close_writes_the_notes_that_wait(tmp_path: Path) -> None:
     journal = open_(tmp_path, linger_s=LONG_S)
     await journal.write(commit(create()), at_ms=1)
-    await journal.mark_applied(REPO, 1)
+    await journal.mark_synced(REPO, 1)
     await journal.close()
     journal = open_(tmp_path)
-    assert await journal.unsynced() == [(REPO, 1, 0)]
+    assert await journal.unsynced() == []
     await journal.close()
 
 
@@ -187,9 +186,9 @@ async def test_the_waiting_queue_is_bounded_in_number_and_bytes(tmp_path: Path) 
         assert [isinstance(result, DiskRefused) for result in results] == [False, False, True, True]
         assert (await heavy[0])[0] is WriteVerdict.MOVED
         for number in range(3):
-            await journal.mark_applied(RepoId(f"o/r{number}"), 1)
+            await journal.mark_synced(RepoId(f"o/r{number}"), 1)
         with pytest.raises(DiskRefused, match="overloaded"):
-            await journal.mark_applied(RepoId("o/r9"), 1)
+            await journal.mark_synced(RepoId("o/r9"), 1)
     finally:
         await journal.close()
 
@@ -202,7 +201,7 @@ async def test_a_full_disk_refuses_the_batch_and_the_journal_goes_on_when_there_
     db = connection(journal)
     (pages,) = db.execute("PRAGMA page_count").fetchone()
     db.execute(f"PRAGMA max_page_count = {pages}")
-    await journal.mark_applied(REPO, 1)
+    await journal.mark_synced(REPO, 1)
     results = await promise_all(journal, 500)
     refused = [result for result in results if isinstance(result, DiskRefused)]
     assert refused
@@ -211,7 +210,7 @@ async def test_a_full_disk_refuses_the_batch_and_the_journal_goes_on_when_there_
     db.execute("PRAGMA max_page_count = 1000000")
     results = await promise_all(journal, 500, round_=2)
     assert [verdict for verdict, _ in results] == [WriteVerdict.DONE] * 500
-    assert await journal.unsynced() == [(REPO, 1, 0)], "the note rode in the refused batch, and again in a later one"
+    assert await journal.unsynced() == [], "the note rode in the refused batch, and again in a later one"
 
 
 class FailingConnection(sqlite3.Connection):
@@ -239,7 +238,7 @@ async def test_after_a_failed_fsync_every_later_write_is_refused_with_the_reason
         results = await promise_all(journal, 3)
         assert all(isinstance(result, StorageError) and "disk I/O error" in str(result) for result in results)
         monkeypatch.setattr(FailingConnection, "fails", False)
-        for attempt in (journal.write(promise(ballot(2)), at_ms=1), journal.mark_applied(REPO, 1)):
+        for attempt in (journal.write(promise(ballot(2)), at_ms=1), journal.mark_synced(REPO, 1)):
             with pytest.raises(DiskRefused, match="disk I/O error"):
                 await attempt
         assert journal.failed
@@ -293,7 +292,7 @@ async def test_a_closed_journal_says_so_and_can_be_closed_again(tmp_path: Path) 
     with pytest.raises(StorageError, match="closed"):
         await journal.load(REPO, MEMBERS)
     with pytest.raises(StorageError, match="closed"):
-        await journal.mark_applied(REPO, 1)
+        await journal.mark_synced(REPO, 1)
 
 
 # ---------------------------------------------------------------- who may open it

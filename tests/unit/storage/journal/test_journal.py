@@ -91,7 +91,7 @@ async def bench(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator
 
 
 async def test_an_unknown_repository_stands_at_the_origin_with_the_configured_members(bench: Bench) -> None:
-    assert await bench.load() == Loaded(AcceptorRecord(), Register(REPO, MEMBERS), applied=0)
+    assert await bench.load() == Loaded(AcceptorRecord(), Register(REPO, MEMBERS))
 
 
 async def test_identity_belongs_to_the_node_and_survives_a_restart(bench: Bench) -> None:
@@ -279,29 +279,20 @@ async def test_marks_are_seen_at_once_never_fall_and_never_pass_what_is_committe
     first = create()
     second = update(first, "t-2", point())
     await bench.commit_all(first, second)
-    assert await bench.journal.unsynced() == [(REPO, 0, 0)]
-    await bench.journal.mark_applied(REPO, 99)
-    assert (await bench.load()).applied == 2
-    await bench.journal.mark_applied(REPO, 1)
+    assert await bench.journal.unsynced() == [(REPO, 0)]
     await bench.journal.mark_synced(REPO, 1)
-    await bench.journal.mark_applied(RepoId("bob/unknown"), 3)
+    await bench.journal.mark_synced(RepoId("bob/unknown"), 3)
     await bench.restart()
-    assert (await bench.load()).applied == 2
-    assert await bench.journal.unsynced() == [(REPO, 2, 1)]
-    await bench.journal.mark_synced(REPO, 2)
+    assert await bench.journal.unsynced() == [(REPO, 1)]
+    await bench.journal.mark_synced(REPO, 99)
+    await bench.journal.mark_synced(REPO, 1)
+    assert (await bench.load()).synced == 2
     await bench.restart()
+    assert (await bench.load()).synced == 2
     assert await bench.journal.unsynced() == []
     await bench.journal.mark_synced(REPO, 1)
     await bench.restart()
     assert await bench.journal.unsynced() == []
-
-
-async def test_what_is_synced_is_applied(bench: Bench) -> None:
-    await bench.commit_all(create())
-    await bench.journal.mark_synced(REPO, 1)
-    assert (await bench.load()).applied == 1
-    await bench.restart()
-    assert (await bench.load()).applied == 1
 
 
 async def test_repositories_come_in_order_a_page_at_a_time_without_refs(bench: Bench) -> None:

@@ -141,7 +141,7 @@ async def test_what_waits_beside_it_is_written_before_and_after(journal: SqliteJ
     def note(name: str) -> None:
         order.append(name)
 
-    await journal.mark_applied(REPO, 1)
+    await journal.mark_synced(REPO, 1)
     one = within(journal, lambda db: note(f"one {db.in_transaction}"))
     alone = writer(journal).alone(lambda db: note(f"alone {db.in_transaction}"))
     two = within(journal, lambda db: note(f"two {db.in_transaction}"))

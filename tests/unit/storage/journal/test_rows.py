@@ -179,7 +179,7 @@ async def test_a_damaged_row_fails_its_own_write_only(tmp_path: Path) -> None:
     journal = await filled(tmp_path)
     try:
         await damage(journal, "UPDATE registers SET promised_round = 0 WHERE repository = ?", REPO)
-        await journal.mark_applied(REPO, 2)
+        await journal.mark_synced(REPO, 2)
         results = await asyncio.gather(vote(journal), journal.write(promise(ballot(3), OTHER), at_ms=1), return_exceptions=True)
         assert isinstance(results[0], JournalDamaged)
         assert results[1][0] is WriteVerdict.DONE  # type: ignore[index]
