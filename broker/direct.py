@@ -11,7 +11,7 @@ connection. Every message is safe to repeat. So if the peer was just closing the
 import asyncio
 import logging
 from collections import deque
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Collection, Mapping, Sequence
 from typing import cast
 
 import aiohttp
@@ -19,11 +19,12 @@ import aiohttp
 from broker.codec import Codec, EnvelopeRefused, Opened, Sealed
 from broker.http_exchange import CONNECT_TIMEOUT_S, IDLE_S, REFUSAL_BYTES_MAX, Dropped, HttpPeer, MalformedAnswer, Unreachable
 from broker.kinds import BY_MESSAGE, BY_WORD, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
+from broker.shared_queries import Answers, SharedQueries
 from node.peers.retry_budget import RetryBudget
 from node.ports.errors import NoAnswer, PeerUnreachable, TransportError
 from node.ports.transport import Letter, Mailbox
 from node.protocol.ids import NodeId
-from node.protocol.messages import Commit, DirectReply, DirectRequest, Download, Message
+from node.protocol.messages import Commit, DirectReply, DirectRequest, Download, Message, Query
 from node.tls import peer_context
 
 OUTSTANDING_MAX = 4096
@@ -56,6 +57,7 @@ class HttpPeers:
         self._tls = peer_context() if any(url.startswith("https:") for url in self._urls.values()) else None
         self._quick = {node: HttpPeer(url, CONNECTIONS_PER_PEER, self._tls) for node, url in self._urls.items()}
         self._bulk = {node: HttpPeer(url, BULK_CONNECTIONS_PER_PEER, self._tls) for node, url in self._urls.items()}
+        self._queries = {node: SharedQueries(self, node) for node in self._urls}
         self._session: aiohttp.ClientSession | None = None
         self._outstanding = 0
         self._stopped = False
@@ -68,10 +70,25 @@ class HttpPeers:
         return tuple(self._urls)
 
     async def ask(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
+        if isinstance(message, Query) and to in self._queries:
+            return await self._queries[to].ask(message, timeout_s)
+        return await self.ask_alone(to, message, timeout_s)
+
+    async def ask_alone(self, to: NodeId, message: DirectRequest, timeout_s: float) -> DirectReply:
         sealed = self._seal(to, message)
-        words = sealed.kind.answers
-        data = await self.exchange(sealed, sealed.kind.word, max(BY_WORD[word].bytes_max for word in words), timeout_s)
-        return cast(DirectReply, self._open(sealed, data))
+        return self._open(sealed, await self._answer_to(sealed, timeout_s))[sealed.letters[0].id]
+
+    async def ask_together(self, to: NodeId, queries: Collection[Query], timeout_s: float) -> Answers:
+        """``LETTERS_MAX`` at most. The peer may leave out any of them."""
+        asked = {self.codec.origins.next_id(): query for query in queries}
+        (sealed,) = self.codec.seal_all(to, [Letter(*each) for each in asked.items()])
+        data = await self._answer_to(sealed, timeout_s)
+        return {asked[number]: reply for number, reply in self._open(sealed, data).items()} if data else {}
+
+    def _answer_to(self, sealed: Sealed, timeout_s: float) -> Awaitable[bytes]:
+        kind = sealed.kind
+        (answer,) = kind.answers
+        return self.exchange(sealed, kind.word, len(sealed.letters) * BY_WORD[answer].bytes_max, timeout_s)
 
     async def exchange(self, sealed: Sealed, word: str, answer_bytes_max: int, timeout_s: float) -> bytes:
         """One envelope, and the body of the response. Raises ``PeerUnreachable`` or ``NoAnswer``."""
@@ -110,6 +127,8 @@ class HttpPeers:
         self._stopped = True
         for peer in (*self._quick.values(), *self._bulk.values()):
             await peer.stop()
+        for queries in self._queries.values():
+            await queries.finished()
         if self._session is not None:
             await self._session.close()
 
@@ -148,27 +167,16 @@ class HttpPeers:
             raise _refusal(sealed, word, status, data)
         return data
 
-    def _open(self, sealed: Sealed, data: bytes) -> Message:
-        """The reply, if it is valid: from the peer that was asked, to this very request, of a kind that answers it."""
+    def _open(self, sealed: Sealed, data: bytes) -> dict[str, DirectReply]:
+        """The replies by id, if all are valid."""
         try:
             opened = self.codec.open(data)
         except EnvelopeRefused as refusal:
             raise NoAnswer(f"the answer of {sealed.receiver} was refused: {refusal}") from refusal
-        letter = opened.letters[0]
-        kind = BY_MESSAGE[type(letter.message)]
-        wrong = (
-            f"it comes from {opened.sender}"
-            if opened.sender != sealed.receiver
-            else "it answers another request"
-            if letter.id != sealed.letters[0].id
-            else f"a {kind.word} is no answer to a {sealed.kind.word}"
-            if kind.word not in sealed.kind.answers
-            else ""
-        )
-        if wrong:
+        if wrong := _misfit(sealed, opened):
             self.codec.refused["wrong answer"] += 1
             raise NoAnswer(f"the answer of {sealed.receiver} was refused: {wrong}")
-        return letter.message
+        return {letter.id: cast(DirectReply, letter.message) for letter in opened.letters}
 
     def _stream(self, sealed: Sealed, stall_s: float) -> "aiohttp.client._RequestContextManager":
         if self._session is None:  # aiohttp must be built inside the loop that it works on
@@ -286,6 +294,19 @@ class DirectTransport:
             if not body.done():
                 held.remove(body)
         return body.result() if body.done() else b""
+
+
+def _misfit(sealed: Sealed, opened: Opened) -> str:
+    """Empty if it comes from the peer that was asked, replies to this very request, and is of a kind that answers it."""
+    if opened.sender != sealed.receiver:
+        return f"it comes from {opened.sender}"
+    asked = {letter.id for letter in sealed.letters}
+    for letter in opened.letters:
+        if letter.id not in asked:
+            return "it answers another request"
+        if (word := BY_MESSAGE[type(letter.message)].word) not in sealed.kind.answers:
+            return f"a {word} is no answer to a {sealed.kind.word}"
+    return ""
 
 
 def _refusal(sealed: Sealed, word: str, status: int, body: bytes) -> PeerUnreachable | NoAnswer:

@@ -6,6 +6,7 @@ answer of ``serve``. Any client can connect. One that is not a member gets a sho
 counts it, and its request has no effect.
 """
 
+import asyncio
 import logging
 from dataclasses import replace
 from http import HTTPStatus
@@ -18,10 +19,12 @@ from broker.direct import DirectTransport
 from broker.kinds import BY_MESSAGE, DIRECT_REQUESTS, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
 from node.ports.errors import NodeError
 from node.ports.transport import DirectAnswer, Letter, Respondent
-from node.protocol.messages import DirectReply, DirectRequest, Download, HistoryPage
+from node.protocol.messages import DirectReply, DirectRequest, Download, HistoryPage, Query, Status
 
 SERVED_MAX = 1024
 """Requests of peers handled at once; more get 503."""
+COMPANY_S = 0.05
+"""How long the answers to queries of one request wait for each other."""
 RETRY_AFTER_S = 1
 """Sent with every 503: by then this node may accept the request."""
 
@@ -78,6 +81,8 @@ class DirectServer:
         if kind == REQUESTS and self._transport is not None:
             return DirectAnswer(HTTPStatus.OK, await self._transport.take(opened))
         (word, *more) = (BY_MESSAGE[type(letter.message)].word for letter in opened.letters)
+        if more and {kind, word, *more} == {"query"}:
+            return DirectAnswer(HTTPStatus.OK, await self._answer_all(opened))
         if more or word != kind:
             self._codec.refused["wrong path"] += 1
             raise EnvelopeRefused("wrong path", f"a {word} sent as {kind}")
@@ -85,6 +90,21 @@ class DirectServer:
         if isinstance(message, Download):
             return await self._download(opened, message)
         return self._seal(opened, await self._respondent.on_question(opened.sender, message))
+
+    async def _answer_all(self, opened: Opened) -> bytes:
+        """M3: a query that fails or takes long is left out. The peer asks it again alone, and hears the reason then."""
+        answers = {
+            letter.id: asyncio.create_task(self._respondent.on_question(opened.sender, cast(Query, letter.message)))
+            for letter in opened.letters
+        }
+        try:
+            await asyncio.wait(answers.values(), timeout=COMPANY_S)
+        finally:
+            for task in answers.values():
+                task.cancel()
+            replies = await asyncio.gather(*answers.values(), return_exceptions=True)
+        letters = [Letter(number, reply) for number, reply in zip(answers, replies, strict=True) if isinstance(reply, Status)]
+        return next((sealed.data for sealed in self._codec.seal_all(opened.sender, letters)), b"")
 
     async def _download(self, opened: Opened, download: Download) -> DirectAnswer:
         chunks = await self._respondent.on_download(opened.sender, download)

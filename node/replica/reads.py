@@ -1,6 +1,6 @@
 """Reads on every node. Linearizable (R5): ask a majority, then wait until this node has applied the version that they know.
 
-The question is sent after the read's request arrived, and no other read shares its answers (``peers/majority.py`` asks it). If
+The question is sent after the read's request arrived (``peers/majority.py`` asks it), also if reads share it (M7). If
 the highest accepted record has a change, the read waits for its commit. Meanwhile it asks again, because the change may end as
 "no change"; a later question is as good. The voters settle a lasting doubt themselves (R1).
 

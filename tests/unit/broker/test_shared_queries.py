@@ -1,0 +1,96 @@
+"""M7, between a real client and a real server that are joined without a socket."""
+
+import asyncio
+from collections.abc import Iterable
+from typing import Any
+
+from broker.codec import LETTERS_MAX, Sealed
+from broker.direct import HttpPeers
+from broker.direct_server import COMPANY_S, DirectServer
+from broker.shared_queries import GATHER_S
+from node.ports.errors import Busy, NoAnswer, PeerUnreachable
+from node.protocol.acceptor import AcceptorRecord
+from node.protocol.ids import ORIGIN, NodeId, RepoId
+from node.protocol.messages import Query, Status
+from tests.kit.broker_samples import codec, keyrings
+from tests.kit.runtime import simulated
+
+ONE, TWO = NodeId("node-1"), NodeId("node-2")
+RINGS = keyrings(ONE, TWO)
+WAY_BACK_S = 0.1
+
+
+class Pair(HttpPeers):
+    """The peer answers with ``version`` as what it has applied."""
+
+    def __init__(self) -> None:
+        super().__init__(codec(ONE, RINGS), {TWO: "http://nowhere"})
+        self.version = 0
+        self.letters: list[int] = []
+        self._server = DirectServer(codec(TWO, RINGS), self, transport=None)  # type: ignore[arg-type]
+
+    async def _post(self, sealed: Sealed, word: str, answer_bytes_max: int) -> Any:
+        self.letters.append(len(sealed.letters))
+        answer = await self._server.serve(word, sealed.data)
+        await asyncio.sleep(WAY_BACK_S)
+        if answer.status != 200:
+            raise PeerUnreachable(repr(answer.body))
+        return answer.body
+
+    async def on_question(self, sender: NodeId, query: Query) -> Status:
+        if query.repository.startswith("a/broken"):
+            raise Busy("it is broken")
+        if query.repository == "a/slow":
+            await asyncio.sleep(0.5)
+        return Status(query.repository, ORIGIN.digest, 1, ORIGIN, AcceptorRecord().promised, ORIGIN, False, self.version)
+
+    def reads(self, names: Iterable[object], timeout_s: float = 1.0) -> list["asyncio.Task[Any]"]:
+        return [asyncio.create_task(self.ask(TWO, Query(RepoId(f"a/{name}")), timeout_s=timeout_s)) for name in names]
+
+
+@simulated
+async def test_a_crowd_shares_requests_and_each_gets_its_own_answer() -> None:
+    pair, names = Pair(), ["first", *["same"] * 20, *range(LETTERS_MAX + 5)]
+    answers = await asyncio.gather(*pair.reads(names))
+    assert [answer.repository for answer in answers] == [f"a/{name}" for name in names]
+    assert pair.letters == [1, LETTERS_MAX, 6]
+
+
+@simulated
+async def test_no_read_gets_an_answer_from_before_it_arrived() -> None:
+    pair, reads = Pair(), []
+    for pair.version in range(300):
+        reads += pair.reads(["same"])
+        await asyncio.sleep(GATHER_S / 4)
+    assert all(answer.applied >= arrived for arrived, answer in enumerate(await asyncio.gather(*reads)))
+    assert len(pair.letters) < 100
+
+
+@simulated
+async def test_a_broken_or_slow_repository_does_not_silence_the_others() -> None:
+    """M3."""
+    pair = Pair()
+    _, broken, slow, good = reads = pair.reads(["first", "broken", "slow", "good"])
+    await asyncio.sleep(2 * GATHER_S + COMPANY_S + WAY_BACK_S)
+    assert good.result().repository == "a/good"
+    await asyncio.wait(reads)
+    assert "it is broken" in str(broken.exception())
+    assert slow.result().repository == "a/slow"
+
+
+@simulated
+async def test_all_hear_why_there_is_no_answer() -> None:
+    for error in await asyncio.gather(*Pair().reads(f"broken{number}" for number in range(3)), return_exceptions=True):
+        assert "it is broken" in str(error)
+    for error in await asyncio.gather(*Pair().reads(range(3), timeout_s=WAY_BACK_S / 2), return_exceptions=True):
+        assert isinstance(error, NoAnswer)
+
+
+@simulated
+async def test_a_reader_that_leaves_takes_nobody_with_it() -> None:
+    pair = Pair()
+    first, second, third = pair.reads(range(3))
+    await asyncio.sleep(0)
+    first.cancel()
+    second.cancel()
+    assert (await third).repository == "a/2"
