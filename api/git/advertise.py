@@ -4,14 +4,15 @@ What is offered is what ``git upload-pack`` of git 2.39 offers with ``allowFilte
 ``allowSidebandAll`` of ``uploadpack`` set, byte for byte but for the agent (a test compares them), less ``object-info``: git
 offered that v2 command by default for some versions only, and a node may run on another. What is offered for pushes is what
 ``receive_pack.py`` and the node behind it do.
-Advertisements come in pieces of about 64 KiB, so that a hundred thousand refs are never one string.
+Advertisements come in pieces, so that a hundred thousand refs are never one string; no function is called for each ref.
+git orders refs by the bytes of their names. In UTF-8 that is the order of ``sorted``.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from importlib.metadata import version
 
 from api.git.fetch_request import LsRefs
-from api.git.pkt import FLUSH_PKT, pkt
+from api.git.pkt import FLUSH_PKT, pkt, pkt_lines
 from node.protocol.ids import ZERO_OID, RefName
 from node.protocol.register import Ref, Register
 
@@ -34,7 +35,10 @@ RECEIVE_PACK = (
     b"report-status report-status-v2 delete-refs side-band-64k quiet atomic ofs-delta push-options object-format=sha1 " + AGENT
 )
 
-PIECE_BYTES = 64 * 1024
+PAGE = 1000
+"""Refs in one piece."""
+
+Lines = Callable[[Mapping[RefName, Ref], Sequence[RefName]], list[str]]
 
 
 def upload_pack_v0(register: Register) -> Iterator[bytes]:
@@ -42,7 +46,8 @@ def upload_pack_v0(register: Register) -> Iterator[bytes]:
     head = register.refs.get(register.head)
     symref = b" symref=HEAD:" + register.head.encode() if head else b""
     offered = UPLOAD_PACK + symref + b" filter object-format=sha1 " + AGENT
-    return _pieces(_service(b"git-upload-pack"), _upload_lines(register, head), offered)
+    first = [f"{head.oid} HEAD"] if head else []
+    return _pieces(first, register, sorted(register.refs), _peeled_below, _service(b"git-upload-pack"), offered)
 
 
 def upload_pack_v2() -> bytes:
@@ -53,68 +58,50 @@ def upload_pack_v2() -> bytes:
 
 def receive_pack(register: Register) -> Iterator[bytes]:
     """The refs a push is measured against: no HEAD, nothing peeled; an empty repository says so in one line."""
-    lines: Iterator[bytes] = (_line(ref, name) for name, ref in _sorted(register))
-    if not register.refs:
-        lines = iter((f"{ZERO_OID} capabilities^{{}}".encode(),))
-    return _pieces(_service(b"git-receive-pack"), lines, RECEIVE_PACK)
+    first = [] if register.refs else [f"{ZERO_OID} capabilities^{{}}"]
+    return _pieces(first, register, sorted(register.refs), _plain, _service(b"git-receive-pack"), RECEIVE_PACK)
 
 
 def ls_refs(register: Register, asked: LsRefs) -> Iterator[bytes]:
     """The answer to the v2 command."""
-    lines = (pkt(line + b"\n") for line in _ls_refs_lines(register, asked))
-    return _grouped(b"", lines)
-
-
-def _upload_lines(register: Register, head: Ref | None) -> Iterator[bytes]:
-    if head:
-        yield f"{head.oid} HEAD".encode()
-    for name, ref in _sorted(register):
-        yield _line(ref, name)
-        if ref.peeled:
-            yield f"{ref.peeled} {name}^{{}}".encode()
-
-
-def _ls_refs_lines(register: Register, asked: LsRefs) -> Iterator[bytes]:
-    head = register.refs.get(register.head)
-    if (head or (asked.unborn and asked.symrefs)) and asked.wants("HEAD"):
+    head, first = register.refs.get(register.head), []
+    if (head or (asked.unborn and asked.symrefs)) and asked.wanted([RefName("HEAD")]):
         target = f" symref-target:{register.head}" if asked.symrefs else ""
-        yield f"{head.oid if head else 'unborn'} HEAD{target}".encode()
-    for name, ref in _sorted(register):
-        if not asked.wants(name):
-            continue
-        peeled = f" peeled:{ref.peeled}" if asked.peel and ref.peeled else ""
-        yield f"{ref.oid} {name}{peeled}".encode()
+        first.append(f"{head.oid if head else 'unborn'} HEAD{target}")
+    return _pieces(first, register, asked.wanted(sorted(register.refs)), _peeled_beside if asked.peel else _plain)
 
 
-def _sorted(register: Register) -> list[tuple[RefName, Ref]]:
-    """In git's order: that of the names' bytes, which in UTF-8 is that of their code points."""
-    return sorted(register.refs.items())
+def _plain(refs: Mapping[RefName, Ref], names: Sequence[RefName]) -> list[str]:
+    return [f"{refs[name].oid} {name}" for name in names]
 
 
-def _line(ref: Ref, name: RefName) -> bytes:
-    return f"{ref.oid} {name}".encode()
+def _peeled_beside(refs: Mapping[RefName, Ref], names: Sequence[RefName]) -> list[str]:
+    return [f"{ref.oid} {name} peeled:{ref.peeled}" if (ref := refs[name]).peeled else f"{ref.oid} {name}" for name in names]
+
+
+def _peeled_below(refs: Mapping[RefName, Ref], names: Sequence[RefName]) -> list[str]:
+    lines = []
+    for name in names:
+        ref = refs[name]
+        lines.append(f"{ref.oid} {name}")
+        if ref.peeled:
+            lines.append(f"{ref.peeled} {name}^{{}}")
+    return lines
 
 
 def _service(name: bytes) -> bytes:
     return pkt(b"# service=" + name + b"\n") + FLUSH_PKT
 
 
-def _pieces(head: bytes, lines: Iterator[bytes], capabilities: bytes) -> Iterator[bytes]:
+def _pieces(
+    first: list[str], register: Register, names: Sequence[RefName], lines_of: Lines, head: bytes = b"", offered: bytes = b""
+) -> Iterator[bytes]:
     """Capabilities ride on the first line; upload-pack of an empty repository has none, and only ends."""
-    first = next(lines, None)
-    framed = (pkt(line + b"\n") for line in lines)
-    if first is not None:
-        head += pkt(first + b"\x00" + capabilities + b"\n")
-    return _grouped(head, framed)
-
-
-def _grouped(head: bytes, framed: Iterable[bytes]) -> Iterator[bytes]:
-    piece, size = [head], len(head)
-    for line in framed:
-        piece.append(line)
-        size += len(line)
-        if size >= PIECE_BYTES:
-            yield b"".join(piece)
-            piece, size = [], 0
-    piece.append(FLUSH_PKT)
-    yield b"".join(piece)
+    lines = first + lines_of(register.refs, names[:PAGE])
+    if lines and offered:
+        lines[0] += f"\0{offered.decode()}"
+    piece = head + pkt_lines(lines)
+    for at in range(PAGE, len(names), PAGE):
+        yield piece
+        piece = pkt_lines(lines_of(register.refs, names[at : at + PAGE]))
+    yield piece + FLUSH_PKT

@@ -6,14 +6,16 @@ Reference: gitprotocol-v2(5), gitprotocol-http(5).
 """
 
 import re
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from dataclasses import dataclass
 from hashlib import sha256
 from itertools import chain
+from operator import itemgetter
 from typing import TYPE_CHECKING
 
 from api.git.pkt import BadPktLine, Special, packets, pkt
+from node.protocol.ids import RefName
 
 if TYPE_CHECKING:
     from hashlib import _Hash
@@ -49,10 +51,14 @@ class LsRefs:
     prefixes: tuple[str, ...] = ()
     """Only refs that begin with one of these; empty means all. Invariant: sorted, and none begins with another one."""
 
-    def wants(self, name: str) -> bool:
-        """Whether a ref was asked for. One bisection: with 65,000 prefixes a walk for each ref would be an attack."""
-        at = bisect_right(self.prefixes, name)
-        return not self.prefixes or (at > 0 and name.startswith(self.prefixes[at - 1]))
+    def wanted(self, names: list[RefName]) -> list[RefName]:
+        """Those of these sorted names that were asked for. By bisection: there may be 65,000 prefixes."""
+        found: list[RefName] = []
+        for prefix in self.prefixes:
+            at = bisect_left(names, prefix)
+            if at < len(names) and names[at].startswith(prefix):
+                found += names[at : bisect_right(names, prefix, at, key=itemgetter(slice(len(prefix))))]
+        return found if self.prefixes else names
 
 
 @dataclass(frozen=True, slots=True)

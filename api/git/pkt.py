@@ -40,6 +40,11 @@ def pkt(payload: bytes) -> bytes:
     return b"%04x%b" % (len(payload) + 4, payload)
 
 
+def pkt_lines(lines: list[str]) -> bytes:
+    """Frame each line, with a line feed."""
+    return b"".join([b"%04x%b\n" % (len(line) + 5, line) for line in map(str.encode, lines)])
+
+
 class PktParser:
     """Feed bytes, take packets until there is none, feed again."""
 

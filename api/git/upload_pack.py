@@ -60,6 +60,7 @@ async def send_pieces(exchange: GitExchange, content_type: bytes, pieces: Iterat
     await exchange.write(piece)
     while following is not None:
         await exchange.write(following)
+        await asyncio.sleep(0)  # a write to a fast client never waits
         following = next(pieces, None)
     await exchange.end()
 

@@ -309,12 +309,12 @@ def test_ls_refs_arguments_are_read_and_prefixes_made_the_shortest() -> None:
     assert asked == LsRefs(True, True, True, ("HEAD", "refs/tags/"))
 
 
-@given(st.lists(st.text("ab/", max_size=4), max_size=8), st.text("ab/", max_size=6))
-def test_prefixes_match_as_the_simple_way_would(prefixes: list[str], name: str) -> None:
+@given(st.lists(st.text("ab/", max_size=4), max_size=8), st.sets(st.text("ab/", max_size=6)).map(sorted))
+def test_prefixes_match_as_the_simple_way_would(prefixes: list[str], names: list[RefName]) -> None:
     lines = b"".join(pkt(b"ref-prefix " + prefix.encode()) for prefix in prefixes)
     asked = read_request(pkt(b"command=ls-refs") + b"0001" + lines + b"0000", 2)
     assert isinstance(asked, LsRefs)
-    assert asked.wants(name) == (not prefixes or any(name.startswith(prefix) for prefix in prefixes))
+    assert asked.wanted(names) == [name for name in names if not prefixes or name.startswith(tuple(prefixes))]
 
 
 @pytest.mark.parametrize(
