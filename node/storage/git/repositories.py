@@ -1,4 +1,4 @@
-"""Bare Git repositories at ``DATA_DIR/{owner}/{repo}.git``, in Git's own format, made with dulwich.
+"""Bare Git repositories at ``DATA_DIR/{owner}/{repo}.git``, in Git's own format.
 
 V6 of docs/rules.md: applying a change is idempotent and may be interrupted at any step. Objects come first, each pack as
 ``.pack`` and then ``.idx`` (git looks for the index, so a pack without one does not exist for it), then refs, then HEAD. A
@@ -23,8 +23,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import lru_cache
 from pathlib import Path
-
-from dulwich.repo import Repo
 
 from node.ports.errors import DiskRefused, RepositoryAbsent, WrongKind
 from node.ports.objects import INDEX_OVER_PACKS, Suspicion
@@ -268,7 +266,6 @@ class Repositories:
         folder = self._data_dir / QUARANTINE / f".create-{secrets.token_hex(8)}"
         folder.parent.mkdir(exist_ok=True)
         folder.mkdir()
-        Repo.init_bare(folder).close()
         (folder / "HEAD").write_text(f"ref: {head}\n")
         _complete(folder)
         return folder
