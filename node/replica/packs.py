@@ -33,10 +33,10 @@ class Packs:
                 if pack.sha256 not in along and (kept := await context.journal.inline_pack(pack)) is not None:
                     along[pack.sha256] = kept
             await context.store.stage_inline([(pack, along[pack.sha256]) for pack in packs if pack.sha256 in along])
-            members = context.config.voters.others(context.config.me)
-            live = tuple(peer for peer in members if peer not in context.peers.suspected)
-            others = tuple(pack for pack in packs if pack.sha256 not in along)
-            await self._download(others, tuple(dict.fromkeys((*holders, *live))))
+            if others := tuple(pack for pack in packs if pack.sha256 not in along):
+                members = context.config.voters.others(context.config.me)
+                live = tuple(peer for peer in members if peer not in context.peers.suspected)
+                await self._download(others, tuple(dict.fromkeys((*holders, *live))))
         except NodeError as error:
             return str(error) or type(error).__name__
         return ""
@@ -45,7 +45,7 @@ class Packs:
         """The same for all packs of ``change``. From then on the store keeps them for it (O4)."""
         known = {pack.sha256 for pack in inline}
         along = tuple(pack for pack in change.packs if pack.sha256 in known)
-        missing = await self._context.store.missing(change)
+        missing = await self._context.store.missing(change) if along != change.packs else ()
         wanted = tuple(dict.fromkeys((*along, *missing)))
         if wanted and (problem := await self.stage(wanted, holders, inline)):
             return problem
