@@ -63,7 +63,7 @@ class IntakeTurns:
         turns = self._small if small else self._large
         self._waiting += not small
         try:
-            async with asyncio.timeout(TURN_WAIT_S):
+            async with asyncio.timeout(TURN_WAIT_S if turns.locked() else None):
                 await turns.acquire()
         except TimeoutError as error:
             raise Busy(f"{self.limits.pushes_max} packs are being indexed; try again later") from error
