@@ -43,7 +43,7 @@ DOUBT_S = 1.0
 JUST_S = 10.0
 """A request that fails within this time after a repair may have begun before it. It is tried again, without another check."""
 
-QUICK_FILES = 500
+QUICK_FILES = 50
 FILES_PER_S = 2000.0
 """For a push, a repository with more than ``QUICK_FILES`` files is compared again only after (files / ``FILES_PER_S``) seconds:
 each comparison would cost more than the push, and ``index-pack`` checks what it reads. ``upload-pack`` does not, so every fetch
