@@ -25,8 +25,7 @@ from pika.exceptions import AMQPError, ConnectionOpenAborted, ConnectionWrongSta
 
 CONNECT_TIMEOUT_S = 4.0
 HANDSHAKE_TIMEOUT_S = 3.5
-"""pika's own deadline for TCP and AMQP; it ends before ``CONNECT_TIMEOUT_S``. If this file closes a connection in the middle of
-its handshake, pika 1.4.4 fails an assertion of its own (``Session.close``). If pika gives up by itself, it does not."""
+"""pika's own deadline for TCP and AMQP; it ends before ``CONNECT_TIMEOUT_S``."""
 CALL_TIMEOUT_S = 5.0
 CLOSE_TIMEOUT_S = 2.0
 HEARTBEAT_S = 6
@@ -62,7 +61,7 @@ def guarded(callback: Callable[..., None], count: Callable[[], None]) -> Callabl
 class Session:
     """One connection: open until ``lost`` is done."""
 
-    def __init__(self, parameters: pika.ConnectionParameters, on_blocked: Callable[[str], None]) -> None:
+    def __init__(self, parameters: pika.URLParameters, on_blocked: Callable[[str], None]) -> None:
         """Must run inside the loop."""
         loop = asyncio.get_running_loop()
         self.lost: asyncio.Future[str] = loop.create_future()
@@ -134,12 +133,7 @@ class Session:
         _resolve(self.lost, why)
 
     async def close(self) -> None:
-        """Closes the connection in good order and bounded time. All callbacks have run when it returns.
-
-        In the middle of a handshake pika reports the abort by a class instead of an exception, and then fails an assertion in
-        ``_on_connection_workflow_done``, which asyncio logs. By then pika has called ``_on_gone``, and it still closes its
-        socket. So nothing is lost.
-        """
+        """Closes the connection in good order and bounded time. All callbacks have run when it returns."""
         with suppress(ConnectionWrongStateError):  # it is closed or closing already
             if not (self._connection.is_closed or self._connection.is_closing):
                 self._connection.close()
@@ -194,7 +188,9 @@ class Link:
     @property
     def user(self) -> str:
         """The same for every broker: ``Config`` checks it."""
-        return str(self._brokers[0][1].credentials.username)
+        credentials = self._brokers[0][1].credentials
+        assert isinstance(credentials, pika.PlainCredentials), "a URL has no others"
+        return str(credentials.username)
 
     def start(self) -> None:
         self._say(problem="connecting")

@@ -127,12 +127,10 @@ async def test_a_broker_that_never_answers_the_handshake_is_given_up_every_time(
                 await ended.acquire()
         assert any("handshake did not end within 0.3 s" in problem for problem in said), said
         await link.stop()
-    assert len(problems) <= 1, "the last one may be stopped in the middle of its handshake"
+    assert not problems
 
 
 async def test_a_link_stopped_during_a_handshake_ends_and_closes_its_socket() -> None:
-    """pika 1.4.4 fails an assertion then, in a callback of its own: said by asyncio, harmless. Where pika has fixed that, this
-    test says so by failing: the paragraph in docs/reference.md can go."""
     problems: list[object] = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: problems.append(context.get("exception")))
     async with silent() as (url, ended):
@@ -142,7 +140,7 @@ async def test_a_link_stopped_during_a_handshake_ends_and_closes_its_socket() ->
         async with asyncio.timeout(1.5):
             await link.stop()
             await ended.acquire()
-    assert [type(problem) for problem in problems] == [AssertionError]
+    assert not problems
 
 
 @asynccontextmanager
