@@ -17,10 +17,11 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from statistics import median
+from typing import TypeVar
 
 from bench.backend import http_backend
-from bench.cases import PUSHERS, WRITES, Case, Server, reads
-from bench.lab import lab, machine
+from bench.cases import PUSHERS, WRITES, Server, Work, reads
+from bench.lab import Lab, lab, machine
 from bench.stock_git import git
 from node.command.client import request
 
@@ -30,6 +31,10 @@ BROKERS = {"rabbitmq": "local", "direct": "direct", DEGRADED: "local"}
 LATER_S = 1.2
 """A node syncs a second after a push. After long work the next server waits for that, and does not pay for it."""
 LONG_S = 0.3
+QUIET_S = 0.05
+"""Before each timed work: voters are still busy with a push when its client has the answer."""
+
+Key = TypeVar("Key")
 
 
 def main() -> int:
@@ -48,8 +53,8 @@ def main() -> int:
         table.write(f"{'':36}{''.join(f'{name:>14}' for name in servers)}\n")
         for name, case in cases.items():
             writes = name in WRITES
-            asked = {label: server for label, server in servers.items() if writes or label != MIRRORED}
-            times = result[name] = measure(case, asked, options.rounds, LATER_S if writes else 0.0)
+            works = {label: case(server) for label, server in servers.items() if writes or label != MIRRORED}
+            times = result[name] = measure(works, options.rounds, LATER_S if writes else 0.0)
             table.write(f"{name:36}{''.join(f'{_cell(times, label):>14}' for label in servers)}\n")
             table.flush()
     if options.json:
@@ -57,13 +62,13 @@ def main() -> int:
     return 0
 
 
-def measure(case: Case, servers: Mapping[str, Server], rounds: int, later_s: float) -> dict[str, list[float]]:
+def measure(works: Mapping[Key, Iterator[Work]], rounds: int, later_s: float = 0.0) -> dict[Key, list[float]]:
     """Seconds of each round, by server. Their order is drawn for each round. One round before the first is not counted."""
-    works = {name: case(server) for name, server in servers.items()}
-    times: dict[str, list[float]] = {name: [] for name in servers}
+    times: dict[Key, list[float]] = {name: [] for name in works}
     for _ in range(1 + rounds):
-        for name in random.sample(list(servers), len(servers)):
+        for name in random.sample(list(works), len(works)):
             work = next(works[name])
+            time.sleep(QUIET_S)
             began = time.perf_counter()
             work()
             times[name].append(time.perf_counter() - began)
@@ -74,21 +79,26 @@ def measure(case: Case, servers: Mapping[str, Server], rounds: int, later_s: flo
 
 @contextmanager
 def cluster(folder: Path, name: str) -> Iterator[Server]:
-    """Clients ask node 1, with the token of the account ``bench``."""
     with lab(BROKERS[name], access="tokens") as made:
-        url = made.node(1).url
-        assert request(url, "PATCH", "/access", body={"bench": {"kind": "user"}}).ok
-        token = request(url, "POST", "/tokens", body={"for": "bench", "name": "bench", "may": "all"}).body["token"]
-        headers = {"Authorization": f"Bearer {token}"}
+        server = server_of(made, folder)
         if name == DEGRADED:
             made.kill(3)
+        yield server
 
-        def create(repository: str) -> str:
-            answer = request(url, "POST", "/repos", body={"repo_id": repository}, headers=headers, unknown=True)
-            assert answer.status == 201, answer
-            return f"{url}/{repository}.git"
 
-        yield Server(create, headers, folder)
+def server_of(cluster: Lab, folder: Path) -> Server:
+    """Clients ask node 1, with the token of the account ``bench``."""
+    url = cluster.node(1).url
+    assert request(url, "PATCH", "/access", body={"bench": {"kind": "user"}}).ok
+    token = request(url, "POST", "/tokens", body={"for": "bench", "name": "bench", "may": "all"}).body["token"]
+    headers = {"Authorization": f"Bearer {token}"}
+
+    def create(repository: str) -> str:
+        answer = request(url, "POST", "/repos", body={"repo_id": repository}, headers=headers, unknown=True)
+        assert answer.status == 201, answer
+        return f"{url}/{repository}.git"
+
+    return Server(create, headers, folder)
 
 
 def _cell(times: Mapping[str, list[float]], name: str) -> str:
