@@ -13,7 +13,7 @@ TIMEOUT_S = 60
 
 def git(home: Path, folder: Path, *arguments: str) -> None:
     """Git as if nobody had configured it; what it says is shown only if it fails."""
-    run(["git", *arguments], git_environment(home), sys.stderr, folder)
+    run(["git", *arguments], git_environment(home), subprocess.DEVNULL, folder)
 
 
 def run(command: list[str], environment: dict[str, str], out: IO[str] | int, folder: Path | None = None) -> None:
