@@ -5,7 +5,7 @@ A decision asks nobody, but for two cases:
 - The records count for ``access_max_age_s`` from the moment before a majority was last asked. So a node that is cut off, frozen
   or set back serves nobody for longer.
 - Before a client that showed a credential is refused, a majority is asked: the right may just have been granted. That question
-  begins after the request arrived. All who wait share it, and ten a second are sent at most.
+  begins after the request arrived. All who wait share it. Ten a second are sent at most, and one more for each change.
 
 If such a question fails, the node says that it does not know. It never says no then: git forgets a password that was refused.
 """
@@ -203,6 +203,8 @@ class Access:
                         log.error("access record not readable", tag=tag, reason=reason)
                 if self._unread:
                     self._context.damage_signs.tell(register, f"records are missing: {min(self._unread)}")
+            if register.position.version > self._version:
+                self._asked_at = float("-inf")  # whoever was just locked out hears it without a pause
             self.refs, self._version = refs, register.position.version
 
 

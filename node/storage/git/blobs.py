@@ -1,16 +1,33 @@
-"""Small files by their object names, read by git from the packs of a repository."""
+"""Small files by their object names, from the packs of a repository."""
 
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from dulwich.objects import Blob
 
 from node.protocol.ids import Oid
+from node.storage.git.packfile import MalformedPack, Pack
 from node.storage.git.process import Git
 
 
-def read_blobs(git: Git, folder: Path, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
-    """Those that exist, and are what their names say. Runs in a worker thread, and keeps all of them in memory."""
+def read_blobs(git: Git, folder: Path, oids: Collection[Oid], newest: str = "") -> Mapping[Oid, bytes]:
+    """Those that exist, and are what their names say. Runs in a worker thread, and keeps all of them in memory.
+
+    No git is started if all are in the pack at ``newest``: a revoked token works until its record is read."""
+    if newest:
+        with suppress(MalformedPack, OSError), Pack(newest) as pack:
+            found = {oid: pack.content(oid) for oid in oids}
+            if all(_is(oid, content) for oid, content in found.items()):
+                return found
+    return _by_git(git, folder, oids)
+
+
+def _is(oid: str, content: bytes) -> bool:
+    return Blob.from_string(content).id == oid.encode()
+
+
+def _by_git(git: Git, folder: Path, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
     spawned = git.spawn(["cat-file", "--batch"], git.environment({}, {"GIT_DIR": str(folder)}), folder)
     try:
         output, _ = spawned.process.communicate("".join(f"{oid}\n" for oid in oids).encode())
@@ -25,6 +42,6 @@ def read_blobs(git: Git, folder: Path, oids: Collection[Oid]) -> Mapping[Oid, by
             continue  # "missing"
         content = output[at : at + int(size[0])]
         at += len(content) + 1
-        if kind == "blob" and Blob.from_string(content).id == oid.encode():
+        if kind == "blob" and _is(oid, content):
             found[Oid(oid)] = content
     return found

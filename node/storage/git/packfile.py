@@ -344,6 +344,10 @@ class Pack:
             raise MalformedPack("no tag")
         return Oid(line[7:].decode("ascii"))
 
+    def content(self, oid: Oid) -> bytes:
+        """Of an object that is no larger than a tag may be."""
+        return self._text(self.offset(oid))
+
     def _text(self, at: int | None) -> bytes:
         """A small object, its deltas applied."""
         deltas, left = list[bytes](), TAG_BYTES_MAX

@@ -91,6 +91,8 @@ class Repositories:
         self._spelling: dict[RepoId, str] = {}
         self._packs: dict[str, int] = {}
         self._imprints = Imprints()
+        self.newest_pack: dict[str, str] = {}
+        """By repository: the ``pack_base`` of the last pack that was applied."""
 
     def path(self, name: str) -> Path:
         """The path of ``owner/name``. Raises ``BadRepositoryName``."""
@@ -144,6 +146,7 @@ class Repositories:
             packs = [pack for change in changes for pack in change.packs]
             for pack in packs:
                 _add_pack(folder, pack, sources, touched)
+                self.newest_pack[after.name] = pack_base(folder, pack)
             self._packs[after.name] = self._packs.get(after.name, 0) + len(packs)
             requests = (request for change in changes for request in change.requests)
             changed = {update.ref: after.refs.get(update.ref) for request in requests for update in request.updates}
@@ -276,6 +279,7 @@ class Repositories:
             self._to_trash(found)
         self._loose.pop(name, None)
         self._packs.pop(name, None)
+        self.newest_pack.pop(name, None)
         self._spelling.pop(RepositoryName.parse(name).key, None)
         self._imprints.forget(name)
         touched = self._touched[name] = Touched()

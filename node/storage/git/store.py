@@ -113,7 +113,8 @@ class DiskObjects:
         return (*held, *(await self._threads.run(self._repositories.read_packs, name, others) if others else ()))
 
     async def read_blobs(self, name: str, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
-        return await self._threads.run(lambda: read_blobs(self._git, self._repositories.need(name), oids))
+        newest = self._repositories.newest_pack.get(name, "")
+        return await self._threads.run(lambda: read_blobs(self._git, self._repositories.need(name), oids, newest))
 
     async def stage_downloaded(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
         await self._stage.download(pack, read)
