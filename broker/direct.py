@@ -19,10 +19,9 @@ import aiohttp
 from broker.codec import Codec, EnvelopeRefused, Opened, Sealed
 from broker.http_exchange import CONNECT_TIMEOUT_S, IDLE_S, REFUSAL_BYTES_MAX, Dropped, HttpPeer, MalformedAnswer, Unreachable
 from broker.kinds import BY_MESSAGE, BY_WORD, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
-from broker.shared_queries import Answers, SharedQueries
 from node.peers.retry_budget import RetryBudget
 from node.ports.errors import NoAnswer, PeerUnreachable, TransportError
-from node.ports.transport import Letter, Mailbox
+from node.ports.transport import Answers, Letter, Mailbox
 from node.protocol.ids import NodeId
 from node.protocol.messages import Commit, DirectReply, DirectRequest, Download, Message, Query
 from node.tls import peer_context
@@ -57,7 +56,6 @@ class HttpPeers:
         self._tls = peer_context() if any(url.startswith("https:") for url in self._urls.values()) else None
         self._quick = {node: HttpPeer(url, CONNECTIONS_PER_PEER, self._tls) for node, url in self._urls.items()}
         self._bulk = {node: HttpPeer(url, BULK_CONNECTIONS_PER_PEER, self._tls) for node, url in self._urls.items()}
-        self._queries = {node: SharedQueries(self, node) for node in self._urls}
         self._session: aiohttp.ClientSession | None = None
         self._outstanding = 0
         self._stopped = False
@@ -70,16 +68,12 @@ class HttpPeers:
         return tuple(self._urls)
 
     async def ask(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
-        if isinstance(message, Query) and to in self._queries:
-            return await self._queries[to].ask(message, timeout_s)
-        return await self.ask_alone(to, message, timeout_s)
-
-    async def ask_alone(self, to: NodeId, message: DirectRequest, timeout_s: float) -> DirectReply:
         sealed = self._seal(to, message)
         return self._open(sealed, await self._answer_to(sealed, timeout_s))[sealed.letters[0].id]
 
-    async def ask_together(self, to: NodeId, queries: Collection[Query], timeout_s: float) -> Answers:
-        """``LETTERS_MAX`` at most. The peer may leave out any of them."""
+    async def ask_together(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
+        if to not in self._urls:
+            raise PeerUnreachable(f"{to} is no peer")
         asked = {self.codec.origins.next_id(): query for query in queries}
         (sealed,) = self.codec.seal_all(to, [Letter(*each) for each in asked.items()])
         data = await self._answer_to(sealed, timeout_s)
@@ -127,8 +121,6 @@ class HttpPeers:
         self._stopped = True
         for peer in (*self._quick.values(), *self._bulk.values()):
             await peer.stop()
-        for queries in self._queries.values():
-            await queries.finished()
         if self._session is not None:
             await self._session.close()
 

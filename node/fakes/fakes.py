@@ -23,7 +23,7 @@ from dulwich.pack import PackData
 from node.ports.errors import DiskRefused, NoAnswer, NodeError, PackRefused, PeerUnreachable, RepositoryAbsent, TransportError
 from node.ports.lives import Origin, Origins
 from node.ports.objects import EMPTY_PACK, Finding, Spend, Suspicion
-from node.ports.transport import Letter, Mailbox
+from node.ports.transport import Answers, Letter, Mailbox
 from node.protocol.change import Change, ChangeKind, PackRef, RefUpdate
 from node.protocol.ids import Digest, NodeId, Oid, RefName, TxnId
 from node.protocol.messages import (
@@ -33,6 +33,7 @@ from node.protocol.messages import (
     Download,
     InlinePack,
     Message,
+    Query,
     Status,
 )
 from node.protocol.names import RepositoryName
@@ -223,6 +224,14 @@ class FakePeers:
         if isinstance(reply, Status) and origin and self._origins and not self._origins.counts(to, origin):
             raise NoAnswer(f"the answer of {to} is outdated")
         return reply
+
+    async def ask_together(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
+        """Each travels by itself. The request fails if all do."""
+        ends = await asyncio.gather(*(self.ask(to, query, timeout_s=timeout_s) for query in queries), return_exceptions=True)
+        answers = {query: end for query, end in zip(queries, ends, strict=True) if not isinstance(end, BaseException)}
+        if not answers and isinstance(ends[0], BaseException):
+            raise ends[0]
+        return answers
 
     async def download(self, to: NodeId, message: Download, *, stall_s: float) -> AsyncIterator[bytes]:
         try:

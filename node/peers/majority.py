@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Iterable
 
 from node.peers.peers import Peers
+from node.peers.shared_queries import SharedQueries
 from node.ports.errors import ReadUnavailable, TransportError
 from node.ports.surroundings import Clock
 from node.protocol.barrier import fresh
@@ -34,12 +35,15 @@ class Majority:
         self._clock = clock
         self._late: set[asyncio.Task[Status | None]] = set()
         self._turn = 0
+        self._queries: dict[NodeId, SharedQueries] = {}
 
     async def close(self) -> None:
         """Cancel the late answers."""
         for task in list(self._late):
             task.cancel()
         await asyncio.gather(*self._late, return_exceptions=True)
+        for queries in list(self._queries.values()):
+            await queries.close()
 
     async def answers(self, voters: VoterSet, own: Status) -> dict[NodeId, Status]:
         """The answers of a majority. ``own`` is this node's; it counts unless the replica is set aside or the node is no voter.
@@ -118,8 +122,10 @@ class Majority:
             task.add_done_callback(self._late.discard)
 
     async def _ask(self, peer: NodeId, repository: RepoId) -> Status | None:
+        if peer not in self._queries:
+            self._queries[peer] = SharedQueries(self._peers, peer, ASK_TIMEOUT_S)
         try:
-            answer = await self._peers.ask(peer, Query(repository), timeout_s=ASK_TIMEOUT_S)
+            answer = await self._queries[peer].ask(Query(repository))
         except TransportError:
             return None
         if not isinstance(answer, Status) or answer.repository != repository or answer.set_aside:

@@ -9,19 +9,22 @@ Broker and clients stay reachable: only the line between the nodes is cut.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import aclosing
+from typing import TypeVar
 
 import structlog
 
 from node.ports.errors import NoAnswer
-from node.ports.transport import Direct, DirectAnswer, DirectEndpoint, Letter, Mailbox, Transport
+from node.ports.transport import Answers, Direct, DirectAnswer, DirectEndpoint, Letter, Mailbox, Transport
 from node.protocol.ids import NodeId
-from node.protocol.messages import DirectReply, DirectRequest, Download
+from node.protocol.messages import DirectReply, DirectRequest, Download, Query
 
 log = structlog.get_logger()
 
 ISOLATION_S_MAX = 60.0
+
+T = TypeVar("T")
 
 
 class Isolation:
@@ -122,10 +125,16 @@ class GatedPeers:
         self._gate = gate
 
     async def ask(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
+        return await self._gated(to, timeout_s, lambda: self._inner.ask(to, message, timeout_s=timeout_s))
+
+    async def ask_together(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
+        return await self._gated(to, timeout_s, lambda: self._inner.ask_together(to, queries, timeout_s=timeout_s))
+
+    async def _gated(self, to: NodeId, timeout_s: float, ask: Callable[[], Awaitable[T]]) -> T:
         try:
             async with asyncio.timeout(timeout_s):
                 await self._gate.passed()
-                reply = await self._inner.ask(to, message, timeout_s=timeout_s)
+                reply = await ask()
                 await self._gate.passed()
                 return reply
         except TimeoutError as error:

@@ -9,7 +9,7 @@ Two sets say which nodes to leave out. The vote of a ``suspected`` node is not w
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
@@ -25,7 +25,7 @@ from node.ports.errors import PeerUnreachable, TransportError
 from node.ports.journal import Journal
 from node.ports.service import PeerState
 from node.ports.surroundings import Clock
-from node.ports.transport import Direct, Transport
+from node.ports.transport import Answers, Direct, Transport
 from node.protocol.ids import NodeId
 from node.protocol.messages import (
     DirectReply,
@@ -149,6 +149,12 @@ class Peers:
             self._budget.earn()
         with self._watched(to, quick=isinstance(message, QUICK), ping=ping):
             return await self._direct.ask(to, message, timeout_s=timeout_s)
+
+    async def ask_together(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
+        self._check(to)
+        self._budget.earn()
+        with self._watched(to, quick=True, ping=False):
+            return await self._direct.ask_together(to, queries, timeout_s=timeout_s)
 
     async def download(self, to: NodeId, message: Download, *, stall_s: float) -> AsyncIterator[bytes]:
         """Download bytes of a pack, over direct HTTP."""

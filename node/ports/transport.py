@@ -1,11 +1,11 @@
 """Messages between nodes: mail over a transport, and questions over direct HTTP."""
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
 from node.protocol.ids import NodeId
-from node.protocol.messages import DirectReply, DirectRequest, Download, Message
+from node.protocol.messages import DirectReply, DirectRequest, Download, Message, Query
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,11 +79,20 @@ class Respondent(Protocol):
         ...
 
 
+TOGETHER_MAX = 64
+
+Answers = Mapping[Query, DirectReply]
+
+
 class Direct(Protocol):
     """Questions, staging and packs: over direct HTTP, whatever the transport is."""
 
     async def ask(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
         """Raises ``PeerUnreachable`` or ``NoAnswer``."""
+        ...
+
+    async def ask_together(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
+        """Like ``ask``, for up to ``TOGETHER_MAX`` queries in one request. The peer may leave out any of them."""
         ...
 
     def download(self, to: NodeId, message: Download, *, stall_s: float) -> AsyncIterator[bytes]:

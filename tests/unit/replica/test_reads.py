@@ -283,12 +283,30 @@ async def test_each_of_many_reads_asks_one_peer_and_the_other_only_if_the_first_
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: 0.5 if isinstance(message, Query) and to == C else 0.001
         cluster.network.sent.clear()
-        began_at = asyncio.get_running_loop().time()
-        await asyncio.gather(*(cluster.main(A) for _ in range(10)))
-        assert asyncio.get_running_loop().time() - began_at < HEDGE_S + 0.01
+        for _ in range(10):
+            began_at = asyncio.get_running_loop().time()
+            await cluster.main(A)
+            assert asyncio.get_running_loop().time() - began_at < HEDGE_S + 0.01
         assert cluster.network.sent[A, "Query"] == 15, "each peer first in its turn"
         await cluster.settle(1)
         assert cluster.network.sent[C, "Status"] == 5, "what nobody waits for comes in all the same"
+
+
+@simulated
+async def test_a_shared_question_that_is_lost_counts_as_one_failure() -> None:
+    """M7. Five in a row open a circuit."""
+    async with Cluster() as cluster:
+        await cluster.create(A)
+        await cluster.settle(1)
+        cluster.network.down.add(C)
+        await cluster.settle(5)
+        cluster.network.rule = lambda sender, to, message: 5.0 if isinstance(message, Query) else 0.001
+        cluster.network.sent.clear()
+        refused = await asyncio.gather(*(cluster.main(A) for _ in range(10)), return_exceptions=True)
+        assert all(isinstance(error, ReadUnavailable) for error in refused)
+        assert cluster.network.sent[A, "Query"] == 2
+        cluster.network.rule = lambda sender, to, message: 0.001
+        await cluster.main(A)
 
 
 @simulated

@@ -4,11 +4,12 @@ import asyncio
 from collections.abc import Iterable
 from typing import Any
 
-from broker.codec import LETTERS_MAX, Sealed
+from broker.codec import Sealed
 from broker.direct import HttpPeers
 from broker.direct_server import COMPANY_S, DirectServer
-from broker.shared_queries import GATHER_S
+from node.peers.shared_queries import GATHER_S, SharedQueries
 from node.ports.errors import Busy, NoAnswer, PeerUnreachable
+from node.ports.transport import TOGETHER_MAX
 from node.protocol.acceptor import AcceptorRecord
 from node.protocol.ids import ORIGIN, NodeId, RepoId
 from node.protocol.messages import Query, Status
@@ -23,9 +24,10 @@ WAY_BACK_S = 0.1
 class Pair(HttpPeers):
     """The peer answers with ``version`` as what it has applied."""
 
-    def __init__(self) -> None:
+    def __init__(self, timeout_s: float = 1.0) -> None:
         super().__init__(codec(ONE, RINGS), {TWO: "http://nowhere"})
         self.version = 0
+        self._queries = SharedQueries(self, TWO, timeout_s)
         self.letters: list[int] = []
         self._server = DirectServer(codec(TWO, RINGS), self, transport=None)  # type: ignore[arg-type]
 
@@ -44,16 +46,16 @@ class Pair(HttpPeers):
             await asyncio.sleep(0.5)
         return Status(query.repository, ORIGIN.digest, 1, ORIGIN, AcceptorRecord().promised, ORIGIN, False, self.version)
 
-    def reads(self, names: Iterable[object], timeout_s: float = 1.0) -> list["asyncio.Task[Any]"]:
-        return [asyncio.create_task(self.ask(TWO, Query(RepoId(f"a/{name}")), timeout_s=timeout_s)) for name in names]
+    def reads(self, names: Iterable[object]) -> list["asyncio.Task[Any]"]:
+        return [asyncio.create_task(self._queries.ask(Query(RepoId(f"a/{name}")))) for name in names]
 
 
 @simulated
 async def test_a_crowd_shares_requests_and_each_gets_its_own_answer() -> None:
-    pair, names = Pair(), ["first", *["same"] * 20, *range(LETTERS_MAX + 5)]
+    pair, names = Pair(), ["first", *["same"] * 20, *range(TOGETHER_MAX + 5)]
     answers = await asyncio.gather(*pair.reads(names))
     assert [answer.repository for answer in answers] == [f"a/{name}" for name in names]
-    assert pair.letters == [1, LETTERS_MAX, 6]
+    assert pair.letters == [1, TOGETHER_MAX, 6]
 
 
 @simulated
@@ -82,7 +84,7 @@ async def test_a_broken_or_slow_repository_does_not_silence_the_others() -> None
 async def test_all_hear_why_there_is_no_answer() -> None:
     for error in await asyncio.gather(*Pair().reads(f"broken{number}" for number in range(3)), return_exceptions=True):
         assert "it is broken" in str(error)
-    for error in await asyncio.gather(*Pair().reads(range(3), timeout_s=WAY_BACK_S / 2), return_exceptions=True):
+    for error in await asyncio.gather(*Pair(timeout_s=WAY_BACK_S / 2).reads(range(3)), return_exceptions=True):
         assert isinstance(error, NoAnswer)
 
 

@@ -2,27 +2,16 @@
 
 A query goes out at once if none is under way. Otherwise it waits for company until one ends, for ``GATHER_S`` at most. Queries
 about the same repository become one letter. Nobody joins a group that is on its way: its answer may be older than the read.
+The circuit breakers count a group as one request.
 """
 
 import asyncio
-from collections.abc import Collection, Mapping
-from typing import Protocol
 
-from broker.codec import LETTERS_MAX
+from node.ports.transport import TOGETHER_MAX, Answers, Direct
 from node.protocol.ids import NodeId
 from node.protocol.messages import DirectReply, Query
 
 GATHER_S = 0.005
-
-Answers = Mapping[Query, DirectReply]
-
-
-class Asking(Protocol):
-    """``direct.HttpPeers``. Both raise ``TransportError``."""
-
-    async def ask_alone(self, to: NodeId, message: Query, timeout_s: float) -> DirectReply: ...
-
-    async def ask_together(self, to: NodeId, queries: Collection[Query], timeout_s: float) -> Answers: ...
 
 
 class _Group:
@@ -35,53 +24,61 @@ class _Group:
 class SharedQueries:
     """The queries to one peer."""
 
-    def __init__(self, peers: Asking, to: NodeId) -> None:
+    def __init__(self, peers: Direct, to: NodeId, timeout_s: float) -> None:
         self._peers = peers
         self._to = to
+        self._timeout_s = timeout_s
         self._under_way = 0
         self._group: _Group | None = None
         """The newest."""
         self._tasks: set[asyncio.Task[Answers]] = set()
 
-    async def ask(self, query: Query, timeout_s: float) -> DirectReply:
+    async def ask(self, query: Query) -> DirectReply:
         """A query that the peer leaves out of a shared answer is asked again alone, in what is left of its time."""
+        timeout_s = self._timeout_s
         if self._under_way:
             loop = asyncio.get_running_loop()
             ends_at = loop.time() + timeout_s
-            answers = await asyncio.shield(self._join(query, timeout_s).answers)
+            answers = await asyncio.shield(self._join(query).answers)
             if query in answers:
                 return answers[query]
             timeout_s = max(0.0, ends_at - loop.time())
         self._under_way += 1
         try:
-            return await self._peers.ask_alone(self._to, query, timeout_s)
+            return await self._peers.ask(self._to, query, timeout_s=timeout_s)
         finally:
             self._ended()
 
-    async def finished(self) -> None:
-        """Waits for all groups. They fail at once when the connections are cut."""
+    async def close(self) -> None:
+        for task in self._tasks:
+            task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    def _join(self, query: Query, timeout_s: float) -> _Group:
+    def _join(self, query: Query) -> _Group:
         if (group := self._group) is None or group.closed.is_set():
             self._group = group = _Group()
-            group.answers = asyncio.create_task(self._send(group, timeout_s))
+            group.answers = asyncio.create_task(self._send(group))
             self._tasks.add(group.answers)
-            group.answers.add_done_callback(self._tasks.discard)
+            group.answers.add_done_callback(self._forget)
         group.queries.add(query)
-        if len(group.queries) == LETTERS_MAX:
+        if len(group.queries) == TOGETHER_MAX:
             group.closed.set()
         return group
 
-    async def _send(self, group: _Group, timeout_s: float) -> Answers:
+    async def _send(self, group: _Group) -> Answers:
         timer = asyncio.get_running_loop().call_later(GATHER_S, group.closed.set)
         await group.closed.wait()
         timer.cancel()
         self._under_way += 1
         try:
-            return await self._peers.ask_together(self._to, group.queries, timeout_s)
+            return await self._peers.ask_together(self._to, group.queries, timeout_s=self._timeout_s)
         finally:
             self._ended()
+
+    def _forget(self, task: asyncio.Task[Answers]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled():
+            task.exception()  # it is for the readers, who may all have left
 
     def _ended(self) -> None:
         self._under_way -= 1
