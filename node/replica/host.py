@@ -99,6 +99,8 @@ class ReplicaHost:
         """Writes of alarms to the journal. Closing this object waits for them instead of cancelling them."""
         self._closed: SetAside | None = None
         self._settling = False
+        self._certified: Position | None = None
+        """The last commit that was written with its certificate: history need not be read to check it."""
         self._staging: dict[Digest, asyncio.Lock] = {}
         self.packs = Packs(context, repository)
         self._letters = Letters(context, repository, self.packs, self._tasks)
@@ -306,7 +308,7 @@ class ReplicaHost:
                 self.catch_up(version, holders, known_committed)
             case Apply(change, register, certificate):
                 self._apply(change, register, certificate)
-            case CheckHistory(certificate):
+            case CheckHistory(certificate) if certificate.position != self._certified:
                 self._tasks.spawn(self._check_history(certificate))
             case Discard(change):
                 self._tasks.spawn(self._context.store.discard(change))
@@ -361,6 +363,8 @@ class ReplicaHost:
             raise
         if isinstance(op, AcceptOp) and verdict is WriteVerdict.DONE:
             context.faults.hit(FaultPoint.AFTER_ACCEPT)
+        if certificate is not None and verdict is WriteVerdict.DONE:
+            self._certified = certificate.position
         self._feed(Written(op, verdict, record, certificate))
 
     async def _decide(self, decision: Decide) -> None:
