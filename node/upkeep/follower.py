@@ -77,6 +77,8 @@ class Follower:
         repository = summary.repository
         try:
             replica = await self._registry.get(repository)
+            if replica.in_doubt and summary.position.version == replica.register.position.version + 1:
+                await replica.wait_applied(summary.position.version, GRACE_S)  # its commit is most likely on the way
             replica.catch_up(summary.position.version, (peer,), summary.position)
             await replica.wait_applied(summary.position.version, PAGE_TIMEOUT_S)
         except NotAMember:
