@@ -1,7 +1,7 @@
 """``ports.Transport`` over RabbitMQ: ``publisher.py`` sends mail, ``consumer.py`` receives it.
 
 The broker may lose, duplicate and delay anything, and this file promises no more. It keeps nothing: mail that cannot be sent
-now is refused, and what was received is acknowledged at once. What a crash loses is sent again by the machines that wait for an
+now is refused, and an acknowledgement waits for no disk. What a crash loses is sent again by the machines that wait for an
 answer (``peers/mail.py``), so no state lives in a queue alone.
 """
 
@@ -69,7 +69,7 @@ class AmqpTransport:
 
     async def stop(self) -> None:
         self._mailbox = None
-        await asyncio.gather(self._publisher.link.stop(), self._consumer.link.stop())
+        await asyncio.gather(self._publisher.link.stop(), self._consumer.stop())
 
     def post(self, to: NodeId, letters: Sequence[Letter]) -> None:
         if not self.up:

@@ -155,7 +155,7 @@ def _operations() -> dict[str, Any]:
         found[f"receive{word.capitalize()}"] = {
             "action": "receive",
             "channel": {"$ref": "#/channels/inbox"},
-            "summary": f"Receive a request: {word}. It is acknowledged at once, and answered when its effects are durable.",
+            "summary": f"Receive a request: {word}. It is acknowledged soon, and answered when its effects are durable.",
             "messages": _of("inbox", (word,)),
             "reply": {"channel": {"$ref": "#/channels/answers"}, "messages": _of("answers", REPLY_WORDS)},
             "bindings": {"amqp": {"ack": True}},

@@ -1,7 +1,7 @@
 """The receiving half: one connection that declares the topology and consumes this node's inbox and replies.
 
-A delivery is acknowledged at the end of the event loop's turn that brought it, one acknowledgement for all deliveries of that
-turn. It is rejected to the dead-letter exchange if it is not a valid envelope. A delivery may come again after a reconnect.
+One acknowledgement covers all deliveries of ``ACKNOWLEDGE_S``: each costs a write here and wakes the broker. A delivery is
+rejected to the dead-letter exchange if it is not a valid envelope. A delivery may come again after a reconnect.
 ``redelivered`` is ignored: it is not set on duplicates that a publisher makes.
 """
 
@@ -20,6 +20,8 @@ from node.protocol.ids import NodeId
 
 PREFETCH = 256
 """Deliveries that the broker sends before the first is acknowledged. With 1, throughput halves."""
+ACKNOWLEDGE_S = 0.25
+UNACKNOWLEDGED_MAX = PREFETCH // 4
 
 _log = logging.getLogger(__name__)
 
@@ -38,6 +40,12 @@ class Consumer:
         self._take = take
         self._taken: dict[Any, int] = {}
         """By channel: the last delivery that is taken and not acknowledged yet."""
+        self._count = 0
+        self._timer: asyncio.TimerHandle | None = None
+
+    async def stop(self) -> None:
+        self._acknowledge()
+        await self.link.stop()
 
     async def _set_up(self, session: Session) -> None:
         channel = await session.channel()
@@ -62,12 +70,17 @@ class Consumer:
         )
 
     def _acknowledge_soon(self, channel: Any, tag: int) -> None:
-        if not self._taken:
-            asyncio.get_running_loop().call_soon(self._acknowledge)
         self._taken[channel] = tag
+        self._count += 1
+        if self._count >= UNACKNOWLEDGED_MAX:
+            self._acknowledge()
+        elif self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(ACKNOWLEDGE_S, self._acknowledge)
 
     def _acknowledge(self) -> None:
-        taken, self._taken = self._taken, {}
+        if self._timer is not None:
+            self._timer.cancel()
+        taken, self._taken, self._count, self._timer = self._taken, {}, 0, None
         for channel, tag in taken.items():
             _settle(partial(channel.basic_ack, tag, multiple=True))
 
