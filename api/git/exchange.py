@@ -1,8 +1,7 @@
 """One smart HTTP request and its answer, in raw ASGI events.
 
 Raw, because Starlette's StreamingResponse calls ``receive()`` and would eat a request body that is still being read; a push
-is answered while its pack comes in. Every piece is sent in bounded time: a client that stops reading does not hold a process.
-A head, or an answer in one piece, needs no timer: it goes into the buffer of a connection that watches its client itself.
+is answered while its pack comes in. Every send is bounded in time: a client that stops reading does not hold a process.
 An answer that begins before the request was read to its end is not finished before the rest is read away, within bounds,
 and closes the connection: a client that is still sending would otherwise see a reset instead of the answer.
 
@@ -81,7 +80,7 @@ class GitExchange:
             await self.end()
             return
         await self.start(status, content_type, (*headers, (b"content-length", b"%d" % len(body))))
-        await self._send({"type": "http.response.body", "body": body, "more_body": False})
+        await self._bounded({"type": "http.response.body", "body": body, "more_body": False})
 
     async def start(self, status: HTTPStatus, content_type: bytes, headers: Sequence[Header] = NO_CACHE) -> None:
         """Status and headers; without ``content-length`` the body is chunked."""
@@ -92,7 +91,7 @@ class GitExchange:
         if not self.body.ended:
             sent.append((b"connection", b"close"))
         self.started = True
-        await self._send({"type": "http.response.start", "status": int(status), "headers": sent})
+        await self._bounded({"type": "http.response.start", "status": int(status), "headers": sent})
 
     async def write(self, data: bytes | Stored) -> None:
         """Part of the body; returns when the connection takes more."""
