@@ -56,6 +56,7 @@ def test_the_folder_of_one_node_is_enough_to_act_as_operator(closed: Cluster) ->
     assert (refused.code, "is the folder of one node" in refused.err) == (Exit.USAGE, True)
 
 
+@pytest.mark.slow
 def test_git_forgets_a_wrong_password_and_keeps_a_right_one_that_nobody_can_check(closed: Cluster) -> None:
     store, url = closed.folder / "passwords", closed.url(1, "ada/web")
     helper = ("-c", "credential.helper=", "-c", f"credential.helper=store --file={store}")
@@ -87,6 +88,7 @@ def test_git_forgets_a_wrong_password_and_keeps_a_right_one_that_nobody_can_chec
     wait(lambda: work.git(*helper, "push", url, "HEAD:other", ok=False).code == 0, 15, "it is taken again")
 
 
+@pytest.mark.slow
 def test_an_operator_saves_what_a_lonely_node_has(closed: Cluster) -> None:
     """Longer than that node may decide by the rights that it knows. Git alone could not: it shows no password unasked."""
     closed.cli("repo", "create", "ada/web")

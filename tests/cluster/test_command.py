@@ -117,6 +117,7 @@ def test_up_names_who_holds_its_port_and_leaves_nothing_half_done(direct: Cluste
     assert not own.processes()
 
 
+@pytest.mark.slow
 def test_the_port_of_a_killed_node_taken_by_a_stranger_is_named_by_start_and_doctor(direct: Cluster) -> None:
     direct.kill(3)
     port = str(direct.base_port + 2)
@@ -199,6 +200,7 @@ def test_a_second_serve_on_a_running_nodes_data_is_refused_with_one_clear_line(d
 # ---------------------------------------------------------------- repositories, transactions, exit codes
 
 
+@pytest.mark.slow
 def test_repositories_are_created_listed_shown_and_deleted(rabbitmq: Cluster, work: Work) -> None:
     name = f"command/lifecycle-{time.monotonic_ns()}"
     created = rabbitmq.cli("repo", "create", name, "--node", "2", "--json").json()
@@ -253,6 +255,7 @@ def test_what_cannot_be_done_is_said_in_one_line_with_its_exit_code(
     assert re.search(words, told(_cli(direct, *arguments), code))
 
 
+@pytest.mark.slow
 @pytest.mark.alone
 def test_exit_codes_tell_aborted_from_unknown(direct: Cluster) -> None:
     """5: sent, and not known; ``tx show`` tells, once the others are back. 4: certainly not done.

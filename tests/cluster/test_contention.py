@@ -47,6 +47,7 @@ class Tally:
         )
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(60 + 6 * ROUNDS)
 @pytest.mark.alone
 def test_of_two_pushes_to_one_branch_exactly_one_wins_every_round(cluster: Cluster, tmp_path: Path) -> None:
@@ -88,6 +89,7 @@ def begin_round(clone: Work, number: int) -> str:
     return clone.commit(f"round {number} by {clone.path.name}")
 
 
+@pytest.mark.slow
 @pytest.mark.alone
 def test_pushes_to_different_branches_through_all_nodes_all_win(cluster: Cluster, tmp_path: Path) -> None:
     """They meet in one register, and must not refuse each other: nobody's old value was touched."""

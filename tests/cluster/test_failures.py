@@ -153,6 +153,7 @@ def test_a_push_through_a_node_that_wakes_up_behind_is_taken(cluster: Cluster, w
     cluster.agree(name)
 
 
+@pytest.mark.slow
 def test_a_push_that_loses_its_quorum_on_the_way_is_answered_in_time_and_settled(cluster: Cluster, work: Work) -> None:
     """Node 2 dies when git has read the refs: the coordinator may have sent a prepare before it learned of it."""
     name = cluster.create()
@@ -188,6 +189,7 @@ def told(cluster: Cluster, txn: str, node: int) -> dict[str, object] | None:
 @pytest.mark.parametrize(
     ("cluster", "fate"), [("rabbitmq", "goes on"), ("direct", "goes on"), ("rabbitmq", "restarts")], indirect=["cluster"]
 )
+@pytest.mark.slow
 def test_a_push_that_nobody_answers_is_unknown_then_settled_and_tx_show_tells_how(
     cluster: Cluster, work: Work, fate: str
 ) -> None:
@@ -291,6 +293,7 @@ def test_voters_that_die_after_a_yes_leave_a_doubt_that_their_return_settles(rab
     assert cluster.ls_remote(2, name) == {"refs/heads/main": doubtful if held else first}
 
 
+@pytest.mark.slow
 def test_one_voter_that_dies_after_its_yes_is_not_missed(direct: Cluster, work: Work) -> None:
     name = direct.create()
     work.commit()

@@ -403,6 +403,7 @@ def test_a_pack_of_a_hundred_megabytes_costs_no_node_its_memory(
     rabbitmq.cli("repo", "delete", filled, "--yes")  # 300 MB that nobody needs any more
 
 
+@pytest.mark.slow
 @pytest.mark.alone
 def test_a_thousand_refs_are_pushed_listed_paged_and_deleted(rabbitmq: Cluster, filled: str, work: Work) -> None:
     tip = work.tip()

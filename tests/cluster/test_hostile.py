@@ -304,6 +304,7 @@ class Crowd(Thread):
         assert not self.is_alive()
 
 
+@pytest.mark.slow
 @pytest.mark.alone
 def test_a_crowd_of_two_hundred_bad_clients_does_not_delay_a_push(rabbitmq: Cluster, work: Work) -> None:
     name = rabbitmq.create(label="crowd")
@@ -336,6 +337,7 @@ def test_a_crowd_of_two_hundred_bad_clients_does_not_delay_a_push(rabbitmq: Clus
     assert rabbitmq.agree(name) == 5
 
 
+@pytest.mark.slow
 def test_readers_that_do_not_read_keep_nobody_from_a_clone(direct: Cluster, work: Work, tmp_path: Path) -> None:
     """As many as there are turns for fetches; each asks for an answer that it never takes."""
     name = direct.create(label="slow")

@@ -85,6 +85,7 @@ def test_nodes_on_three_machines_vote_and_catch_up_over_tls(machines: Machines, 
     assert (tmp_path / "clone" / "large").read_bytes() == (work / "large").read_bytes()
 
 
+@pytest.mark.slow
 def test_a_node_whose_certificate_is_not_accepted_is_not_called_down(
     machines: Machines, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

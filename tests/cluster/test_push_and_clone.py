@@ -15,6 +15,7 @@ def fsck(path: Path) -> list[str]:
     return sorted(ran.said.splitlines())
 
 
+@pytest.mark.slow
 @pytest.mark.alone
 def test_a_real_history_is_on_every_node_when_the_push_returns(cluster: Cluster, starlette: Work, tmp_path: Path) -> None:
     name = cluster.create()
@@ -55,6 +56,7 @@ def test_every_push_is_read_from_another_node_at_once(cluster: Cluster, work: Wo
     assert cluster.agree(name) == 13
 
 
+@pytest.mark.slow
 @pytest.mark.alone
 def test_a_large_push_travels_as_a_claim_check_and_leaves_no_quarantine(cluster: Cluster, work: Work) -> None:
     name = cluster.create()

@@ -72,6 +72,7 @@ def test_a_wiped_node_rejoins_and_its_vote_counts_again(cluster: Cluster, work: 
     whole(cluster, name)
 
 
+@pytest.mark.slow
 def test_an_older_copy_of_a_data_directory_is_noticed(direct: Cluster, work: Work, tmp_path: Path) -> None:
     name = direct.create()
     pushed(direct, work, name)
@@ -110,6 +111,7 @@ def double(cluster: Cluster, folder: Path, copy: Path) -> Iterator[str]:
         log.close()
 
 
+@pytest.mark.slow
 def test_of_a_cloned_data_directory_one_process_survives(direct: Cluster, work: Work, tmp_path: Path) -> None:
     name = direct.create()
     pushed(direct, work, name)

@@ -176,6 +176,7 @@ def test_refs_are_paged_in_order_with_their_peeled_targets(rabbitmq: Cluster, wo
     assert {ref["peeled"] for ref in shown if ref["name"].startswith("refs/tags/")} == {work.tip()}
 
 
+@pytest.mark.slow
 @pytest.mark.alone
 def test_replicas_show_equal_digests_on_every_node(rabbitmq: Cluster, work: Work) -> None:
     name = fresh()
@@ -354,6 +355,7 @@ def test_health_tells_of_lost_peers_and_of_their_return(rabbitmq: Cluster) -> No
     assert get(rabbitmq, 1, "/readyz?role=write").status == 200
 
 
+@pytest.mark.slow
 def test_health_and_doctor_tell_of_a_lost_broker_and_the_fix_works(own_rabbitmq: Cluster) -> None:
     own_rabbitmq.broker_kill()
     wait(lambda: get(own_rabbitmq, 2, "/readyz?role=write").status == 503, 5, "the broker's loss is noticed")

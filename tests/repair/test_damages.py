@@ -16,6 +16,7 @@ def test_what_is_damaged_under_clients_is_repaired_before_they_notice(tmp_path: 
     assert not damages.flaws(result), result
 
 
+@pytest.mark.slow
 @pytest.mark.cluster
 @pytest.mark.timeout(600)
 def test_what_only_looks_like_damage_keeps_no_node_busy(tmp_path: Path) -> None:

@@ -3,6 +3,7 @@
 import io
 import re
 import tokenize
+from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
@@ -14,6 +15,7 @@ def defined() -> set[str]:
     return set(re.findall(r"^- \*\*([A-Z]\d+) ", (ROOT / "docs/rules.md").read_text(), re.MULTILINE))
 
 
+@cache
 def cited(folder: str) -> dict[str, str]:
     """Each rule that a comment or a string names, and a file that does."""
     found = {}

@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
 
 TESTS = """
@@ -28,6 +30,7 @@ def test_slow(): raise AssertionError("it is left out")
 """
 
 
+@pytest.mark.slow
 def test_alone_is_alone_and_what_is_left_out_is_said(tmp_path: Path) -> None:
     (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n  slow\n  alone\n")
     # A copy, because the lock is on the file, and this very test holds it.

@@ -126,6 +126,7 @@ async def test_a_storm_of_reads_is_answered_to_the_last_one() -> None:
         assert (await cluster.read(A, NAME, Consistency.LOCAL)).exists, "local reads wait for nobody"
 
 
+@pytest.mark.slow
 @simulated
 async def test_repetitions_to_a_peer_that_is_silent_stay_within_the_budget() -> None:
     """Three hundred repositories in doubt at once, each asking again twice a second, would be 1,200 messages a second."""

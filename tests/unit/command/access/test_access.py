@@ -501,6 +501,7 @@ def test_who_does_not_see_everything_can_neither_export_nor_import(node: AccessN
         transfer.export(node.url)
 
 
+@pytest.mark.slow
 def test_many_records_are_sent_in_an_order_that_can_be_written(node: AccessNode, tmp_path: Path) -> None:
     people: dict[str, Any] = {f"p{number}": {"kind": "user"} for number in range(2000)}
     wanted = {"alice/project": {"grants": dict.fromkeys(people, "read")}, "all-of-us": group(**dict.fromkeys(people, "read"))}

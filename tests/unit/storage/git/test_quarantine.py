@@ -235,6 +235,7 @@ async def test_what_a_small_pack_inflates_to_is_bounded(tmp_path: Path) -> None:
     await store.close()
 
 
+@pytest.mark.slow
 async def test_a_zlib_bomb_is_taken_with_bounded_memory(tmp_path: Path) -> None:
     """408 kB that inflate to 400 MiB: git hashes it as it streams by, in a fraction of the memory."""
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, memory_bytes_max=200 * MIB))
@@ -246,6 +247,7 @@ async def test_a_zlib_bomb_is_taken_with_bounded_memory(tmp_path: Path) -> None:
     await store.close()
 
 
+@pytest.mark.slow
 async def test_cpu_time_is_bounded_and_the_refusal_says_so(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, cpu_s_max=1))
     stream = zlib.compressobj(9)
