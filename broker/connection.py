@@ -32,6 +32,8 @@ HEARTBEAT_S = 6
 """A broker that is paused or cut off is noticed within two heartbeats. Requests have their own deadlines meanwhile."""
 BLOCKED_TIMEOUT_S = 30.0
 """How long a broker with a memory or disk alarm may block this node before the connection is given up."""
+DELIVERY_BYTES_MAX = 512 * 1024**2
+"""The most that RabbitMQ carries. pika hangs up on a larger delivery, which then comes again instead of being dead-lettered."""
 BACKOFF_FIRST_S = 0.1
 BACKOFF_LAST_S = 2.0
 """So writes work again within 5 s of a broker's return."""
@@ -275,6 +277,7 @@ def _parameters(url: str, name: str) -> pika.URLParameters:
     parameters = pika.URLParameters(url)
     parameters.heartbeat = HEARTBEAT_S
     parameters.blocked_connection_timeout = BLOCKED_TIMEOUT_S
+    parameters.max_inbound_message_body_size = DELIVERY_BYTES_MAX
     parameters.connection_attempts = 1
     parameters.retry_delay = 0
     parameters.socket_timeout = CONNECT_TIMEOUT_S / 2
