@@ -103,6 +103,8 @@ class DirectServer:
             for task in answers.values():
                 task.cancel()
             replies = await asyncio.gather(*answers.values(), return_exceptions=True)
+        if all(isinstance(reply, NodeError) for reply in replies):
+            raise cast(NodeError, replies[0])  # the peer's circuit breaker must not take this for a good answer
         letters = [Letter(number, reply) for number, reply in zip(answers, replies, strict=True) if isinstance(reply, Status)]
         return next((sealed.data for sealed in self._codec.seal_all(opened.sender, letters)), b"")
 

@@ -7,6 +7,7 @@ The circuit breakers count a group as one request.
 
 import asyncio
 
+from node.ports.errors import PeerUnreachable
 from node.ports.transport import TOGETHER_MAX, Answers, Direct
 from node.protocol.ids import NodeId
 from node.protocol.messages import DirectReply, Query
@@ -39,8 +40,10 @@ class SharedQueries:
         if self._under_way:
             loop = asyncio.get_running_loop()
             ends_at = loop.time() + timeout_s
-            answers = await asyncio.shield(self._join(query).answers)
-            if query in answers:
+            (asked,), _ = await asyncio.wait([self._join(query).answers])
+            if asked.cancelled():
+                raise PeerUnreachable("this node is stopping")
+            if query in (answers := asked.result()):
                 return answers[query]
             timeout_s = max(0.0, ends_at - loop.time())
         self._under_way += 1

@@ -27,7 +27,7 @@ class Pair(HttpPeers):
     def __init__(self, timeout_s: float = 1.0) -> None:
         super().__init__(codec(ONE, RINGS), {TWO: "http://nowhere"})
         self.version = 0
-        self._queries = SharedQueries(self, TWO, timeout_s)
+        self.queries = SharedQueries(self, TWO, timeout_s)
         self.letters: list[int] = []
         self._server = DirectServer(codec(TWO, RINGS), self, transport=None)  # type: ignore[arg-type]
 
@@ -47,7 +47,7 @@ class Pair(HttpPeers):
         return Status(query.repository, ORIGIN.digest, 1, ORIGIN, AcceptorRecord().promised, ORIGIN, False, self.version)
 
     def reads(self, names: Iterable[object]) -> list["asyncio.Task[Any]"]:
-        return [asyncio.create_task(self._queries.ask(Query(RepoId(f"a/{name}")))) for name in names]
+        return [asyncio.create_task(self.queries.ask(Query(RepoId(f"a/{name}")))) for name in names]
 
 
 @simulated
@@ -82,8 +82,10 @@ async def test_a_broken_or_slow_repository_does_not_silence_the_others() -> None
 
 @simulated
 async def test_all_hear_why_there_is_no_answer() -> None:
-    for error in await asyncio.gather(*Pair().reads(f"broken{number}" for number in range(3)), return_exceptions=True):
+    pair = Pair()
+    for error in await asyncio.gather(*pair.reads(f"broken{number}" for number in range(3)), return_exceptions=True):
         assert "it is broken" in str(error)
+    assert pair.letters == [1, 2], "the request has failed, and nobody asks again"
     for error in await asyncio.gather(*Pair(timeout_s=WAY_BACK_S / 2).reads(range(3)), return_exceptions=True):
         assert isinstance(error, NoAnswer)
 
@@ -96,3 +98,13 @@ async def test_a_reader_that_leaves_takes_nobody_with_it() -> None:
     first.cancel()
     second.cancel()
     assert (await third).repository == "a/2"
+
+
+@simulated
+async def test_a_node_that_stops_refuses_who_waits() -> None:
+    pair = Pair()
+    reads = pair.reads(range(2))
+    await asyncio.sleep(2 * GATHER_S)
+    await pair.queries.close()
+    await asyncio.wait(reads)
+    assert isinstance(reads[1].exception(), PeerUnreachable)
