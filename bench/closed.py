@@ -123,7 +123,7 @@ def pairs(sides: Sequence[Side], take: Callable[[Side], float]) -> list[tuple[fl
 
 def revocations(closed: Lab, secrets: dict[tuple[str, int], str]) -> list[tuple[float, float]]:
     """Milliseconds from each answer until (the token was served for the last time, the last node's refusal has arrived). A
-    refusal waits for a question to a majority, and a node sends ten of them a second at most."""
+    refusal waits for a question to a majority."""
 
     def refused(url: str, secret: str) -> tuple[float, float]:
         served_at = 0.0
