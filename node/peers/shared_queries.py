@@ -40,7 +40,8 @@ class SharedQueries:
         if self._under_way:
             loop = asyncio.get_running_loop()
             ends_at = loop.time() + timeout_s
-            (asked,), _ = await asyncio.wait([self._join(query).answers])
+            asked = self._join(query).answers
+            await asyncio.wait([asked])
             if asked.cancelled():
                 raise PeerUnreachable("this node is stopping")
             if query in (answers := asked.result()):
