@@ -8,8 +8,9 @@ import pika
 import pytest
 
 from broker.topology import INSPECT_QUEUE, OPERATOR, definitions, inbox
-from node.command.local.docker import Container
-from node.command.local.sockets import free_ports, speaks_amqp, wait_for
+from node.command.local.docker import START_TIMEOUT_S, Container
+from node.command.local.sockets import free_ports, speaks_amqp
+from node.command.output import CommandError
 from node.protocol.ids import NodeId
 from tests.cluster.sources import sources
 
@@ -25,6 +26,7 @@ def container(tmp_path: Path) -> Iterator[Container]:
         pytest.skip("no Docker engine is used in this run")
     made = Container(tmp_path / "broker", own.image)
     yield made
+    subprocess.run(["docker", "logs", "--tail", "30", made.name], timeout=60, check=False)  # pytest shows it with a failure
     made.remove()
     assert not made.exists()
 
@@ -35,10 +37,11 @@ def ports_of(container: Container) -> set[str]:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(3 * START_TIMEOUT_S)
 def test_a_killed_container_returns_with_its_ports_users_and_durable_messages(container: Container) -> None:
     amqp, management = free_ports(2)
     container.create(definitions([ONE], {ONE: "secret", OPERATOR: "look"}, 10), amqp, management)
-    assert wait_for(lambda: speaks_amqp("127.0.0.1", amqp), 60)
+    container.wait(amqp)
     assert ports_of(container) == {f"127.0.0.1:{amqp}", f"127.0.0.1:{management}"}
 
     def count(queue: str) -> int:
@@ -56,6 +59,8 @@ def test_a_killed_container_returns_with_its_ports_users_and_durable_messages(co
     container.kill()
     assert not container.running()
     assert not speaks_amqp("127.0.0.1", amqp)
+    with pytest.raises(CommandError, match="container ended"):
+        container.wait(amqp)
     container.start()
-    assert wait_for(lambda: speaks_amqp("127.0.0.1", amqp), 60)
+    container.wait(amqp)
     assert (count(inbox(ONE)), count(INSPECT_QUEUE)) == (1, 1)

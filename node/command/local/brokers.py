@@ -26,7 +26,6 @@ from node.command.output import CommandError, Exit, Output
 from node.config import Config
 from node.protocol.ids import NodeId
 
-CONTAINER_START_TIMEOUT_S = 90.0
 _WAITING = {
     "local": "starting rabbitmq-server privately …",
     "docker": "starting RabbitMQ in Docker (the first time its image is pulled) …",
@@ -211,8 +210,7 @@ class _Docker:
             amqp, management = sockets.free_ports(2)
             self._container.create(_definitions(self._home, self._cluster), amqp, management)
             choice = BrokerChoice("docker", self._wanted, amqp, management, container=self._container.name)
-        if not sockets.wait_for(lambda: sockets.speaks_amqp("127.0.0.1", choice.amqp_port), CONTAINER_START_TIMEOUT_S):
-            raise CommandError(f"RabbitMQ did not start in its container; look at: docker logs {self._container.name}")
+        self._container.wait(choice.amqp_port)
         return choice
 
     def stop(self) -> None:

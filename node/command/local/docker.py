@@ -10,16 +10,20 @@ import json
 import shutil
 import subprocess
 import tarfile
+import time
 from collections.abc import Mapping
 from io import BytesIO
 from pathlib import Path
 from typing import Any
 
+from node.command.local.sockets import speaks_amqp, wait_for
 from node.command.output import CommandError
 
 IMAGE = "rabbitmq:4-management"
 COMMAND_TIMEOUT_S = 60
 PULL_TIMEOUT_S = 600
+START_TIMEOUT_S = 240
+"""RabbitMQ starts in ten seconds, and in over a minute on a busy machine. A start that fails ends the container."""
 
 _CONF = "management.load_definitions = /etc/rabbitmq/gitquorum.json\nload_definitions = /etc/rabbitmq/gitquorum.json\n"
 
@@ -86,6 +90,15 @@ class Container:
 
     def start(self) -> None:
         _docker("start", self.name)
+
+    def wait(self, amqp_port: int) -> None:
+        """Returns once the broker answers. Raises ``CommandError`` if the container ends, or the time is over."""
+        give_up_at = time.monotonic() + START_TIMEOUT_S
+        while not wait_for(lambda: speaks_amqp("127.0.0.1", amqp_port), 5):
+            if not self.running():
+                raise CommandError(f"RabbitMQ's container ended at its start; look at: docker logs {self.name}")
+            if time.monotonic() > give_up_at:
+                raise CommandError(f"RabbitMQ does not answer after {START_TIMEOUT_S} s; look at: docker logs {self.name}")
 
     def kill(self) -> None:
         _docker("kill", self.name)
