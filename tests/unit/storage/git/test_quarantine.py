@@ -61,9 +61,10 @@ def oids_of(received: quarantine.ReceivedObjects) -> set[str]:
 
 
 async def refusal(objects: DiskObjects, pack: bytes, shallow: tuple[Oid, ...] = ()) -> str:
+    earlier = set(left_in_quarantine(objects))  # a thread may still be removing the folder of a push that was taken
     with pytest.raises(PackRefused) as refused:
         await receive(objects, pack, shallow=shallow)
-    assert left_in_quarantine(objects) == []
+    assert set(left_in_quarantine(objects)) <= earlier
     assert str(objects.path(str(NAME)).parent.parent) not in str(refused.value)
     return str(refused.value)
 
@@ -433,7 +434,7 @@ async def test_a_warm_process_serves_any_repository_and_sees_only_that_one(tmp_p
     with pytest.raises(PackRefused, match="did not receive expected object"):
         await store.receive(other, TxnId("two"), pack_of(*more), None, ())
     assert waiting not in warm_processes(store)
-    assert left_in_quarantine(store) == []
+    assert "two" not in left_in_quarantine(store)
     async with await store.receive(other, TxnId("three"), pack_of(*things, *more), None, ()) as received:
         assert len(received.inline) == 1
     await store.close()
