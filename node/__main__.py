@@ -4,6 +4,7 @@ No other module imports this one. Each command imports what it needs when it run
 for a web framework to load.
 """
 
+import gc
 import shutil
 import sys
 from datetime import UTC, datetime
@@ -129,8 +130,12 @@ def init(
 @app.command()
 def serve(config: Annotated[Path, typer.Option("--config", help="Configuration file of the node (TOML).")]) -> None:
     """Run one node in the foreground until SIGTERM or SIGINT."""
+    # Modules live as long as the process. Searching them for garbage costs a tenth of the start, and later stalls the loop.
+    gc.disable()
     from node.serve import serve as run
 
+    gc.freeze()
+    gc.enable()
     run(config)
 
 
