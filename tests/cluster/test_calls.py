@@ -8,7 +8,7 @@ from tests.cluster.sources import sources
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(330)]
 
-MEASURED = {"coordinator": 5650, "voter": 2760}
+MEASURED = {"coordinator": 5250, "voter": 2250}
 """Of one push alone, with RabbitMQ and Python 3.11. ``docs/testing.md`` says at which commit."""
 GROWTH_MAX = 1.10
 """Runs on a busy machine differ by 4 %."""
