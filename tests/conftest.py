@@ -5,6 +5,7 @@ what it is to print about the collection is handed to it as lines.
 """
 
 import fcntl
+import gc
 import os
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -34,6 +35,17 @@ def pytest_configure() -> None:
     processors = structlog.get_config()["processors"]
     console = structlog.dev.ConsoleRenderer(exception_formatter=structlog.dev.plain_traceback)
     structlog.configure(processors=[*processors[:-1], console])
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Iterator[None]:
+    """Modules and tests live until the end. Searching them for garbage cost a tenth of the unit tests' processor time."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 # ---------------------------------------------------------------- side by side

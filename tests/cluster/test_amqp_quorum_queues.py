@@ -20,7 +20,7 @@ from tests.cluster.test_amqp_transport import dead_lettered, publish
 from tests.cluster.transports import AmqpCluster, amqp_cluster, seen, until
 from tests.kit.broker_samples import claim, prepare
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]  # a broker of their own
 
 
 @pytest_asyncio.fixture

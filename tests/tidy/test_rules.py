@@ -20,7 +20,9 @@ def cited(folder: str) -> dict[str, str]:
     """Each rule that a comment or a string names, and a file that does."""
     found = {}
     for path in sorted((ROOT / folder).rglob("*.py")):
-        for token in tokenize.generate_tokens(io.StringIO(path.read_text()).readline):
+        if not RULE.search(text := path.read_text()):
+            continue
+        for token in tokenize.generate_tokens(io.StringIO(text).readline):
             if token.type in (tokenize.COMMENT, tokenize.STRING):
                 for letter, first, last in RULE.findall(token.string):
                     rules = (f"{letter}{number}" for number in range(int(first), int(last or first) + 1))

@@ -155,12 +155,13 @@ def test_no_route_is_missing(service: FakeService, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("method", "path"), TABLE)
-async def test_every_route_for_everybody(tmp_path: Path, method: str, path: str) -> None:
-    asked = path
+async def test_every_route_for_everybody(service: FakeService, tmp_path: Path, method: str, path: str) -> None:
+    app, asked = app_of(service, tmp_path), path
     for pattern, value in PATHS.items():
         asked = asked.replace(pattern, value)
     for who, secret in COLUMNS.items():
-        shown, app = [("Authorization", f"Bearer {secret}")] if secret else [], app_of(await three_repositories(), tmp_path)
+        vars(service).update(vars(await three_repositories()))  # the one before may have deleted a repository
+        shown = [("Authorization", f"Bearer {secret}")] if secret else []
         try:
             answer = await ask(app, method, asked, headers=shown)
         except NotReached:
