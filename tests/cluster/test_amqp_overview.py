@@ -34,6 +34,7 @@ def consumers(cluster: Cluster) -> Counter[str]:
     return Counter({each["name"]: each.get("consumers", 0) for each in rows(Management(cluster), f"queues/{VHOST}")})
 
 
+@pytest.mark.slow
 def test_every_node_has_one_pair_of_connections_with_its_name_and_its_own_user(own_rabbitmq: Cluster, work: Work) -> None:
     name = own_rabbitmq.create(label="overview")
     work.commit()

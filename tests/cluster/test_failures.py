@@ -394,6 +394,7 @@ def test_a_broker_killed_during_pushes_costs_clean_failures_and_no_acknowledged_
 # ---------------------------------------------------------------- crashes of everything
 
 
+@pytest.mark.slow
 def test_what_was_acknowledged_survives_the_death_of_all_nodes_at_once(cluster: Cluster, work: Work, tmp_path: Path) -> None:
     names = [cluster.create(node) for node in NODES]
     expected: dict[str, dict[str, str]] = {name: {} for name in names}

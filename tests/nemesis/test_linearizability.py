@@ -70,6 +70,7 @@ def test_objects_are_judged_apart() -> None:
     }
 
 
+@pytest.mark.slow
 def test_a_long_history_of_many_clients_is_judged_and_one_stale_read_in_it_found() -> None:
     """10,000 operations of ten clients on one repository, some unknown; then one read near the end is made old."""
     operations = simulated(Random(7), clients=10, count=10_000, unknown=0.01)

@@ -370,6 +370,7 @@ prepares = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(prepares, min_size=1, max_size=3))
 @settings(max_examples=150, deadline=None)
 def test_any_prepares_come_back_equal_and_keep_their_positions(messages: list[Prepare]) -> None:

@@ -127,6 +127,7 @@ async def test_what_comes_before_a_change_whose_packs_nobody_has_is_learned() ->
         assert (await cluster[C].replica()).applied == 6
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_node_far_behind_overtakes_pushes_that_go_on_through_every_node() -> None:
     async with Cluster() as cluster:

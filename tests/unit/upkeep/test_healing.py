@@ -168,6 +168,7 @@ async def test_what_nobody_can_repair_now_is_set_aside_and_said() -> None:
         assert (await cluster[B].replica()).aside is None
 
 
+@pytest.mark.slow
 @simulated
 async def test_many_requests_for_unknown_objects_cause_few_looks_and_hide_no_damage() -> None:
     async with Cluster(**FAST) as cluster:

@@ -527,6 +527,7 @@ async def test_nobody_looks_at_one_repository_twice_at_once() -> None:
         assert (await box.replica()).aside is None
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_pass_over_everything_that_broke_off_is_tried_again_with_patience() -> None:
     """[damage without a name begins a pass over everything; where that broke off, it began again every second]"""

@@ -54,6 +54,7 @@ async def served(objects: DiskObjects, tip: Oid) -> int:
     return sum([len(chunk) async for chunk in answer])
 
 
+@pytest.mark.slow
 async def test_a_file_larger_than_the_limit_on_memory_is_pushed_served_and_looked_at(tmp_path: Path) -> None:
     objects = store(tmp_path, 32)
     file = blob(os.urandom(48 * MIB))
@@ -65,6 +66,7 @@ async def test_a_file_larger_than_the_limit_on_memory_is_pushed_served_and_looke
     await objects.close()
 
 
+@pytest.mark.slow
 async def test_a_changed_large_file_needs_twice_its_size_and_the_refusal_names_a_way_out(tmp_path: Path) -> None:
     old = blob(os.urandom(20 * MIB))
     new, delta = changed(old)

@@ -15,6 +15,7 @@ from tests.kit.storage import GIT_ENVIRONMENT, NAME, change_of, created, git, re
 BUNDLE = Path("/work/shared/data/starlette.bundle")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not BUNDLE.exists(), reason="the starlette bundle is not on this machine")
 async def test_a_real_history_reaches_a_second_node_whole(tmp_path: Path) -> None:
     source = tmp_path / "source"

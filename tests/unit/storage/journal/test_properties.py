@@ -5,6 +5,7 @@ import tempfile
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -112,6 +113,7 @@ OPS: st.SearchStrategy[Op] = st.one_of(
 STEPS = st.lists(OPS | st.tuples(st.sampled_from(REPOSITORIES), st.integers(0, 4)), max_size=25)
 
 
+@pytest.mark.slow
 @SLOW_DISK
 @given(before=STEPS, after=STEPS)
 def test_promises_never_fall_and_disk_and_memory_answer_alike(
