@@ -26,7 +26,6 @@ def container(tmp_path: Path) -> Iterator[Container]:
         pytest.skip("no Docker engine is used in this run")
     made = Container(tmp_path / "broker", own.image)
     yield made
-    subprocess.run(["docker", "logs", "--tail", "30", made.name], timeout=60, check=False)  # pytest shows it with a failure
     made.remove()
     assert not made.exists()
 

@@ -203,15 +203,18 @@ class _Docker:
         known = self._cluster.broker
         if known.kind == "docker" and self._container.exists():
             self._container.start()
-            choice = known
-        else:
-            if not docker.engine():
-                raise CommandError("no Docker engine answers; start it, or use --broker local or --broker direct")
-            amqp, management = sockets.free_ports(2)
-            self._container.create(_definitions(self._home, self._cluster), amqp, management)
-            choice = BrokerChoice("docker", self._wanted, amqp, management, container=self._container.name)
-        self._container.wait(choice.amqp_port)
-        return choice
+            self._container.wait(known.amqp_port)
+            return known
+        if not docker.engine():
+            raise CommandError("no Docker engine answers; start it, or use --broker local or --broker direct")
+        amqp, management = sockets.free_ports(2)
+        self._container.create(_definitions(self._home, self._cluster), amqp, management)
+        try:
+            self._container.wait(amqp)
+        except BaseException:
+            self._container.remove()  # it is not recorded yet, so no later command would find it
+            raise
+        return BrokerChoice("docker", self._wanted, amqp, management, container=self._container.name)
 
     def stop(self) -> None:
         self._container.remove()

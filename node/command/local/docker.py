@@ -24,6 +24,8 @@ COMMAND_TIMEOUT_S = 60
 PULL_TIMEOUT_S = 600
 START_TIMEOUT_S = 240
 """RabbitMQ starts in ten seconds, and in over a minute on a busy machine. A start that fails ends the container."""
+LOOK_S = 5.0
+"""How often a waiting command asks Docker whether the container still runs."""
 
 _CONF = "management.load_definitions = /etc/rabbitmq/gitquorum.json\nload_definitions = /etc/rabbitmq/gitquorum.json\n"
 
@@ -94,11 +96,12 @@ class Container:
     def wait(self, amqp_port: int) -> None:
         """Returns once the broker answers. Raises ``CommandError`` if the container ends, or the time is over."""
         give_up_at = time.monotonic() + START_TIMEOUT_S
-        while not wait_for(lambda: speaks_amqp("127.0.0.1", amqp_port), 5):
-            if not self.running():
-                raise CommandError(f"RabbitMQ's container ended at its start; look at: docker logs {self.name}")
-            if time.monotonic() > give_up_at:
-                raise CommandError(f"RabbitMQ does not answer after {START_TIMEOUT_S} s; look at: docker logs {self.name}")
+        while not wait_for(lambda: speaks_amqp("127.0.0.1", amqp_port), LOOK_S):
+            ended = _docker("inspect", "--format", "{{.State.Running}}", self.name).strip() != "true"
+            if ended or time.monotonic() > give_up_at:
+                what = "ended at its start" if ended else f"does not answer after {START_TIMEOUT_S} s"
+                said = " ".join(_docker("logs", "--tail", "5", self.name).split()) or "its log is empty"
+                raise CommandError(f"RabbitMQ's container {what} ({said}); try --broker local or --broker direct")
 
     def kill(self) -> None:
         _docker("kill", self.name)

@@ -200,6 +200,18 @@ def test_a_container_that_cannot_be_started_is_removed_again(tmp_path: Path, mon
     assert [line.split()[0] for line in calls.read_text().splitlines()] == ["rm", "create", "cp", "start", "rm"]
 
 
+@pytest.mark.parametrize(("running", "words"), [("false", "ended at its start"), ("true", "does not answer after 0 s")])
+def test_a_container_that_never_serves_is_removed_and_its_log_is_shown(
+    home: Home, cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, running: str, words: str
+) -> None:
+    calls = fake_docker(tmp_path, monkeypatch, f"case $1 in logs) echo BOOT FAILED;; *) echo {running};; esac")
+    monkeypatch.setattr(docker, "LOOK_S", 0)
+    monkeypatch.setattr(docker, "START_TIMEOUT_S", 0)
+    with pytest.raises(CommandError, match=rf"{words} \(BOOT FAILED\)"):
+        brokers.choose(home, cluster, "docker", Recorder())
+    assert calls.read_text().splitlines()[-1].startswith("rm ")
+
+
 def test_dockers_own_words_reach_the_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     fake_docker(tmp_path, monkeypatch, "echo 'no such image: rabbitmq:9' >&2; exit 125")
     with pytest.raises(CommandError, match="no such image: rabbitmq:9"):
