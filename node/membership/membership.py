@@ -153,8 +153,7 @@ class Membership:
         except TransportError as error:
             log.debug("a peer says nothing at the start", peer=peer, error=str(error))
             return
-        if isinstance(pong, Pong):
-            self.met(peer, pong)
+        self.met(peer, pong)
 
     def _consider(self) -> None:
         """Found the cluster, or find out that it was founded without this journal."""

@@ -129,7 +129,7 @@ class Rejoining:
         except TransportError as error:
             log.debug("no answer to a rejoining node", peer=to, error=str(error))
             return
-        if isinstance(answer, Enrolment | AcceptorPage) and self._counts(to, answer):
+        if self._counts(to, answer):
             self._events.put_nowait(Answered(to, answer))
 
     def _counts(self, sender: NodeId, answer: Enrolment | AcceptorPage) -> bool:

@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from typing import overload
 
 import structlog
 
@@ -28,16 +29,27 @@ from node.ports.surroundings import Clock
 from node.ports.transport import Answers, Direct, Transport
 from node.protocol.ids import NodeId
 from node.protocol.messages import (
+    AcceptorPage,
+    AcceptorRecords,
     DirectReply,
     DirectRequest,
     Download,
+    Enrol,
+    Enrolment,
     History,
+    HistoryPage,
     Ping,
     Pong,
     Query,
     Stage,
+    Staged,
+    Status,
     Summaries,
+    SummaryPage,
     Transaction,
+    TransactionReport,
+    TreeHashes,
+    TreePage,
 )
 from node.tasks import Lasting
 
@@ -140,8 +152,26 @@ class Peers:
 
     # ------------------------------------------------------------ how to ask them
 
+    @overload
+    async def ask(self, to: NodeId, message: Ping, *, timeout_s: float) -> Pong: ...
+    @overload
+    async def ask(self, to: NodeId, message: Query, *, timeout_s: float) -> Status: ...
+    @overload
+    async def ask(self, to: NodeId, message: History, *, timeout_s: float) -> HistoryPage: ...
+    @overload
+    async def ask(self, to: NodeId, message: Summaries, *, timeout_s: float) -> SummaryPage: ...
+    @overload
+    async def ask(self, to: NodeId, message: TreeHashes, *, timeout_s: float) -> TreePage: ...
+    @overload
+    async def ask(self, to: NodeId, message: Transaction, *, timeout_s: float) -> TransactionReport: ...
+    @overload
+    async def ask(self, to: NodeId, message: Stage, *, timeout_s: float) -> Staged: ...
+    @overload
+    async def ask(self, to: NodeId, message: Enrol | AcceptorRecords, *, timeout_s: float) -> Enrolment | AcceptorPage: ...
+    @overload
+    async def ask(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply: ...
     async def ask(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
-        """Ask a question, over direct HTTP."""
+        """Ask a question, over direct HTTP. An answer of another kind is no answer (``broker/kinds.py``)."""
         if isinstance(message, GUARDED):
             self._check(to)
         ping = isinstance(message, Ping)

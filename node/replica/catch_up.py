@@ -201,7 +201,7 @@ async def _pages(
     """The holders' pages, as they arrive. If a holder has nothing, or does not answer for a moment, the next is asked: the
     first may just have frozen, and another node's prepare must not wait for that."""
     left = list(holders)
-    asked: dict[asyncio.Task[object], NodeId] = {}
+    asked: dict[asyncio.Task[HistoryPage], NodeId] = {}
     try:
         while left or asked:
             if left:
@@ -215,7 +215,7 @@ async def _pages(
                 except TransportError as error:
                     failures.append(f"{holder}: {error}")
                     continue
-                if isinstance(page, HistoryPage) and page.committed.version > question.since:
+                if page.committed.version > question.since:
                     yield holder, page
                 else:
                     failures.append(f"{holder}: knows no more")

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from node.ports.errors import TransportError
 from node.protocol.change import PackRef
 from node.protocol.ids import NodeId
-from node.protocol.messages import Stage, Staged
+from node.protocol.messages import Stage
 from node.protocol.names import RepositoryName
 from node.replica.context import Context
 
@@ -100,4 +100,4 @@ class Distributor:
                 self._transfers[key].discard(transfer)
                 if not self._transfers[key]:
                     del self._transfers[key]
-        return "" if isinstance(reply, Staged) and reply.ok else f"{peer} could not stage: {getattr(reply, 'reason', '')}"
+        return "" if reply.ok else f"{peer} could not stage: {reply.reason}"

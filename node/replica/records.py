@@ -15,7 +15,7 @@ import msgspec
 from node.ports.errors import StorageError, TransportError
 from node.ports.journal import TransactionRecord
 from node.protocol.ids import NodeId, TxnId
-from node.protocol.messages import Transaction, TransactionReport
+from node.protocol.messages import Transaction
 from node.protocol.outcome import OutcomeKind
 from node.replica.context import Context
 from node.replica.transactions import certain, first_try, from_history
@@ -76,6 +76,6 @@ class Records:
     async def _of_peer(self, peer: NodeId, txn: TxnId) -> TransactionRecord | None:
         with suppress(TransportError, msgspec.MsgspecError):
             report = await self._peers.ask(peer, Transaction(txn), timeout_s=ASK_TIMEOUT_S)
-            if isinstance(report, TransactionReport) and report.record:
+            if report.record:
                 return msgspec.json.decode(report.record, type=TransactionRecord)
         return None

@@ -97,8 +97,7 @@ class ClientService:
         if peer in self._context.peers.silent:
             return None
         with suppress(TransportError):
-            status = await self._context.peers.ask(peer, Query(repository), timeout_s=1.0)
-            return status if isinstance(status, Status) else None
+            return await self._context.peers.ask(peer, Query(repository), timeout_s=1.0)
         return None
 
     async def history(self, name: RepositoryName, since: int, limit: int, *, earlier: bool = False) -> Sequence[HistoryEntry]:

@@ -20,7 +20,7 @@ from node.membership.membership import Membership
 from node.ports.errors import NodeError, TransportError
 from node.protocol.hash_tree import PREFIXES_MAX, Difference, HashTree, Subtree
 from node.protocol.ids import NodeId, Position, RepoId
-from node.protocol.messages import History, HistoryPage, Pong, Query, Status, TreeHashes, TreePage
+from node.protocol.messages import History, Pong, Query, TreeHashes, TreePage
 from node.protocol.set_aside import Cause
 from node.replica.context import Context
 from node.replica.host import ReplicaHost
@@ -109,8 +109,6 @@ class AntiEntropy:
             prefixes, frontier = tuple(frontier[:PREFIXES_MAX]), frontier[PREFIXES_MAX:]
             self.questions += 1
             page = await self._peers.ask(peer, TreeHashes(prefixes), timeout_s=ASK_TIMEOUT_S)
-            if not isinstance(page, TreePage):
-                break
             for subtree in page.subtrees:
                 deeper, certain = self._compared(subtree)
                 frontier += deeper
@@ -152,10 +150,10 @@ class AntiEntropy:
         """The digest of that version on that node; empty if the node does not answer."""
         with suppress(TransportError):
             status = await self._peers.ask(node, Query(repository), timeout_s=ASK_TIMEOUT_S)
-            if isinstance(status, Status) and not status.set_aside:
+            if not status.set_aside:
                 if status.committed.version == version:
                     return status.committed.digest
                 page = await self._peers.ask(node, History(repository, version - 1, 1), timeout_s=ASK_TIMEOUT_S)
-                if isinstance(page, HistoryPage) and page.entries:
+                if page.entries:
                     return page.entries[0].change.position.digest
         return ""

@@ -11,10 +11,10 @@ from dataclasses import dataclass, field
 
 import structlog
 
+from node.peers.peers import Peers
 from node.ports.errors import NodeError, NotAMember
-from node.ports.transport import Direct
 from node.protocol.ids import NodeId, RepoId
-from node.protocol.messages import Pong, Summaries, Summary, SummaryPage
+from node.protocol.messages import Pong, Summaries, Summary
 from node.replica.registry import Registry
 from node.tasks import Tasks
 
@@ -41,7 +41,7 @@ class _Seen:
 class Follower:
     """Follows every peer's journal from the last position that was read."""
 
-    def __init__(self, peers: Direct, registry: Registry, tasks: Tasks) -> None:
+    def __init__(self, peers: Peers, registry: Registry, tasks: Tasks) -> None:
         self._peers = peers
         self._registry = registry
         self._tasks = tasks
@@ -62,7 +62,7 @@ class Follower:
             await asyncio.gather(*(self._catch_up(peer, seen, summary) for summary in tuple(seen.missed.values())))
             while True:
                 page = await self._peers.ask(peer, Summaries(seen.sequence), timeout_s=ASK_TIMEOUT_S)
-                if not isinstance(page, SummaryPage) or page.journal != seen.life[0] or page.sequence <= seen.sequence:
+                if page.journal != seen.life[0] or page.sequence <= seen.sequence:
                     return
                 await asyncio.gather(*(self._catch_up(peer, seen, summary) for summary in page.summaries))
                 seen.sequence = page.sequence

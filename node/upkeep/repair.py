@@ -35,7 +35,6 @@ from node.ports.upkeep import RepairReport
 from node.protocol.ids import RepoId
 from node.protocol.messages import (
     Query,
-    Status,
 )
 from node.protocol.set_aside import Cause, SetAside
 from node.replica.context import Context
@@ -280,7 +279,7 @@ class Repair:
         for peer in sources(self._context, replica.register):
             with suppress(TransportError):
                 status = await self._context.peers.ask(peer, Query(repository), timeout_s=ASK_TIMEOUT_S)
-                if isinstance(status, Status) and not status.set_aside:
+                if not status.set_aside:
                     replica.catch_up(status.committed.version, (peer,), status.committed)
 
 

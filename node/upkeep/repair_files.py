@@ -22,7 +22,6 @@ from node.protocol.messages import (
     INLINE_PACK_BYTES_MAX,
     Download,
     History,
-    HistoryPage,
 )
 from node.protocol.register import Register
 from node.replica.context import Context
@@ -123,7 +122,7 @@ class FileRepair:
             except TransportError:
                 failed.add(peer)
                 continue
-            if not isinstance(page, HistoryPage) or not page.entries:
+            if not page.entries:
                 continue
             right = (inline for inline in page.packs if inline.sha256 in missing and matches(inline, missing[inline.sha256]))
             if found := [(missing.pop(inline.sha256), inline) for inline in right]:

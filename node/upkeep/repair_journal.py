@@ -18,7 +18,6 @@ from node.protocol.messages import (
     Download,
     History,
     HistoryEntry,
-    HistoryPage,
     InlinePack,
 )
 from node.protocol.register import Register
@@ -70,7 +69,7 @@ class JournalRepair:
         for peer in sources(self._context, register):
             with suppress(TransportError):
                 page = await self._context.peers.ask(peer, History(repository, version - 1, 1), timeout_s=ASK_TIMEOUT_S)
-                entry = page.entries[0] if isinstance(page, HistoryPage) and page.entries else None
+                entry = page.entries[0] if page.entries else None
                 if entry is None or entry.change.position != wanted or entry.change.repository != repository:
                     continue
                 proof = entry.certificate
