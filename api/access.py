@@ -18,7 +18,7 @@ from api.ceiling import Ceiling
 from api.problems import Problem, problem
 from node.access import rules
 from node.access.records import Name
-from node.access.rules import ANONYMOUS, CLUSTER, SELF, Answer, Credential, Decision, Right, Who, right_of
+from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Decision, Right, Ruling, Who, right_of
 from node.ports.errors import AccessRefused
 from node.ports.service import Access
 from node.protocol.names import RepositoryName
@@ -144,9 +144,9 @@ async def visitor(access: Access, credential: Credential) -> Who:
         AccessRefused: what was shown is not valid, or this node does not know.
     """
     decision = await access.decide(credential, Right.FETCH, SELF)
-    if decision.answer is Answer.UNIDENTIFIED and credential == Credential():
+    if decision.answer is Ruling.UNIDENTIFIED and credential == Credential():
         return ANONYMOUS
-    if decision.answer is not Answer.ALLOWED:
+    if decision.answer is not Ruling.ALLOWED:
         raise AccessRefused(decision)
     return decision.who
 
@@ -155,7 +155,7 @@ async def sees_all(access: Access, credential: Credential) -> bool:
     """Whether to show how the cluster is. Nobody waits here who shows nothing: this has to work on a node that is cut off."""
     if credential == Credential() and not access.open:
         return False
-    return (await access.decide(credential, Right.ADMIN)).answer is Answer.ALLOWED
+    return (await access.decide(credential, Right.ADMIN)).answer is Ruling.ALLOWED
 
 
 def is_admin(access: Access, request: Request) -> bool:
@@ -210,11 +210,11 @@ def refusal(decision: Decision) -> Problem:
     """What a client is told. To somebody who may not read a repository it looks as if it did not exist."""
     reason = f"{decision.reason[:1].upper()}{decision.reason[1:]}."
     match decision.answer:
-        case Answer.UNIDENTIFIED:
+        case Ruling.UNIDENTIFIED:
             return problem("unauthenticated", reason)
-        case Answer.HIDDEN:
+        case Ruling.HIDDEN:
             return problem("repository-absent", reason)
-        case Answer.UNKNOWN:
+        case Ruling.UNKNOWN:
             return problem("access-unknown", reason)
         case _:
             return problem("forbidden", reason)

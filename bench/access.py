@@ -19,7 +19,7 @@ from statistics import quantiles
 
 from bench.closed import clients, clone_over_tls
 from node.access.records import Group, Record, Repository, Role, User, encode, tag_of
-from node.access.rules import Answer, Credential, Right, decide
+from node.access.rules import Credential, Right, Ruling, decide
 from node.access.snapshot import Snapshot
 from node.access.tokens import Token, new_secret, sha256_of
 from node.protocol.ids import RefName, RepoId
@@ -113,7 +113,7 @@ def decisions_us(access: Snapshot, secrets: list[str], chance: random.Random) ->
         began = time.perf_counter_ns()
         decision = decide(access, Credential.of(secret), TODAY, Right.READ, repository)
         times.append((time.perf_counter_ns() - began) / 1000)
-        allowed += decision.answer is Answer.ALLOWED
+        allowed += decision.answer is Ruling.ALLOWED
     assert allowed
     return times
 

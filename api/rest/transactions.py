@@ -12,7 +12,7 @@ from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.outcomes import votes_of
 from api.rest.parameters import TXN_PATTERN, only
 from api.rest.schemas import Rejection, TransactionState, at
-from node.access.rules import Answer, Credential, Right
+from node.access.rules import Credential, Right, Ruling
 from node.ports.errors import AccessRefused
 from node.ports.journal import TransactionRecord
 from node.ports.service import Consistency, Service
@@ -51,9 +51,9 @@ class TransactionRoutes:
     async def _may_read(self, credential: Credential, record: TransactionRecord) -> bool:
         """Whoever may read the repository, and whoever sent the request: it may have been a change of access rights."""
         decision = await self._service.access.decide(credential, Right.READ, record.repository)
-        if decision.answer is Answer.UNKNOWN:
+        if decision.answer is Ruling.UNKNOWN:
             raise AccessRefused(decision)
-        return decision.answer is Answer.ALLOWED or decision.who.name == record.actor
+        return decision.answer is Ruling.ALLOWED or decision.who.name == record.actor
 
 
 def state_of(record: TransactionRecord) -> TransactionState:

@@ -190,7 +190,7 @@ def _signed_in(access: Snapshot, login: Login, on: Name) -> Who:
 # ---------------------------------------------------------------- what they are told
 
 
-class Answer(Enum):
+class Ruling(Enum):
     ALLOWED = "allowed"
     UNIDENTIFIED = "unidentified"
     """Show a credential, or another one."""
@@ -202,7 +202,7 @@ class Answer(Enum):
 
 
 class Decision(NamedTuple):
-    answer: Answer
+    answer: Ruling
     who: Who
     reason: str = ""
     """Why not, and what to do: a sentence for the client."""
@@ -216,23 +216,23 @@ def decide(access: Snapshot, credential: Credential, today: date, right: Right, 
     who = identify(access, credential, today, on)
     has, closed = _highest(access, who.holder, on), _closed(access, who.holder, right, on)
     if min(has, who.may) >= right and not closed:
-        return Decision(Answer.ALLOWED, who)
+        return Decision(Ruling.ALLOWED, who)
     needs = "this needs an account" if on == SELF else f"this needs {right} on {'the cluster' if on == CLUSTER else on}"
     if who is ANONYMOUS:
-        return Decision(Answer.UNIDENTIFIED, who, f"{needs}: sign in with a token")
+        return Decision(Ruling.UNIDENTIFIED, who, f"{needs}: sign in with a token")
     if credential.unsure:
-        return Decision(Answer.UNKNOWN, who, credential.unsure)
+        return Decision(Ruling.UNKNOWN, who, credential.unsure)
     if access.unreadable:
-        return Decision(Answer.UNKNOWN, who, "this node cannot read every access record: try again, or ask another node")
+        return Decision(Ruling.UNKNOWN, who, "this node cannot read every access record: try again, or ask another node")
     if who.problem:
-        return Decision(Answer.UNIDENTIFIED, who, who.problem)
+        return Decision(Ruling.UNIDENTIFIED, who, who.problem)
     if has < Right.FETCH and "/" in on:
         return hidden(who, on)
     if closed:
-        return Decision(Answer.FORBIDDEN, who, closed)
+        return Decision(Ruling.FORBIDDEN, who, closed)
     if has >= right:
-        return Decision(Answer.FORBIDDEN, who, f"{needs}, and the token {who.name} allows only {who.may}: use another one")
-    return Decision(Answer.FORBIDDEN, who, f"{needs}, and {who.holder} has {has}: ask an {max(right, Right.ADMIN)}")
+        return Decision(Ruling.FORBIDDEN, who, f"{needs}, and the token {who.name} allows only {who.may}: use another one")
+    return Decision(Ruling.FORBIDDEN, who, f"{needs}, and {who.holder} has {has}: ask an {max(right, Right.ADMIN)}")
 
 
 def warning(who: Who, today: date) -> str:
@@ -244,7 +244,7 @@ def warning(who: Who, today: date) -> str:
 
 def hidden(who: Who, repository: Name) -> Decision:
     """Also the answer for a repository that does not exist."""
-    return Decision(Answer.HIDDEN, who, f"no {repository} here, or {who.holder or who.name} may not read it")
+    return Decision(Ruling.HIDDEN, who, f"no {repository} here, or {who.holder or who.name} may not read it")
 
 
 def right_of(access: Snapshot, who: Who, on: Name) -> Right:

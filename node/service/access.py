@@ -18,7 +18,7 @@ import structlog
 
 from node.access import logins, operators, rules
 from node.access.records import REGISTER, Name
-from node.access.rules import CLUSTER, Answer, Credential, Decision, Right, Who
+from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who
 from node.access.snapshot import Snapshot
 from node.ports.errors import AccessRefused, NodeError
 from node.protocol.ids import RefName
@@ -86,22 +86,22 @@ class Access:
     async def require(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Who:
         """Who it is. Raises ``AccessRefused``."""
         decision = await self.decide(credential, right, on)
-        if decision.answer is not Answer.ALLOWED:
+        if decision.answer is not Ruling.ALLOWED:
             raise AccessRefused(decision)
         return decision.who
 
     async def decide(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Decision:
         """``rules.decide``, with records that are new enough for the answer."""
         if self.open:
-            return Decision(Answer.ALLOWED, EVERYBODY)
+            return Decision(Ruling.ALLOWED, EVERYBODY)
         if self.known or credential.operator or credential.flaw:
             decision = self.judge(credential, right, on)
-            final = decision.answer in (Answer.ALLOWED, Answer.UNKNOWN)
+            final = decision.answer in (Ruling.ALLOWED, Ruling.UNKNOWN)
             if final or credential.operator or credential.flaw or credential == Credential():
                 return decision
         if not await self.ask():
             reason = "this node cannot ask the others for access rights: try again, or ask another node"
-            return Decision(Answer.UNKNOWN, rules.ANONYMOUS, reason)
+            return Decision(Ruling.UNKNOWN, rules.ANONYMOUS, reason)
         return self.judge(credential, right, on)
 
     def judge(self, credential: Credential, right: Right, on: Name) -> Decision:

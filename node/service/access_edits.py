@@ -14,7 +14,7 @@ import structlog
 from node.access.edit import Changed, LoginTaken, TokenExists, check_issuers, edited, right_for, stamped, takes_cluster_admin
 from node.access.packs import packed
 from node.access.records import REGISTER, Name, check_name, encode, tag_of, tokens_of
-from node.access.rules import CLUSTER, Answer, Credential, Right, Who, client_of, right_of
+from node.access.rules import CLUSTER, Credential, Right, Ruling, Who, client_of, right_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable, RepositoryAbsent
@@ -207,6 +207,6 @@ class AccessEdits:
 
     def _judge(self, by: Credential, name: Name, right: Right = Right.ADMIN) -> Who:
         decision = self._access.judge(by, right, name)
-        if decision.answer is not Answer.ALLOWED:
+        if decision.answer is not Ruling.ALLOWED:
             raise AccessRefused(decision)
         return decision.who

@@ -6,7 +6,7 @@
 from collections.abc import Callable, Sequence
 
 from node.access.protect import refused
-from node.access.rules import CLUSTER, Answer, Decision, Who, client_of, right_of
+from node.access.rules import CLUSTER, Decision, Ruling, Who, client_of, right_of
 from node.ports.errors import AccessRefused
 from node.ports.objects import Quarantine
 from node.protocol.change import RefUpdate
@@ -69,7 +69,7 @@ class Protection:
         if found:
             if not await self._access.ask():
                 reason = "this node cannot ask the others what protects these refs: push again"
-                raise AccessRefused(Decision(Answer.UNKNOWN, who, reason))
+                raise AccessRefused(Decision(Ruling.UNKNOWN, who, reason))
             grounds = await self.grounds(name, who)
             found = await self._by_rules(name, who, updates, quarantine, look)
         left = [update for update in updates if update.ref not in found]

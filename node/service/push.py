@@ -17,7 +17,7 @@ from dataclasses import replace
 from functools import partial
 
 from node.access.records import REGISTER
-from node.access.rules import Answer, Credential, Decision, Right, Who
+from node.access.rules import Credential, Decision, Right, Ruling, Who
 from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused
 from node.ports.objects import Quarantine
 from node.ports.service import Command
@@ -86,7 +86,7 @@ class Pushes:
             who = await self._access.require(by, Right.WRITE, name.key)
             if judged and judged != [await self._protection.grounds(name, who)]:
                 reason = "what protects these refs has changed while the push waited: push again"
-                raise AccessRefused(Decision(Answer.FORBIDDEN, who, reason))
+                raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
             return who
 
         async def protect(updates: Sequence[RefUpdate], quarantine: Quarantine, look: SecondLook) -> Refusals:

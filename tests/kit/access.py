@@ -11,7 +11,7 @@ from datetime import date
 from typing import Any
 
 from node.access.records import Name, tag_of
-from node.access.rules import CLUSTER, Answer, Credential, Decision, Right, Who, decide
+from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who, decide
 from node.access.snapshot import Snapshot
 from node.access.tokens import sha256_of
 from node.ports.errors import AccessRefused
@@ -60,11 +60,11 @@ class FakeAccess:
 
     async def decide(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Decision:
         if self.open:
-            return Decision(Answer.ALLOWED, EVERYBODY)
+            return Decision(Ruling.ALLOWED, EVERYBODY)
         return decide(self.snapshot, credential, self.today, right, on)
 
     async def require(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Who:
         decision = await self.decide(credential, right, on)
-        if decision.answer is not Answer.ALLOWED:
+        if decision.answer is not Ruling.ALLOWED:
             raise AccessRefused(decision)
         return decision.who

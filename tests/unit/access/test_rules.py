@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.access.records import Name, check_name
-from node.access.rules import CLUSTER, Answer, Credential, Login, Right, decide, hidden, identify, right_of, roles_of
+from node.access.rules import CLUSTER, Credential, Login, Right, Ruling, decide, hidden, identify, right_of, roles_of
 from node.access.snapshot import Snapshot
 from node.protocol.ids import NodeId, RepoId
 from tests.kit.access import TODAY, access, group, shows, tokens, user
@@ -32,7 +32,7 @@ WORLD = access(
 )
 
 
-def asked(who: Credential | str, right: Right, on: str, world: Snapshot = WORLD) -> Answer:
+def asked(who: Credential | str, right: Right, on: str, world: Snapshot = WORLD) -> Ruling:
     name: Name = CLUSTER if on == CLUSTER else check_name(on)
     return decide(world, who if isinstance(who, Credential) else shows(who), TODAY, right, name).answer
 
@@ -56,7 +56,7 @@ def asked(who: Credential | str, right: Right, on: str, world: Snapshot = WORLD)
 )
 def test_what_each_client_may_do(who: Credential | str, private: Right, public: Right, group: Right, cluster: Right) -> None:
     for on, highest in (("acme/web", private), ("acme/site", public), ("acme", group), (CLUSTER, cluster)):
-        allowed = [right for right in Right if asked(who, right, on) is Answer.ALLOWED]
+        allowed = [right for right in Right if asked(who, right, on) is Ruling.ALLOWED]
         assert allowed == [right for right in Right if right <= highest], on
 
 
@@ -103,9 +103,9 @@ def test_a_repository_that_does_not_exist_is_answered_like_a_hidden_one() -> Non
 
 
 def test_an_archived_repository_can_be_read_and_opened_again() -> None:
-    assert asked("bob-all", Right.READ, "acme/old") is Answer.ALLOWED
-    assert asked("bob-all", Right.WRITE, "acme/old") is Answer.FORBIDDEN
-    assert asked("bob-all", Right.ADMIN, "acme/old") is Answer.ALLOWED
+    assert asked("bob-all", Right.READ, "acme/old") is Ruling.ALLOWED
+    assert asked("bob-all", Right.WRITE, "acme/old") is Ruling.FORBIDDEN
+    assert asked("bob-all", Right.ADMIN, "acme/old") is Ruling.ALLOWED
 
 
 def test_history_has_the_name_of_the_token() -> None:
@@ -116,18 +116,18 @@ def test_history_has_the_name_of_the_token() -> None:
 def test_a_token_works_until_its_last_day_ends() -> None:
     token = {"sha256": shows("old").sha256, "ends": TODAY.isoformat()}
     world = access({"bob": {"kind": "user", "tokens": {"old": token}}})
-    assert decide(world, shows("old"), TODAY, Right.ADMIN, check_name("bob")).answer is Answer.FORBIDDEN
+    assert decide(world, shows("old"), TODAY, Right.ADMIN, check_name("bob")).answer is Ruling.FORBIDDEN
     assert identify(world, shows("old"), TODAY).ends == TODAY
     late = decide(world, shows("old"), TODAY + timedelta(days=1), Right.READ, check_name("bob/x"))
-    assert (late.answer, late.reason) == (Answer.UNIDENTIFIED, "the token bob/old ended on 2027-06-01: use another one")
+    assert (late.answer, late.reason) == (Ruling.UNIDENTIFIED, "the token bob/old ended on 2027-06-01: use another one")
 
 
 def test_a_disabled_account_can_do_nothing_and_its_repositories_tokens_go_on() -> None:
     world = access({"bob": user("bob", disabled=True), "bob/x": {"public": True, "tokens": tokens("bob/x", "write")}})
     decision = decide(world, shows("bob-all"), TODAY, Right.FETCH, check_name("bob/x"))
-    assert decision.answer is Answer.UNIDENTIFIED
+    assert decision.answer is Ruling.UNIDENTIFIED
     assert decision.reason == "the account bob is disabled: ask an admin of the cluster"
-    assert asked("bob/x-write", Right.WRITE, "bob/x", world) is Answer.ALLOWED
+    assert asked("bob/x-write", Right.WRITE, "bob/x", world) is Ruling.ALLOWED
 
 
 def test_repo_access_lists_who_may_what_and_why() -> None:
@@ -212,10 +212,10 @@ def signed(issuer: str, subject: str, **claims: str) -> Credential:
 def test_a_linked_login_is_the_account() -> None:
     bob = signed("corp", "00u1")
     assert identify(LOGINS, bob, TODAY).name == "bob/corp"
-    assert asked(bob, Right.ADMIN, "bob", LOGINS) is Answer.ALLOWED
+    assert asked(bob, Right.ADMIN, "bob", LOGINS) is Ruling.ALLOWED
     assert identify(LOGINS, bob, TODAY, RepoId("eve/trap")).holder == "bob", "no repository takes it over"
     for stranger in (signed("github", "00u1"), signed("corp", "00u2"), signed("corp", "bob")):
-        assert asked(stranger, Right.FETCH, "bob/x", LOGINS) is Answer.UNIDENTIFIED
+        assert asked(stranger, Right.FETCH, "bob/x", LOGINS) is Ruling.UNIDENTIFIED
 
 
 def test_an_unlinked_login_shows_what_an_admin_has_to_type() -> None:
@@ -228,11 +228,11 @@ def test_a_job_may_use_what_names_it_and_all_its_claims() -> None:
     said = {"repository_id": "456", "event_name": "push", "ref": "refs/heads/main"}
     job = signed("github", SUBJECT, **said)
     for on, highest in (("acme/web", Right.WRITE), ("acme/docs", Right.READ), ("acme/api", Right.NONE)):
-        allowed = [right for right in Right if asked(job, right, on, LOGINS) is Answer.ALLOWED]
+        allowed = [right for right in Right if asked(job, right, on, LOGINS) is Ruling.ALLOWED]
         assert allowed == [right for right in Right if right <= highest], on
     assert identify(LOGINS, job, TODAY, RepoId("acme/web")).name == "acme/web/deploy"
     for other in ({**said, "repository_id": "457"}, {"repository_id": "456"}, {}):
-        assert asked(signed("github", SUBJECT, **other), Right.FETCH, "acme/web", LOGINS) is Answer.UNIDENTIFIED
-    assert asked(signed("github", f"{SUBJECT}x", **said), Right.FETCH, "acme/web", LOGINS) is Answer.UNIDENTIFIED
-    assert asked(signed("corp", SUBJECT, **said), Right.FETCH, "acme/web", LOGINS) is Answer.UNIDENTIFIED
+        assert asked(signed("github", SUBJECT, **other), Right.FETCH, "acme/web", LOGINS) is Ruling.UNIDENTIFIED
+    assert asked(signed("github", f"{SUBJECT}x", **said), Right.FETCH, "acme/web", LOGINS) is Ruling.UNIDENTIFIED
+    assert asked(signed("corp", SUBJECT, **said), Right.FETCH, "acme/web", LOGINS) is Ruling.UNIDENTIFIED
     assert ("deploy", Right.WRITE, "CI job, by github") in roles_of(LOGINS, RepoId("acme/web"), TODAY)

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 
 from node.access.records import KEYS_TAG, tag_of
-from node.access.rules import CLUSTER, Answer, Right, decide
+from node.access.rules import CLUSTER, Right, Ruling, decide
 from node.access.snapshot import Snapshot
 from node.protocol.ids import OwnerId, RefName, RepoId
 from tests.kit.access import TODAY, access, group, shows, tokens, user
@@ -51,20 +51,20 @@ def test_a_node_that_cannot_read_a_record_never_says_no_to_a_token(tag: str) -> 
     world = access(WORLD).updated({RefName(tag): b'{"kind":"user","from":"a newer version"}'})
     assert list(world.unreadable) == [tag]
     for secret in ("wrong", "bob-read"):
-        assert decide(world, shows(secret), TODAY, Right.ADMIN, OwnerId("acme")).answer is Answer.UNKNOWN
-    assert decide(world, shows("bob-write"), TODAY, Right.WRITE, RepoId("acme/web")).answer is Answer.ALLOWED
+        assert decide(world, shows(secret), TODAY, Right.ADMIN, OwnerId("acme")).answer is Ruling.UNKNOWN
+    assert decide(world, shows("bob-write"), TODAY, Right.WRITE, RepoId("acme/web")).answer is Ruling.ALLOWED
     assert access(WORLD) == world.updated({RefName(tag): None} | blobs({"eve": user("eve")}))
 
 
 def test_an_unreadable_record_closes_what_it_describes() -> None:
     world = access(WORLD).updated({tag_of("acme/web"): b"{", tag_of("bob"): b""})
     for secret, right, answer in (
-        ("ada-all", Right.READ, Answer.ALLOWED),
-        ("ada-all", Right.WRITE, Answer.UNKNOWN),
-        ("ada-all", Right.ADMIN, Answer.ALLOWED),
-        ("acme/web-write", Right.READ, Answer.UNKNOWN),
-        ("eve-all", Right.FETCH, Answer.UNKNOWN),
-        ("bob-all", Right.FETCH, Answer.UNKNOWN),
+        ("ada-all", Right.READ, Ruling.ALLOWED),
+        ("ada-all", Right.WRITE, Ruling.UNKNOWN),
+        ("ada-all", Right.ADMIN, Ruling.ALLOWED),
+        ("acme/web-write", Right.READ, Ruling.UNKNOWN),
+        ("eve-all", Right.FETCH, Ruling.UNKNOWN),
+        ("bob-all", Right.FETCH, Ruling.UNKNOWN),
     ):
         assert decide(world, shows(secret), TODAY, right, RepoId("acme/web")).answer is answer, (secret, right)
-    assert decide(world, shows("ada-all"), TODAY, Right.ADMIN, CLUSTER).answer is Answer.ALLOWED
+    assert decide(world, shows("ada-all"), TODAY, Right.ADMIN, CLUSTER).answer is Ruling.ALLOWED

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from node.access.edit import edited
 from node.access.records import RecordRefused, check_name, encode, tag_of
-from node.access.rules import CLUSTER, Answer, Right, decide, identify, right_of
+from node.access.rules import CLUSTER, Right, Ruling, decide, identify, right_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import Token, added, sha256_of
 from node.protocol.ids import OwnerId, RepoId
@@ -37,8 +37,8 @@ def test_only_a_secret_is_a_password() -> None:
     world = access(records)
     shown = {"", "operator/node-1", "anonymous", CLUSTER, key, sha256_of(key), *records}
     for word in shown.union(json.dumps(records).split('"')):
-        assert decide(world, shows(word), TODAY, Right.FETCH, RepoId("ada/web")).answer is Answer.UNIDENTIFIED, word
-    assert decide(world, shows("ada-all"), TODAY, Right.ADMIN).answer is Answer.ALLOWED
+        assert decide(world, shows(word), TODAY, Right.FETCH, RepoId("ada/web")).answer is Ruling.UNIDENTIFIED, word
+    assert decide(world, shows("ada-all"), TODAY, Right.ADMIN).answer is Ruling.ALLOWED
 
 
 def test_nothing_new_inherits_old_rights() -> None:
@@ -51,15 +51,15 @@ def test_nothing_new_inherits_old_rights() -> None:
         }
     )
     # The repository is deleted, its record is still there: bob cannot create it anew.
-    assert decide(world, shows("bob-all"), TODAY, Right.ADMIN, OwnerId("acme")).answer is Answer.FORBIDDEN
+    assert decide(world, shows("bob-all"), TODAY, Right.ADMIN, OwnerId("acme")).answer is Ruling.FORBIDDEN
     # Whoever creates it removes the record first.
     new = after(world, {"acme/web": None})
     for secret in ("bob-all", "acme/web-write"):
-        assert decide(new, shows(secret), TODAY, Right.FETCH, RepoId("acme/web")).answer is not Answer.ALLOWED
+        assert decide(new, shows(secret), TODAY, Right.FETCH, RepoId("acme/web")).answer is not Ruling.ALLOWED
     # A grant to bob stays, and his name is never given to somebody else.
     gone = after(world, {"bob": None})
     assert gone.repository("acme/web").grants == {"bob": "admin"}
-    assert decide(gone, shows("bob-all"), TODAY, Right.FETCH, RepoId("acme/web")).answer is Answer.UNIDENTIFIED
+    assert decide(gone, shows("bob-all"), TODAY, Right.FETCH, RepoId("acme/web")).answer is Ruling.UNIDENTIFIED
     for kind in ("user", "group"):
         with pytest.raises(RecordRefused, match="never used again"):
             after(gone, {"bob": {"kind": kind}})
@@ -74,7 +74,7 @@ def test_nothing_new_inherits_old_rights() -> None:
 def test_no_token_creates_a_stronger_one(world: World, maker: str, holder: str, may: str) -> None:
     """Whoever may create a token for ``holder`` could do before all that it allows."""
     before = access(world)
-    if decide(before, shows(maker), TODAY, Right.ADMIN, check_name(holder)).answer is not Answer.ALLOWED:
+    if decide(before, shows(maker), TODAY, Right.ADMIN, check_name(holder)).answer is not Ruling.ALLOWED:
         return
     patch = added("new", Token(sha256_of("new"), may), None, TODAY)  # type: ignore[arg-type]
     try:
@@ -90,10 +90,10 @@ def test_no_token_creates_a_stronger_one(world: World, maker: str, holder: str, 
 def test_everything_is_closed_by_default(world: World, on: str, right: Right) -> None:
     """Without records a client has no right, and on what has no record only the owner and admins have one."""
     name = check_name(on)
-    assert decide(access(world), shows("a guess"), TODAY, right, name).answer is Answer.UNIDENTIFIED
-    assert decide(Snapshot(), shows("ada-all"), TODAY, right, name).answer is Answer.UNIDENTIFIED
+    assert decide(access(world), shows("a guess"), TODAY, right, name).answer is Ruling.UNIDENTIFIED
+    assert decide(Snapshot(), shows("ada-all"), TODAY, right, name).answer is Ruling.UNIDENTIFIED
     owners = access({owner: record for owner, record in world.items() if "/" not in owner and not record.get("admin")})
     for account in ACCOUNTS:
-        if decide(owners, shows(f"{account}-all"), TODAY, right, name).answer is Answer.ALLOWED:
+        if decide(owners, shows(f"{account}-all"), TODAY, right, name).answer is Ruling.ALLOWED:
             owner = on.split("/")[0]
             assert account == owner or account in world[owner]["members"]

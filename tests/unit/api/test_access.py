@@ -21,7 +21,7 @@ from api.git.pkt import FLUSH_PKT, pkt
 from api.git.smart_http import SmartHttp
 from node.access.log import RecordChange
 from node.access.records import check_name
-from node.access.rules import ANONYMOUS, Answer, Credential, Decision
+from node.access.rules import ANONYMOUS, Credential, Decision, Ruling
 from node.peers.partition import Isolation
 from node.protocol.names import RepositoryName
 from tests.kit.access import FakeAccess, access, group, tokens, user
@@ -381,7 +381,7 @@ async def test_a_transaction_is_not_called_unknown_by_a_node_that_cannot_say(
     service: FakeService, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def unsure(*_: Any) -> Decision:
-        return Decision(Answer.UNKNOWN, ANONYMOUS, "this node cannot ask the others")
+        return Decision(Ruling.UNKNOWN, ANONYMOUS, "this node cannot ask the others")
 
     app = app_of(service, tmp_path)
     outcome = await service.create(RepositoryName("acme", "new"), by=Credential(), head=None, key=None)

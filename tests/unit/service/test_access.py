@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 
 from node.access import operators
 from node.access.records import REGISTER, RecordRefused, User
-from node.access.rules import CLUSTER, Answer, Credential, Right
+from node.access.rules import CLUSTER, Credential, Right, Ruling
 from node.config import Issuer
 from node.ports.errors import AccessRefused, Busy, RepositoryAbsent
 from node.ports.service import Command, Consistency, TokenWish
@@ -41,7 +41,7 @@ async def edit(cluster: Cluster, patch: dict[str, Any], node: Any = A, by: Crede
     assert outcome is None or outcome.kind is OutcomeKind.COMMITTED, outcome
 
 
-async def answer(cluster: Cluster, node: Any, secret: str, right: Right = Right.READ, on: Any = NAME.key) -> Answer:
+async def answer(cluster: Cluster, node: Any, secret: str, right: Right = Right.READ, on: Any = NAME.key) -> Ruling:
     decision = await cluster[node].service.access.decide(Credential.of(secret), right, on)
     return decision.answer  # type: ignore[no-any-return]
 
@@ -49,15 +49,15 @@ async def answer(cluster: Cluster, node: Any, secret: str, right: Right = Right.
 @simulated
 async def test_a_right_counts_at_once_on_every_node_and_is_gone_in_a_moment() -> None:
     async with closed() as cluster:
-        assert await answer(cluster, A, "ada-all") is Answer.UNIDENTIFIED
+        assert await answer(cluster, A, "ada-all") is Ruling.UNIDENTIFIED
         await edit(cluster, ADA)
         for node in (B, C):
-            assert await answer(cluster, node, "ada-all", Right.ADMIN, CLUSTER) is Answer.ALLOWED
+            assert await answer(cluster, node, "ada-all", Right.ADMIN, CLUSTER) is Ruling.ALLOWED
         await edit(cluster, {"ada": {"tokens": {"all": None}}}, B)
         await asyncio.sleep(0.02)
         for node in (A, B, C):
-            assert await answer(cluster, node, "ada-all") is Answer.UNIDENTIFIED
-            assert await answer(cluster, node, "ada-read") is Answer.ALLOWED
+            assert await answer(cluster, node, "ada-all") is Ruling.UNIDENTIFIED
+            assert await answer(cluster, node, "ada-read") is Ruling.ALLOWED
 
 
 @simulated
@@ -65,19 +65,19 @@ async def test_a_node_that_is_cut_off_serves_for_ten_seconds_and_then_does_not_k
     """It never says no: git would forget the password."""
     async with closed() as cluster:
         await edit(cluster, ADA)
-        assert await answer(cluster, C, "ada-read") is Answer.ALLOWED
+        assert await answer(cluster, C, "ada-read") is Ruling.ALLOWED
         cluster.network.cut |= {frozenset((A, C)), frozenset((B, C))}
         await edit(cluster, {"ada": {"disabled": True}})
-        assert await answer(cluster, C, "ada-read") is Answer.ALLOWED
-        assert await answer(cluster, C, "eve-read") is Answer.UNKNOWN
+        assert await answer(cluster, C, "ada-read") is Ruling.ALLOWED
+        assert await answer(cluster, C, "eve-read") is Ruling.UNKNOWN
         await asyncio.sleep(10.1)
         for secret in ("ada-read", "eve-read", ""):
-            assert await answer(cluster, C, secret) is Answer.UNKNOWN
+            assert await answer(cluster, C, secret) is Ruling.UNKNOWN
         decision = await cluster[C].service.access.decide(OPERATOR, Right.READ, NAME.key)
-        assert decision.answer is Answer.ALLOWED, "operators need no majority"
+        assert decision.answer is Ruling.ALLOWED, "operators need no majority"
         cluster.network.cut.clear()
         await asyncio.sleep(2 * FOLLOW_S)
-        assert await answer(cluster, C, "ada-read") is Answer.UNIDENTIFIED
+        assert await answer(cluster, C, "ada-read") is Ruling.UNIDENTIFIED
 
 
 @simulated
@@ -86,7 +86,7 @@ async def test_a_process_that_was_frozen_serves_nobody_by_old_rights() -> None:
         await edit(cluster, ADA)
         cluster.network.down |= {B, C}
         asyncio.get_running_loop().jump(60)  # type: ignore[attr-defined]
-        assert await answer(cluster, A, "ada-read") is Answer.UNKNOWN
+        assert await answer(cluster, A, "ada-read") is Ruling.UNKNOWN
 
 
 @simulated
@@ -134,7 +134,7 @@ async def test_only_admins_change_rights_and_a_record_needs_its_repository() -> 
             await edit(cluster, {"bob/web": {"public": True}}, by=Credential.of("bob-all"))
         await edit(cluster, {"bob": {"tokens": {"all": None}}}, by=Credential.of("bob-all"))
         await asyncio.sleep(0.02)
-        assert await answer(cluster, A, "bob-all") is Answer.UNIDENTIFIED
+        assert await answer(cluster, A, "bob-all") is Ruling.UNIDENTIFIED
 
 
 @simulated
@@ -144,7 +144,7 @@ async def test_somebody_is_locked_out_with_two_disks_full_and_one_node_dead() ->
         await cluster[C].crash()
         cluster[A].store.free = cluster[B].store.free = 1024
         await edit(cluster, {"ada": {"disabled": True}})
-        assert await answer(cluster, B, "ada-read") is Answer.UNIDENTIFIED
+        assert await answer(cluster, B, "ada-read") is Ruling.UNIDENTIFIED
         register = await cluster[A].service.read(REGISTER, Consistency.LINEARIZABLE)
         assert register.voters == VoterSet.of((A, B, C))
 
@@ -163,11 +163,11 @@ async def test_one_clock_that_jumps_by_a_year_ends_no_token() -> None:
         await edit(cluster, {"ada": ada})
         made = operators.secret("gitquorum", B, cluster[B].clock.wall_ms() // 1000, cluster.signers[B].sign)
         cluster[A].clock.ahead_ms = YEAR_MS
-        assert await answer(cluster, A, "ada-read", on=OwnerId("ada")) is Answer.ALLOWED
+        assert await answer(cluster, A, "ada-read", on=OwnerId("ada")) is Ruling.ALLOWED
         assert (await access.credential(made)).operator == B
         cluster[B].clock.ahead_ms = YEAR_MS
         await asyncio.sleep(2)
-        assert await answer(cluster, A, "ada-read", on=OwnerId("ada")) is Answer.UNIDENTIFIED
+        assert await answer(cluster, A, "ada-read", on=OwnerId("ada")) is Ruling.UNIDENTIFIED
 
 
 @simulated
@@ -185,7 +185,7 @@ async def test_a_node_believes_only_the_issuers_in_its_configuration() -> None:
         access = cluster[A].service.access
         stranger = await access.credential(jwt.encode({"iss": "https://login.example.org"}, "x" * 32))
         assert "not in this node's configuration" in stranger.flaw
-        assert (await access.decide(stranger, Right.FETCH, NAME.key)).answer is Answer.UNIDENTIFIED
+        assert (await access.decide(stranger, Right.FETCH, NAME.key)).answer is Ruling.UNIDENTIFIED
 
 
 @simulated
@@ -242,7 +242,7 @@ async def test_a_new_repository_inherits_nothing_whoever_tries() -> None:
         busy = asyncio.create_task(keep_busy())
         assert (await make(cluster, "ada/web", "ada-all")).kind is OutcomeKind.COMMITTED
         await busy
-        assert await answer(cluster, A, "eve-all", on=named("ada/web").key) is Answer.HIDDEN
+        assert await answer(cluster, A, "eve-all", on=named("ada/web").key) is Ruling.HIDDEN
 
 
 @simulated
@@ -305,7 +305,7 @@ async def test_what_is_created_while_it_is_deleted_inherits_nothing() -> None:
             assert (await deleting).kind is OutcomeKind.COMMITTED
             outcomes.add(made.kind)
             await asyncio.sleep(3)
-            assert await answer(cluster, B, "eve-all", on=named("ada/web").key) is not Answer.ALLOWED or (
+            assert await answer(cluster, B, "eve-all", on=named("ada/web").key) is not Ruling.ALLOWED or (
                 made.kind is not OutcomeKind.COMMITTED
             )
     assert outcomes == {OutcomeKind.COMMITTED, OutcomeKind.REJECTED}
@@ -341,8 +341,8 @@ async def test_a_node_whose_copy_of_the_rights_is_set_aside_goes_on_and_says_so_
         with capture_logs() as logs:
             (await cluster[A].replica(REGISTER)).alarm("it is wrong", set_aside=True)
             await asyncio.sleep(60)
-        assert await answer(cluster, A, "ada-read") is Answer.UNKNOWN
-        assert await answer(cluster, B, "ada-read") is Answer.ALLOWED
+        assert await answer(cluster, A, "ada-read") is Ruling.UNKNOWN
+        assert await answer(cluster, B, "ada-read") is Ruling.ALLOWED
         assert sorted(line["event"] for line in logs) == ["access rights not followed", "access rights not known", "alarm"]
 
 
@@ -392,7 +392,7 @@ async def test_a_deleted_repository_takes_its_tokens_along() -> None:
         await edit(cluster, {"ada/web": {"tokens": tokens("ada/web", "read"), "grants": {"bob": "admin"}}})
         await cluster[A].service.delete(named("ada/Web"), by=Credential.of("bob-all"), key=None)
         await asyncio.sleep(0.02)
-        assert await answer(cluster, B, "ada/web-read", on="ada/web") is Answer.UNIDENTIFIED
+        assert await answer(cluster, B, "ada/web-read", on="ada/web") is Ruling.UNIDENTIFIED
 
 
 @simulated
@@ -424,7 +424,7 @@ async def test_a_weak_token_revokes_itself_and_does_nothing_else() -> None:
                 await edit(cluster, more, by=weak)
         await edit(cluster, {"ada": {"tokens": itself}}, by=weak)
         await asyncio.sleep(0.02)
-        assert await answer(cluster, B, "ada-read") is Answer.UNIDENTIFIED
+        assert await answer(cluster, B, "ada-read") is Ruling.UNIDENTIFIED
 
 
 @simulated
@@ -461,6 +461,6 @@ async def test_private_and_absent_are_refused_after_the_same_time() -> None:
             await edit(cluster, {"ada/secret": {"about": "plans"}})
             await cluster[A].service.access.ask()
             asked_at = cluster[A].clock.now()
-            assert await answer(cluster, A, "bob-all", on=name) is Answer.HIDDEN
+            assert await answer(cluster, A, "bob-all", on=name) is Ruling.HIDDEN
             took_s.append(cluster[A].clock.now() - asked_at)
     assert took_s[0] == pytest.approx(took_s[1], abs=1e-4)

@@ -11,7 +11,7 @@ import pytest_asyncio
 from aiohttp import web
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from node.access.rules import Answer, Credential, Right, decide
+from node.access.rules import Credential, Right, Ruling, decide
 from node.config import Issuer
 from node.protocol.ids import OwnerId
 from node.service.issuers import AGAIN_S, KEPT_S, REFRESH_S, Issuers
@@ -48,7 +48,7 @@ class Node:
     async def shown(self, secret: str) -> Credential:
         return await self._issuers.credential(secret, NOW_S)
 
-    async def answer(self, secret: str) -> Answer:
+    async def answer(self, secret: str) -> Ruling:
         """Whether this is bob."""
         return decide(WORLD, await self.shown(secret), TODAY, Right.ADMIN, OwnerId("bob")).answer
 
@@ -109,13 +109,13 @@ async def test_jwt_attacks(node: Node, attack: str) -> None:
     made, words = ATTACKS[attack]
     secret = made(node.corp)
     assert words in (await node.shown(secret)).flaw
-    assert await node.answer(secret) is Answer.UNIDENTIFIED
-    assert await node.answer(node.corp.signs()) is Answer.ALLOWED, "the attack has to be what is refused"
+    assert await node.answer(secret) is Ruling.UNIDENTIFIED
+    assert await node.answer(node.corp.signs()) is Ruling.ALLOWED, "the attack has to be what is refused"
 
 
 @pytest.mark.parametrize("subject", ["00U1", "00u1 ", "00u", "00u11", "bob", "corp"])
 async def test_a_similar_subject_is_a_stranger(node: Node, subject: str) -> None:
-    assert await node.answer(node.corp.signs(sub=subject)) is Answer.UNIDENTIFIED
+    assert await node.answer(node.corp.signs(sub=subject)) is Ruling.UNIDENTIFIED
 
 
 ANSWERS: dict[str, Callable[[FakeIssuer], web.Response]] = {
@@ -132,51 +132,51 @@ ANSWERS: dict[str, Callable[[FakeIssuer], web.Response]] = {
 async def test_without_keys_a_node_does_not_know(node: Node, answer: str) -> None:
     """It never says no: git would forget the login."""
     node.corp.answer = ANSWERS[answer](node.corp)
-    assert await node.answer(node.corp.signs()) is Answer.UNKNOWN
+    assert await node.answer(node.corp.signs()) is Ruling.UNKNOWN
     node.corp.answer = None
-    assert await node.answer(node.corp.signs()) is Answer.UNKNOWN, "the issuer is not asked again at once"
+    assert await node.answer(node.corp.signs()) is Ruling.UNKNOWN, "the issuer is not asked again at once"
     node.clock.at += AGAIN_S
-    assert await node.answer(node.corp.signs()) is Answer.ALLOWED
+    assert await node.answer(node.corp.signs()) is Ruling.ALLOWED
     assert node.corp.asked == 2
 
 
 async def test_keys_never_come_over_an_open_line(node: Node) -> None:
     node.corp.named = "http://192.0.2.1/keys"
-    assert await node.answer(node.corp.signs()) is Answer.UNKNOWN
+    assert await node.answer(node.corp.signs()) is Ruling.UNKNOWN
 
 
 async def test_a_key_that_nobody_knows_costs_one_question_a_minute(node: Node) -> None:
     new = other_key()
     guess = node.corp.signs(key=new, key_id="second", algorithm="ES256")
-    assert await node.answer(guess) is Answer.UNIDENTIFIED
+    assert await node.answer(guess) is Ruling.UNIDENTIFIED
     node.corp.keys.append(jwk(new, "second"))
     node.clock.at += 1
-    assert [await node.answer(guess) for _ in range(3)] == [Answer.UNKNOWN] * 3, "the issuer may have it by now"
-    assert await node.answer(node.corp.signs()) is Answer.ALLOWED
+    assert [await node.answer(guess) for _ in range(3)] == [Ruling.UNKNOWN] * 3, "the issuer may have it by now"
+    assert await node.answer(node.corp.signs()) is Ruling.ALLOWED
     assert node.corp.asked == 1
     node.clock.at += AGAIN_S
-    assert await node.answer(guess) is Answer.ALLOWED
+    assert await node.answer(guess) is Ruling.ALLOWED
     assert node.corp.asked == 2
 
 
 async def test_a_withdrawn_key_counts_for_ten_minutes_and_without_an_answer_for_a_day(node: Node) -> None:
     secret = node.corp.signs()
-    assert await node.answer(secret) is Answer.ALLOWED
+    assert await node.answer(secret) is Ruling.ALLOWED
     node.corp.answer = web.Response(status=503)
     node.clock.at = KEPT_S
-    assert await node.answer(secret) is Answer.ALLOWED
+    assert await node.answer(secret) is Ruling.ALLOWED
     node.clock.at = KEPT_S + AGAIN_S
-    assert await node.answer(secret) is Answer.UNKNOWN
+    assert await node.answer(secret) is Ruling.UNKNOWN
     node.corp.answer = None
     node.clock.at += AGAIN_S
-    assert await node.answer(secret) is Answer.ALLOWED
+    assert await node.answer(secret) is Ruling.ALLOWED
     node.corp.keys = [jwk(other_key(), "second")]
     node.clock.at += REFRESH_S + 1
-    assert await node.answer(secret) is Answer.UNIDENTIFIED
+    assert await node.answer(secret) is Ruling.UNIDENTIFIED
 
 
 async def test_keys_that_a_node_cannot_use_do_not_hide_the_others(node: Node) -> None:
     strange: list[dict[str, Any]] = [{}, {"kty": "new"}, {"kty": ["RSA"]}, {"kty": "EC", "x": 1}, jwk(KEY, "first", alg="none")]
     secret = {"kty": "oct", "k": "c2VjcmV0", "kid": "first"}
     node.corp.keys = [*strange, *node.corp.keys, secret, jwk(KEY, "first", use="enc", alg="PS256")]
-    assert await node.answer(node.corp.signs()) is Answer.ALLOWED
+    assert await node.answer(node.corp.signs()) is Ruling.ALLOWED
