@@ -159,7 +159,7 @@ async def sees_all(access: Access, credential: Credential) -> bool:
 
 
 def is_admin(access: Access, request: Request) -> bool:
-    """Whether somebody whom the door has let in is an admin of the cluster too."""
+    """Whether somebody whom the door has let in is a cluster admin too."""
     return right_of(access.snapshot, request.state.who, CLUSTER) >= Right.ADMIN
 
 

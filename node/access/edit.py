@@ -83,7 +83,7 @@ def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
 
 
 def stamped(access: Snapshot, changed: Changed, by: str, *, cluster_admin: bool = False) -> Changed:
-    """With who let in each new or changed CI job. Only an admin of the cluster may name somebody else, as an import does."""
+    """With who let in each new or changed CI job. Only a cluster admin may name somebody else, as an import does."""
     for name, after in list(changed.items()):
         if isinstance(after, Repository) and after.jobs:
             before = access.repository(name).jobs

@@ -61,7 +61,7 @@ def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str
     if holder == CLUSTER:
         yield Right.OPERATOR, "operator"
     if user and user.admin:
-        yield Right.ADMIN, "admin of the cluster"
+        yield Right.ADMIN, "cluster admin"
     if holder in (owner, on):
         yield Right.ADMIN, "owner"
     if role := access.members(owner).get(holder):
@@ -162,7 +162,7 @@ def identify(access: Snapshot, credential: Credential, today: date, on: Name = C
 
 def _disabled(access: Snapshot, holder: str) -> str:
     user = access.user(holder)
-    return f"the account {holder} is disabled: ask an admin of the cluster" if user and user.disabled else ""
+    return f"the account {holder} is disabled: ask a cluster admin" if user and user.disabled else ""
 
 
 def _signed_in(access: Snapshot, login: Login, on: Name) -> Who:
@@ -266,7 +266,7 @@ def roles_of(access: Snapshot, repository: RepoId, today: date) -> Iterator[tupl
             yield name, *max(rights(access, name, repository), key=lambda found: found[0])
     for name, token in settings.tokens.items():
         if not token.ended(today):
-            yield name, RIGHTS[token.may], "token of this repository"
+            yield name, RIGHTS[token.may], "repository token"
     for name, job in settings.jobs.items():
         yield name, RIGHTS[job.may], f"CI job, by {job.issuer}"
     if settings.public:

@@ -1,6 +1,6 @@
 """A node as the command sees it where access rights matter: the product's own rules for edits, behind a small HTTP server.
 
-It believes everybody to be an admin of the cluster, but tells each token's owner by ``/whoami``.
+It believes everybody to be a cluster admin, but tells each token's owner by ``/whoami``.
 """
 
 import json

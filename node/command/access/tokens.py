@@ -154,7 +154,7 @@ def operator(secret: str, output: Output) -> None:
 
 
 def _only_admins(answer: NodeAnswer) -> CommandError:
-    return CommandError("only an admin of the cluster can do this") if answer.ok else refuse(answer, "nothing was done")
+    return CommandError("only a cluster admin can do this") if answer.ok else refuse(answer, "nothing was done")
 
 
 def _held(url: str, holder: Holder, name: str) -> Record:

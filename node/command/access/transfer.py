@@ -154,9 +154,7 @@ def _check_admin(url: str) -> None:
     if not answer.ok:
         raise refuse(answer, "access records cannot be read")
     if not answer.body.get("cluster_admin"):
-        raise CommandError(
-            f"{answer.body.get('name', 'anonymous')} does not see all records: only an admin of the cluster does"
-        )
+        raise CommandError(f"{answer.body.get('name', 'anonymous')} does not see all records: only a cluster admin does")
 
 
 def _leaves(name: str, patch: Any, path: str = "") -> Iterator[tuple[str, Any]]:

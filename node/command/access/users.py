@@ -28,7 +28,7 @@ def add(url: str, name: str, output: Output, *, admin: bool) -> dict[str, Any]:
         f"{account} can use git now. Git will ask for",
         f"  Username: {account}",
         f"  Password: {token['token']}      shown once; {tokens.end_of(token)}",
-        *([f"{account} is an admin of the cluster"] if admin else []),
+        *([f"{account} is a cluster admin"] if admin else []),
         *([f"these repositories are {account}'s now: {', '.join(older)}"] if older else []),
     ]
     result = {"account": account, "admin": admin, **token, "repositories": older}
@@ -56,7 +56,7 @@ def edit(url: str, name: str, output: Output, *, admin: bool) -> dict[str, Any]:
 
 
 def show_list(url: str, output: Output) -> list[dict[str, Any]]:
-    """Accounts that the caller may edit: everybody's for an admin of the cluster, else one's own."""
+    """Accounts that the caller may edit: everybody's for a cluster admin, else one's own."""
     everything = records(url)
     groups = {name: record["members"] for name, record in everything.items() if "members" in record}
     found = [

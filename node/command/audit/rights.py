@@ -42,7 +42,7 @@ class Rights:
         for name, record in records.items():
             if isinstance(record, User | Group):
                 user = record if isinstance(record, User) else User()
-                state = "locked out" if user.disabled else "admin of the cluster" if user.admin else ""
+                state = "locked out" if user.disabled else "cluster admin" if user.admin else ""
                 kind = "user" if record is user else "group"
                 yield {"account": name, "kind": kind, "state": state, "rights": given.get(name, [])}
         if EVERYBODY in given:

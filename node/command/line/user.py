@@ -16,7 +16,7 @@ Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NA
 def add(
     context: typer.Context,
     name: Account,
-    admin: Annotated[bool, typer.Option("--admin", help="An admin of the cluster, who may do everything.")] = False,
+    admin: Annotated[bool, typer.Option("--admin", help="A cluster admin, who may do everything.")] = False,
     node: At = None,
     as_json: Json = False,
 ) -> None:
@@ -38,11 +38,11 @@ def list_(context: typer.Context, node: At = None, as_json: Json = False) -> Non
 def edit(
     context: typer.Context,
     name: Account,
-    admin: Annotated[bool, typer.Option("--admin/--no-admin", help="Whether this is an admin of the cluster.")],
+    admin: Annotated[bool, typer.Option("--admin/--no-admin", help="Whether this is a cluster admin.")],
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Make somebody an admin of the cluster, or end that."""
+    """Make somebody a cluster admin, or end that."""
     from node.command.access import users
 
     users.edit(url_of(context, node), name, Output(as_json), admin=admin)

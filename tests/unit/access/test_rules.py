@@ -126,7 +126,7 @@ def test_a_disabled_account_can_do_nothing_and_its_repositories_tokens_go_on() -
     world = access({"bob": user("bob", disabled=True), "bob/x": {"public": True, "tokens": tokens("bob/x", "write")}})
     decision = decide(world, shows("bob-all"), TODAY, Right.FETCH, check_name("bob/x"))
     assert decision.answer is Ruling.UNIDENTIFIED
-    assert decision.reason == "the account bob is disabled: ask an admin of the cluster"
+    assert decision.reason == "the account bob is disabled: ask a cluster admin"
     assert asked("bob/x-write", Right.WRITE, "bob/x", world) is Ruling.ALLOWED
 
 
@@ -143,11 +143,11 @@ def test_repo_access_lists_who_may_what_and_why() -> None:
     }
     table = "\n".join(f"{who} {may} {why}" for who, may, why in roles_of(access(records), RepoId("acme/web"), TODAY))
     assert table == (
-        "ada admin admin of the cluster\n"
+        "ada admin cluster admin\n"
         "bob write granted\n"
         "carol admin member of acme\n"
         "dave read member of qa\n"
-        "read read token of this repository\n"
+        "read read repository token\n"
         "everybody read public"
     )
 

@@ -303,9 +303,9 @@ def test_a_grant_is_silent_and_its_reason_is_shown(node: AccessNode, capsys: Cap
     settings.show(node.url, "alice/project", Output())
     assert printed(capsys) == [
         "who  role   reason",
-        "ada  admin  admin of the cluster",
+        "ada  admin  cluster admin",
         "bob  admin  granted",
-        "ci   write  token of this repository",
+        "ci   write  repository token",
     ]
     settings.grant(node.url, "alice/project", "bob", "none", Output())
     assert "grants" not in node.record("alice/project")
