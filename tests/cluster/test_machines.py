@@ -69,7 +69,6 @@ def machines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machin
         made.close()
 
 
-@pytest.mark.slow
 def test_nodes_on_three_machines_vote_and_catch_up_over_tls(machines: Machines, tmp_path: Path) -> None:
     assert request(machines.urls[0], "POST", "/repos", body={"repo_id": "alice/project"}).status == 201
     machines.stop(2)
