@@ -1,6 +1,6 @@
 """``/scrub`` and ``/repair``: check and repair this node's data; for ``gitquorum verify`` and ``gitquorum repair``.
 
-Not part of the public API, so not in its document. There is no authentication yet, so keep these paths from clients.
+Not part of the public API, so not in its document. Only a cluster admin may use them.
 """
 
 import json
