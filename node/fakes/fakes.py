@@ -115,11 +115,17 @@ class Network:
         """Nodes without a process: connections to them are refused."""
         self.cut: set[frozenset[NodeId]] = set()
         """Pairs of nodes that lose all messages between them."""
-        self.brokerless: set[NodeId] = set()
-        """Nodes that have lost their broker. Direct HTTP still works."""
+        self.brokerless: frozenset[NodeId] = frozenset()
         self.sent: Counter[tuple[NodeId, str]] = Counter()
         self.log: list[tuple[NodeId, NodeId, Message]] = []
         self.places: dict[NodeId, _Place] = {}
+
+    def without_broker(self, *nodes: NodeId) -> None:
+        """From now on these nodes, and no others, have lost their broker. Direct HTTP still works."""
+        self.brokerless = frozenset(nodes)
+        for place in self.places.values():
+            if place.transport is not None:
+                place.transport.changed.set()
 
     def attach(self, node: NodeId, direct: DirectHandler, download: DownloadHandler, origins: Origins | None = None) -> None:
         """``origins`` says from which life the node answers. Without it every answer counts."""
@@ -150,14 +156,15 @@ class FakeTransport:
         self._origins = origins
         self._mailbox: Mailbox | None = None
         self._posting: set[asyncio.Task[None]] = set()
+        self.changed = asyncio.Event()
 
     @property
     def up(self) -> bool:
         return self._mailbox is not None and self._me not in self._network.brokerless
 
     async def turned(self) -> None:
-        """Tests take the broker away without a word."""
-        await asyncio.sleep(0.05)
+        await self.changed.wait()
+        self.changed.clear()
 
     @property
     def detail(self) -> str:
@@ -166,10 +173,12 @@ class FakeTransport:
     async def start(self, mailbox: Mailbox) -> None:
         self._mailbox = mailbox
         self._network.places.setdefault(self._me, _Place()).transport = self
+        self.changed.set()
 
     async def stop(self) -> None:
         self._mailbox = None
         self._network.places.setdefault(self._me, _Place()).transport = None
+        self.changed.set()
         for task in self._posting:
             task.cancel()
         await asyncio.gather(*self._posting, return_exceptions=True)

@@ -104,7 +104,7 @@ async def test_one_peer_that_cannot_store_it_does_not_stop_a_quorum() -> None:
 async def test_a_large_push_without_a_quorum_in_reach_sends_nothing_at_all() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
-        cluster.network.brokerless = {A}
+        cluster.network.without_broker(A)
         await cluster.settle(1)
         cluster.network.sent.clear()
         outcome = await cluster.push(A, 1, content=BIG)

@@ -181,12 +181,12 @@ async def test_reads_go_on_while_the_broker_is_gone() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
-        cluster.network.brokerless = {A, B, C}
+        cluster.network.without_broker(A, B, C)
         await cluster.settle(2)
         refused = await cluster.push(A, 2, 1)
         assert (refused.kind, refused.sent) == (OutcomeKind.ABORTED, False)
         assert [await cluster.main(node) for node in (A, B, C)] == [1, 1, 1]
-        cluster.network.brokerless = set()
+        cluster.network.without_broker()
         await cluster.settle(1)
         assert (await cluster.push(A, 2, 1)).kind is OutcomeKind.COMMITTED
 
@@ -195,7 +195,7 @@ async def test_reads_go_on_while_the_broker_is_gone() -> None:
 async def test_a_node_without_its_broker_refuses_writes_at_once_and_delays_no_other() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
-        cluster.network.brokerless = {C}
+        cluster.network.without_broker(C)
         await cluster.settle(2)
         assert (await cluster.push(C, 1)).sent is False
         began = asyncio.get_running_loop().time()
