@@ -105,7 +105,7 @@ class Mail:
         self._waiting: dict[str, _Request] = {}
         self._owed: OrderedDict[tuple[NodeId, str], float] = OrderedDict()
         """Requests of peers that are being handled, and when they arrived."""
-        self._stopping = False
+        self.stopping = False
         self._settled = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
 
@@ -118,7 +118,7 @@ class Mail:
 
     async def stop(self) -> None:
         """Ignore new requests, answer those that are being handled, disconnect."""
-        self._stopping = True
+        self.stopping = True
         self._settled.clear()
         if self._owed:
             try:
@@ -191,7 +191,7 @@ class Mail:
         now = self._clock.now()
         while self._owed and now - next(iter(self._owed.values())) > OWED_S:
             self._owed.popitem(last=False)
-        if self._stopping or self._addressee is None or len(self._owed) >= OWED_MAX:
+        if self.stopping or self._addressee is None or len(self._owed) >= OWED_MAX:
             self.counters["overload"] += 1
             return
         self._owed[sender, number] = now

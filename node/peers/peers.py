@@ -144,7 +144,7 @@ class Peers:
         """Report when the transport goes up or down, which changes the peers that a vote can reach. Runs until cancelled."""
         was_up = False
         while True:
-            if (up := self.transport.up) != was_up:
+            if (up := self.transport.up) != was_up and not self.mail.stopping:  # a node that stops does not blame its peers
                 log.info("transport changed", up=up, detail=self.transport.detail)
                 self._changed()
                 was_up = up
