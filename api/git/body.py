@@ -13,13 +13,12 @@ Framing (chunked, content-length, contradictions of the two) is the HTTP server'
 
 import asyncio
 import zlib
-from collections.abc import AsyncGenerator, Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import AsyncGenerator, Iterator, Mapping
 
 from starlette.types import Receive
 
+from api.git.budget import Share
 from node.config import Config
-from node.ports.errors import Busy
 
 PIECE_BYTES_MAX = 256 * 1024
 """Compressed bodies are inflated in pieces of at most this size."""
@@ -49,32 +48,6 @@ class BodyTooLarge(BodyRefused):
 
 class BodyMalformed(BodyRefused):
     """Not in the encoding that its headers announce."""
-
-
-class Budget:
-    """Memory for bodies that must be gathered before they can be used, shared by all clients: each alone stays within its
-    own bound, and five hundred at once would still be far too many."""
-
-    def __init__(self, bytes_max: int) -> None:
-        self._bytes_max = bytes_max
-        self.held = 0
-
-    @contextmanager
-    def share(self) -> Iterator[Callable[[int], None]]:
-        """Yields a function that takes so many bytes more, all given back at the end; it raises ``Busy``."""
-        mine = 0
-
-        def take(size: int) -> None:
-            nonlocal mine
-            if self.held + size > self._bytes_max:
-                raise Busy("too many large requests at this moment")
-            self.held += size
-            mine += size
-
-        try:
-            yield take
-        finally:
-            self.held -= mine
 
 
 class RequestBody:
@@ -111,12 +84,13 @@ class RequestBody:
         if inflate:
             inflate.finish()
 
-    async def whole(self, bytes_max: int, what: str, take: Callable[[int], None]) -> bytes:
-        """The decoded body in one piece; ``take`` pays for it."""
+    async def whole(self, bytes_max: int, what: str, share: Share) -> bytes:
+        """The decoded body in one piece; ``share`` pays for it."""
         body = bytearray()
         async for piece in self.pieces(bytes_max, what):
-            take(len(piece))
+            await share.take(len(piece))
             body += piece
+        share.complete()
         return bytes(body)
 
     async def skip(self, bytes_max: int, time_s: float) -> None:

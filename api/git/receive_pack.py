@@ -4,11 +4,11 @@ The node decides everything (``node/service/push.py``). dulwich's own receive-pa
 updates whose compare-and-swap failed, and has no quarantine.
 """
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import aclosing
 from http import HTTPStatus
 
-from api.git.body import Budget
+from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
 from api.git.push_parser import BadPushRequest, PushRequest, PushRequestParser
 from api.git.report_status import remark, report
@@ -34,9 +34,9 @@ async def receive_pack(
 ) -> None:
     """Answer ``POST …/git-receive-pack`` for a repository that exists."""
     pieces = exchange.body.pieces(config.push_commands_bytes_max + config.pack_bytes_max, "the pack")
-    with budget.share() as take:
+    with Share(budget, config.push_commands_bytes_max) as share:
         async with aclosing(pieces):
-            request, head = await _read_request(pieces, config.push_commands_bytes_max, take)
+            request, head = await _read_request(pieces, config.push_commands_bytes_max, share)
             if not request.commands:
                 await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
                 await exchange.answer(HTTPStatus.OK, RESULT, b"")
@@ -51,13 +51,14 @@ async def receive_pack(
             await band.finish(said if request.wants_report else b"", remarks)
 
 
-async def _read_request(pieces: AsyncIterator[bytes], bytes_max: int, take: Callable[[int], None]) -> tuple[PushRequest, bytes]:
+async def _read_request(pieces: AsyncIterator[bytes], bytes_max: int, share: Share) -> tuple[PushRequest, bytes]:
     """The commands, and the first bytes of the pack that came with them."""
     parser = PushRequestParser(bytes_max)
     async for piece in pieces:
         if request := parser.feed(piece):
+            share.complete()
             return request, parser.rest()
-        take(len(piece))
+        await share.take(len(piece))
     raise BadPushRequest("the request ends before its commands do")
 
 

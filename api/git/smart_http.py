@@ -23,7 +23,8 @@ from api.access import GIT, admitted, client_of, note, refusal, secret_of
 from api.ceiling import Ceiling
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, Freshness, freshness_of
 from api.git import advertise
-from api.git.body import BodyMalformed, BodyRefused, BodyTimeout, BodyTooLarge, Budget, ClientGone
+from api.git.body import BodyMalformed, BodyRefused, BodyTimeout, BodyTooLarge, ClientGone
+from api.git.budget import Budget
 from api.git.exchange import ClientStalled, GitExchange
 from api.git.fetch_answer import RESULT
 from api.git.fetch_request import BadFetchRequest

@@ -11,7 +11,7 @@ from http import HTTPStatus
 import structlog
 
 from api.git.advertise import ls_refs
-from api.git.body import Budget
+from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
 from api.git.fetch_answer import RESULT, FetchAnswer
 from api.git.fetch_request import FetchRequest, LsRefs, Nothing, Objects, read_request
@@ -36,8 +36,8 @@ async def upload_pack(
     read: Callable[[], Awaitable[Register]],
 ) -> None:
     """Answer ``POST …/git-upload-pack``; ``read`` brings the repository, at the consistency asked for."""
-    with budget.share() as take:
-        body = await exchange.body.whole(config.fetch_request_bytes_max, "the fetch request", take)
+    with Share(budget, config.fetch_request_bytes_max) as share:
+        body = await exchange.body.whole(config.fetch_request_bytes_max, "the fetch request", share)
         asked = await _look_at(body, version)
         register = await read()
         if isinstance(asked, Nothing):
@@ -45,6 +45,7 @@ async def upload_pack(
         elif isinstance(asked, LsRefs):
             await send_pieces(exchange, RESULT, ls_refs(register, asked))
         else:
+            body = share.one_copy((register.repository, version, asked.same), body)
             wanted = Wanted(body, "version=2" if version == 2 else "", asked.same)
             await _stream(exchange, asked, service.upload_pack(register, wanted, client=exchange.client))
 

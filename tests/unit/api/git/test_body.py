@@ -13,8 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from api.git import body as git_body
-from api.git.body import BodyMalformed, BodyTimeout, BodyTooLarge, Budget, ClientGone, RequestBody
-from node.ports.errors import Busy
+from api.git.body import BodyMalformed, BodyTimeout, BodyTooLarge, ClientGone, RequestBody
 from tests.kit.fake_service import make_config
 
 CONFIG = make_config(Path("/nowhere"), body_timeout_s=0.05, gzip_ratio_max=100)
@@ -141,13 +140,3 @@ async def test_skipping_ends_at_its_bounds() -> None:
 def test_a_request_without_a_body_has_ended() -> None:
     for headers, ended in (({}, True), ({b"content-length": b"0"}, True), ({b"content-length": b"10"}, False)):
         assert RequestBody(None, headers, CONFIG).ended is ended  # type: ignore[arg-type]
-
-
-def test_gathered_bodies_share_one_budget_and_give_it_back() -> None:
-    budget = Budget(100)
-    with budget.share() as take:
-        take(60)
-        with budget.share() as other, pytest.raises(Busy):
-            other(41)
-        take(40)
-    assert budget.held == 0

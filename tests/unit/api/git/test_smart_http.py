@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from api.git import side_band
-from api.git.body import Budget
+from api.git import budget, side_band
+from api.git.budget import Budget
 from api.git.pkt import packets, pkt
 from api.git.smart_http import SmartHttp
 from node.ports.errors import Busy, DiskRefused, PackRefused, ReadUnavailable, RepositoryAbsent, StorageError
@@ -358,11 +358,32 @@ async def test_two_hundred_garbage_pushes_are_all_refused_and_cost_nothing(app: 
 async def test_gathered_requests_of_all_clients_together_are_bounded(
     app: SmartHttp, service: GitNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    app._budget = Budget(10_000)
+    monkeypatch.setattr(budget, "SMALL_BYTES", 1000)
+    monkeypatch.setattr(budget, "WAIT_S", 0.05)
+    app._budget = Budget(2 * service.config.fetch_request_bytes_max)
     line = pkt(b"want " + b"a" * 40)
     slow = [asyncio.create_task(ask(app, "POST", UPLOAD, [line * 100], [UPLOAD_TYPE], then="stall")) for _ in range(4)]
     answers = await asyncio.gather(*slow)
     assert sorted(answer.status for answer in answers) == [408, 408, 503, 503]
+    assert app._budget.held == 0
+
+
+async def test_a_crowd_of_equal_large_fetches_is_served_though_none_of_it_reads(
+    app: SmartHttp, service: GitNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """[each kept its request in memory until its download ended: of 70 clones with 20,000 tags, three got 503]"""
+    monkeypatch.setattr(budget, "SMALL_BYTES", 1000)
+    app._budget = Budget(2 * service.config.fetch_request_bytes_max)
+    body = pkt(b"want " + main_of(service).encode()) * 100 + b"0000" + pkt(b"done")
+    all_served = asyncio.Barrier(20)
+
+    async def sent(event: dict[str, Any]) -> None:
+        if event["type"] == "http.response.start":
+            assert event["status"] == 200
+            await all_served.wait()
+
+    crowd = (ask(app, "POST", UPLOAD, body, [UPLOAD_TYPE], sent=sent) for _ in range(all_served.parties))
+    assert all(b"PACK" in answer.body for answer in await asyncio.gather(*crowd))
     assert app._budget.held == 0
 
 

@@ -1,0 +1,57 @@
+"""The memory that gathered requests share."""
+
+import asyncio
+
+import pytest
+
+from api.git.budget import SMALL_BYTES, WAIT_S, Budget, Share
+from node.ports.errors import Busy
+from tests.kit.runtime import simulated
+
+LARGE, MOST = 2 * SMALL_BYTES, 8 * SMALL_BYTES
+
+
+@simulated
+async def test_a_full_budget_refuses_a_large_request_in_the_end_and_never_a_small_one() -> None:
+    budget = Budget(MOST)
+    with Share(budget, MOST) as first, Share(budget, MOST) as second:
+        await first.take(LARGE)
+        await second.take(SMALL_BYTES)
+        began_at = asyncio.get_running_loop().time()
+        with pytest.raises(Busy):
+            await second.take(1)
+        assert asyncio.get_running_loop().time() - began_at == pytest.approx(WAIT_S)
+    assert budget.held == 0
+
+
+@simulated
+async def test_requests_that_arrive_in_pieces_at_once_do_not_block_each_other() -> None:
+    budget, most_held = Budget(2 * MOST), 0
+
+    async def request() -> None:
+        nonlocal most_held
+        with Share(budget, MOST) as share:
+            for _ in range(4):
+                await share.take(SMALL_BYTES)
+                most_held = max(most_held, budget.held)
+                await asyncio.sleep(0.01)
+            share.complete()
+
+    await asyncio.gather(*(request() for _ in range(100)))
+    assert (most_held, budget.held) == (2 * MOST, 0)
+
+
+@simulated
+async def test_equal_requests_keep_one_copy_until_the_last_has_ended() -> None:
+    budget = Budget(2 * MOST)
+
+    async def gathered(share: Share, size: int) -> bytes:
+        await share.take(size)
+        share.complete()
+        return share.one_copy("same", bytes(size))
+
+    with Share(budget, MOST) as second:
+        with Share(budget, MOST) as first:
+            assert await gathered(first, LARGE) is await gathered(second, LARGE + 7)
+        assert budget.held == LARGE
+    assert budget.held == 0
