@@ -114,7 +114,7 @@ class SmartHttp:
         elif what in GIT:
             _check_method(exchange, "POST")
             _check_media_type(exchange, what)
-            await self._serve(exchange, name, what, await self._admit(exchange, scope, name, what))
+            await self._serve(exchange, scope, name, what, await self._admit(exchange, scope, name, what))
         else:
             raise git_problem("dumb-http")
 
@@ -123,9 +123,7 @@ class SmartHttp:
     ) -> Credential:
         """Who asks. Raises ``AccessRefused``. ``shows``: the answer has refs or objects, so the log has a line for it. The
         first question of version 2 shows neither."""
-        given = [value.decode("latin-1") for header, value in scope["headers"] if header == b"authorization"]
-        access = self._service.access
-        by = await access.credential(secret_of(given, basic=True))
+        access, by = self._service.access, await self._credential(scope)
         who = await admitted(access, by, GIT[service], name.key, scope, self._ceiling)
         exchange.client = client_of(access, who, scope)
         exchange.warning = warning(who, access.today)
@@ -133,6 +131,10 @@ class SmartHttp:
         if shows:
             note(access, who, service, name.key, scope, reads=service == "git-upload-pack")
         return by
+
+    async def _credential(self, scope: Scope) -> Credential:
+        given = [value.decode("latin-1") for header, value in scope["headers"] if header == b"authorization"]
+        return await self._service.access.credential(secret_of(given, basic=True))
 
     async def _advertise(self, exchange: GitExchange, name: RepositoryName, service: str) -> None:
         fresh = _freshness(exchange, self._config)
@@ -146,12 +148,14 @@ class SmartHttp:
             pieces = advertise.upload_pack_v0(await self._read(exchange, name, fresh))
         await send_pieces(exchange, f"application/x-{service}-advertisement".encode(), pieces)
 
-    async def _serve(self, exchange: GitExchange, name: RepositoryName, what: str, by: Credential) -> None:
+    async def _serve(self, exchange: GitExchange, scope: Scope, name: RepositoryName, what: str, by: Credential) -> None:
         fresh = _freshness(exchange, self._config)
         if what == "git-upload-pack":
             version = _protocol_version(exchange)
 
             async def read() -> Register:
+                """Access is decided again: the client chooses when its request ends, and may have lost the right by then."""
+                await self._service.access.require(await self._credential(scope), GIT[what], name.key)
                 return await self._read(exchange, name, fresh)
 
             await upload_pack(exchange, self._service, self._config, self._budget, version, read)

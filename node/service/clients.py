@@ -139,6 +139,8 @@ class ClientService:
         await self._healing.whole(register)
         repaired = False
         while True:
+            if await self._deleted_at(register.repository) > register.position.version:
+                raise RepositoryAbsent(f"repository {register.name} was deleted while this fetch waited")
             begun = False
             try:
                 git = self._context.store.upload_pack(register.name, protocol=wanted.protocol, request=wanted.body)

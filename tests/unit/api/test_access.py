@@ -197,6 +197,33 @@ async def test_git_for_everybody(
             assert ("www-authenticate" in answer.headers) == (status == 401)
 
 
+@pytest.mark.parametrize(("secret", "repository"), [("bob-write", "acme/web"), ("", "acme/open")], ids=["token", "public"])
+async def test_a_fetch_that_is_held_open_outlives_no_right(
+    service: FakeService, tmp_path: Path, secret: str, repository: str
+) -> None:
+    """[it was decided once, for the headers: the end of the body, hours later, got the refs and objects of that moment]"""
+
+    def body() -> Iterator[bytes]:
+        yield pkt(b"command=ls-refs")
+        service.access.snapshot = access({"bob": user("bob", disabled=True)})
+        yield FLUSH_PKT
+
+    async def app(scope: Any, receive: Any, send: Any) -> None:
+        pieces = body()
+
+        async def slowly() -> dict[str, Any]:
+            piece = next(pieces, b"")
+            return {"type": "http.request", "body": piece, "more_body": bool(piece)}
+
+        await app_of(service, tmp_path)(scope, slowly, send)
+
+    headers = [("Content-Type", "application/x-git-upload-pack-request"), ("Git-Protocol", "version=2")]
+    headers += [("Authorization", f"Bearer {secret}")] if secret else []
+    answer = await ask(app, "POST", f"/{repository}.git/git-upload-pack", [b""], headers)
+    assert answer.status == 401
+    assert not [name for name in answer.headers if name.startswith("x-gitquorum-")], "nor does it tell the version"
+
+
 async def test_private_and_absent_look_alike(service: FakeService, tmp_path: Path) -> None:
     """In time too: the node is asked for nothing but the decision."""
     watched = Mock(wraps=service, access=service.access)

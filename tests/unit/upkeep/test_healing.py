@@ -478,3 +478,14 @@ async def test_a_pack_that_is_lost_again_while_it_is_repaired_is_downloaded_agai
         damaged_pack(cluster, noticed=True)
         await healing(cluster).whole(await applied(cluster))
         assert packs == before
+
+
+@simulated
+async def test_a_fetch_that_waited_reads_no_later_repository_of_that_name() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        allowed = await applied(cluster)
+        assert (await cluster.delete(A)).kind is OutcomeKind.COMMITTED
+        await pushed(cluster)
+        with pytest.raises(RepositoryAbsent, match="was deleted while this fetch waited"):
+            await chunks_of(cluster[B].service.upload_pack(allowed, Wanted(b"all", "", b"all")))
