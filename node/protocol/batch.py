@@ -115,7 +115,7 @@ def _lay(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
     if not register.exists:
         batch.rejected.append((pending, "repository does not exist"))
         return None
-    fitting, refused = _sift(draft, asked.request)
+    fitting, refused = _sift(draft, asked.request, asked.judged_head)
     if refused and (asked.atomic or not fitting):
         pending.rejections = tuple(refused)
         batch.rejected.append((pending, refused[0][1]))
@@ -129,15 +129,18 @@ def _lay(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
     return request
 
 
-def _sift(draft: Draft, request: Request) -> tuple[list[RefUpdate], list[tuple[RefName, str]]]:
+def _sift(draft: Draft, request: Request, judged_head: RefName | None) -> tuple[list[RefUpdate], list[tuple[RefName, str]]]:
     """Split one push into (what fits, what does not). Deletions go first, so that ``a/b`` can replace ``a``; HEAD last."""
     trial = draft.copy()
     fitting: list[RefUpdate] = []
     refused: list[tuple[RefName, str]] = []
     seen: set[RefName] = set()
+    unjudged = None if judged_head in (None, draft.head) else draft.head
     for update in sorted(request.updates, key=lambda update: not update.deletes):
         reason = "multiple updates for one ref" if update.ref in seen else trial.refuses(update)
         seen.add(update.ref)
+        if not reason and update.ref == unjudged:
+            reason = "it has just become the default branch: push again"
         if reason:
             refused.append((update.ref, reason))
         else:

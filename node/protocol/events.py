@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from node.protocol.acceptor import AcceptorRecord, Op, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import Change, ChangeKind, Request
-from node.protocol.ids import Digest, NodeId
+from node.protocol.ids import Digest, NodeId, RefName
 from node.protocol.incarnations import Incarnations
 from node.protocol.messages import TransportReply, TransportRequest
 from node.protocol.register import Register
@@ -80,6 +80,8 @@ class Submitted:
     """While other changes of the repository are decided, the deadline moves on, up to this time."""
     after: int | None = None
     """A creation is rejected if the last deletion is of another version: what was set for that repository is still there."""
+    judged_head: RefName | None = None
+    """The default branch when the push was checked against its protection. If it is another by now, that one is refused."""
 
 
 @dataclass(frozen=True, slots=True)

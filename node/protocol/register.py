@@ -90,14 +90,14 @@ class Draft:
 
     def __init__(self, register: Register) -> None:
         self._refs = dict(register.refs)
-        self._head = register.head
+        self.head = register.head
         self._folders: Counter[str] | None = None
         """Number of refs below each folder; counted when the first ref is created."""
 
     def copy(self) -> "Draft":
         """An independent copy, for a trial."""
         twin = Draft.__new__(Draft)
-        twin._refs, twin._head = dict(self._refs), self._head
+        twin._refs, twin.head = dict(self._refs), self.head
         twin._folders = None if self._folders is None else self._folders.copy()
         return twin
 
@@ -107,7 +107,7 @@ class Draft:
         if update.old != (current.oid if current else ZERO_OID):
             return _stale(update, current)
         if update.deletes:
-            return "deletion of the current branch prohibited" if current and update.ref == self._head else None
+            return "deletion of the current branch prohibited" if current and update.ref == self.head else None
         return None if current else self._conflict(update.ref)
 
     def take(self, update: RefUpdate) -> None:
@@ -124,11 +124,11 @@ class Draft:
 
     def point_head(self, head: RefName | None) -> None:
         """Move HEAD, if the request says so."""
-        self._head = head or self._head
+        self.head = head or self.head
 
     def head_after(self) -> RefName | None:
         """What HEAD should become if it names no branch while branches exist (a first push of ``master``)."""
-        if self._head in self._refs:
+        if self.head in self._refs:
             return None
         usual = (RefName("refs/heads/main"), RefName("refs/heads/master"))
         branches = (ref for ref in self._refs if ref.startswith("refs/heads/"))

@@ -4,6 +4,7 @@
 """
 
 from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 from node.access.protect import refused
 from node.access.rules import CLUSTER, Decision, Ruling, Who, client_of, right_of
@@ -28,7 +29,17 @@ Refusals = dict[RefName, str]
 """Per ref, why it is not written."""
 
 
-class Protection:
+class Judgement(NamedTuple):
+    """What is refused of a push, and what that depends on."""
+
+    refusals: Refusals
+    grounds: object
+    """The access records that were used. They must be the same when the push has its turn."""
+    head: RefName | None
+    """The default branch as this node knew it. The node may be behind, so the coordinator compares it."""
+
+
+class Protector:
     """Judges one node's pushes."""
 
     def __init__(self, context: Context, registry: Registry, access: Access) -> None:
@@ -46,14 +57,14 @@ class Protection:
         self._registry = registry
         self._access = access
 
-    async def grounds(self, name: RepositoryName, who: Who) -> object:
-        """What the rules depend on, besides the push itself: it must be the same when the push has its turn."""
+    def grounds(self, name: RepositoryName, who: Who) -> object:
+        """See ``Judgement.grounds``."""
         if self._open:
             return None
-        access, head = self._access.snapshot, (await self._registry.get(name.key)).applied_register.head
-        return access.repository(name.key).protect, head, right_of(access, who, name.key), access.groups.get(who.holder)
+        access = self._access.snapshot
+        return access.repository(name.key).protect, right_of(access, who, name.key), access.groups.get(who.holder)
 
-    async def refusals(
+    async def judge(
         self,
         name: RepositoryName,
         who: Who,
@@ -61,26 +72,24 @@ class Protection:
         updates: Sequence[RefUpdate],
         quarantine: Quarantine,
         look: SecondLook,
-    ) -> tuple[Refusals, object]:
-        """(why refs are refused, the grounds of that). A right or a rule may have changed just now, so only new records say no.
-        ``say`` gets what the program prints."""
-        grounds = await self.grounds(name, who)
-        found = {} if self._open else await self._by_rules(name, who, updates, quarantine, look)
-        if found:
+    ) -> Judgement:
+        """A right or a rule may have changed just now, so only new records say no. ``say`` gets what the program prints."""
+        judged = Judgement({}, None, None) if self._open else await self._by_rules(name, who, updates, quarantine, look)
+        if judged.refusals:
             if not await self._access.ask():
                 reason = "this node cannot ask the others what protects these refs: push again"
                 raise AccessRefused(Decision(Ruling.UNKNOWN, who, reason))
-            grounds = await self.grounds(name, who)
-            found = await self._by_rules(name, who, updates, quarantine, look)
-        left = [update for update in updates if update.ref not in found]
+            judged = await self._by_rules(name, who, updates, quarantine, look)
+        left = [update for update in updates if update.ref not in judged.refusals]
         if self._program and left and (reason := await self._by_program(name, who, say, left, quarantine, look)):
-            found |= dict.fromkeys((update.ref for update in left), reason)
-        return found, grounds
+            judged.refusals.update(dict.fromkeys((update.ref for update in left), reason))
+        return judged
 
     async def _by_rules(
         self, name: RepositoryName, who: Who, updates: Sequence[RefUpdate], quarantine: Quarantine, look: SecondLook
-    ) -> Refusals:
+    ) -> Judgement:
         head = (await self._registry.get(name.key)).applied_register.head
+        grounds = self.grounds(name, who)
         found, if_rewound = refused(self._access.snapshot, who, name.key, head, updates)
         doubtful = [update for update in updates if update.ref in if_rewound]
         for update in doubtful[:REWINDS_MAX]:
@@ -90,7 +99,7 @@ class Protection:
             if not descends:
                 found[update.ref] = f"fetch first{look.excuse}" if descends is None else if_rewound[update.ref]
         too_many = f"more than {REWINDS_MAX} protected refs in one push, push it again"
-        return found | dict.fromkeys((update.ref for update in doubtful[REWINDS_MAX:]), too_many)
+        return Judgement(found | dict.fromkeys((update.ref for update in doubtful[REWINDS_MAX:]), too_many), grounds, head)
 
     async def _by_program(
         self,

@@ -22,7 +22,7 @@ from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, Node
 from node.ports.objects import Quarantine
 from node.ports.service import Command
 from node.protocol.change import ChangeKind, RefUpdate, Request
-from node.protocol.ids import Oid, TxnId
+from node.protocol.ids import Oid, RefName, TxnId
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
@@ -33,13 +33,13 @@ from node.replica.registry import Registry
 from node.service.access import Access
 from node.service.bad_refs import select
 from node.service.disk import Disk
-from node.service.protection import Protection, Refusals
+from node.service.protection import Judgement, Protector, Refusals
 from node.service.read import Reads
 from node.service.second_look import SecondLook
 from node.service.write import Admit, Writes
 from node.upkeep.healing import Healing
 
-Protect = Callable[[Sequence[RefUpdate], Quarantine, SecondLook], Awaitable[Refusals]]
+Protect = Callable[[Sequence[RefUpdate], Quarantine, SecondLook], Awaitable[Judgement]]
 
 
 class Pushes:
@@ -57,7 +57,7 @@ class Pushes:
         access: Access,
     ) -> None:
         self._access = access
-        self._protection = Protection(context, registry, access)
+        self._protector = Protector(context, registry, access)
         self._context = context
         self._registry = registry
         self._reads = reads
@@ -80,19 +80,19 @@ class Pushes:
     ) -> Outcome:
         """See ``ports.Service``."""
 
-        judged: list[object] = []
+        judged: Judgement | None = None
 
         async def admit() -> Who:
             who = await self._access.require(by, Right.WRITE, name.key)
-            if judged and judged != [await self._protection.grounds(name, who)]:
+            if judged is not None and judged.grounds != self._protector.grounds(name, who):
                 reason = "what protects these refs has changed while the push waited: push again"
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
             return who
 
-        async def protect(updates: Sequence[RefUpdate], quarantine: Quarantine, look: SecondLook) -> Refusals:
-            found, grounds = await self._protection.refusals(name, who, say, updates, quarantine, look)
-            judged[:] = [grounds]
-            return found
+        async def protect(updates: Sequence[RefUpdate], quarantine: Quarantine, look: SecondLook) -> Judgement:
+            nonlocal judged
+            judged = await self._protector.judge(name, who, say, updates, quarantine, look)
+            return judged
 
         who = await admit()
         return await self.take(
@@ -130,7 +130,9 @@ class Pushes:
         async with await self._receive(name, txn, pack, shallow, look) as quarantine:
             updates, faults = await self._examine(quarantine, updates, look)
             refusals |= faults
-            if updates and protect and (barred := await protect(updates, quarantine, look)):
+            head = None
+            if updates and protect:
+                barred, _, head = await protect(updates, quarantine, look)
                 refusals |= barred
                 updates = [update for update in updates if update.ref not in barred]
             if not updates or (atomic and refusals):
@@ -138,7 +140,7 @@ class Pushes:
 
             config, at_ms = self._context.config, self._context.clock.wall_ms()
             request = Request(txn, actor, config.me, at_ms, tuple(updates), packs=quarantine.packs)
-            outcome = await self._submit(name, request, quarantine, atomic, admit, progress)
+            outcome = await self._submit(name, request, quarantine, atomic, admit, head, progress)
         return replace(outcome, rejections=(*refusals.items(), *outcome.rejections)) if refusals else outcome
 
     async def _admit(self, name: RepositoryName) -> Register:
@@ -185,6 +187,7 @@ class Pushes:
         quarantine: Quarantine,
         atomic: bool,
         admit: Admit,
+        judged_head: RefName | None,
         progress: Callable[[str], None],
     ) -> Outcome:
         small = {pack.sha256: pack for pack in quarantine.inline}
@@ -199,7 +202,9 @@ class Pushes:
                 problem = await self._distributor.on_peers(name, large, progress)
             if not problem:
                 size = sum(len(pack.pack) + len(pack.index) for pack in small.values())
-                return await self._writes.submit(ChangeKind.UPDATE, name, request, admit, atomic=atomic, inline_bytes=size)
+                return await self._writes.submit(
+                    ChangeKind.UPDATE, name, request, admit, atomic=atomic, inline_bytes=size, judged_head=judged_head
+                )
         except (Busy, AccessRefused):
             raise
         except NodeError as error:

@@ -148,6 +148,7 @@ class Writes:
         atomic: bool = False,
         inline_bytes: int = 0,
         after: int | None = None,
+        judged_head: RefName | None = None,
     ) -> Outcome:
         """``admit`` is asked when the turn has come: who asks may have lost the right while waiting. A ``NodeError`` means that
         nothing was submitted."""
@@ -170,7 +171,7 @@ class Writes:
             patient_until = deadline_at + config.prepare_timeout_s
             replica = await self._registry.get(name.key)  # again: it may have been closed while the request waited
             return await replica.submit(
-                Submitted(kind, request, deadline_at, atomic, created, inline_bytes, patient_until, after)
+                Submitted(kind, request, deadline_at, atomic, created, inline_bytes, patient_until, after, judged_head)
             )
 
     async def stale(self, name: RepositoryName, request: Request, atomic: bool) -> Outcome | None:

@@ -96,6 +96,31 @@ async def test_a_node_that_lacks_the_old_commit_catches_up_before_it_judges() ->
 
 
 @simulated
+async def test_a_node_that_missed_a_new_default_branch_lets_nobody_rewind_it() -> None:
+    async with Cluster(access="tokens", suspect_after_s=60) as cluster:
+        await begin(cluster)
+        await cluster.read(C)
+        cluster.network.rule = _only_when_asked
+        assert (await cluster[A].service.set_head(NAME, TOPIC, by=ADA)).kind is COMMITTED
+        assert (await cluster.read(C, consistency=Consistency.LOCAL)).head == MAIN
+        outcome = await push(cluster, BOB, (TOPIC, 5, 4), (RefName("refs/heads/other"), 0, 4), node=C)
+        assert (outcome.kind, dict(outcome.rejections)) == (
+            COMMITTED,
+            {TOPIC: "it has just become the default branch: push again"},
+        )
+        assert (await push(cluster, BOB, (TOPIC, 5, 4), node=C)).rejections == ((TOPIC, FORCE),)
+
+
+@simulated
+async def test_first_pushes_at_once_all_land_though_one_of_them_sets_the_default_branch() -> None:
+    async with Cluster(access="tokens", repository_writes_max=1) as cluster:
+        await edit(cluster, {"ada": user("ada", admin=True)})
+        await cluster[A].service.create(NAME, by=ADA, head=None, key=None)
+        outcomes = await asyncio.gather(*(push(cluster, ADA, (f"refs/heads/b{n}", 0, 1)) for n in range(5)))
+        assert [outcome.kind for outcome in outcomes] == [COMMITTED] * 5
+
+
+@simulated
 async def test_git_is_asked_about_so_many_refs_and_the_client_pushes_the_others_again() -> None:
     async with Cluster(access="tokens") as cluster:
         await begin(cluster)
