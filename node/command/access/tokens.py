@@ -140,7 +140,7 @@ def revoke_everybodys(url: str, output: Output, confirm: Callable[[str], bool]) 
             raise
         after = {}
         output.warning("your token is revoked too; to see whether any was made meanwhile, as operator: gitquorum access log")
-    if again := [name for name, each in after.items() if each.get("tokens") and name not in holders]:
+    if again := [name for name, each in after.items() if each.get("tokens")]:
         raise CommandError(f"somebody has made tokens meanwhile, for {', '.join(again[:5])}: run it again")
     output.result({"revoked": holders}, f"all tokens of {len(holders)} accounts and repositories are revoked")
     return {"revoked": holders}

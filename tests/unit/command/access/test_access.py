@@ -287,6 +287,18 @@ def test_everybodys_tokens_end_and_ones_own_last(node: AccessNode, monkeypatch: 
     assert not node.snapshot.tokens
 
 
+def test_a_token_that_is_made_while_all_are_revoked_is_named(node: AccessNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    """[only holders that had no token before were looked at]"""
+
+    def made_meanwhile(url: str, portion: dict[str, Any], failed: str, *, look: str) -> None:
+        records.change(url, portion, failed, look=look)
+        records.change(url, {"bob": user("bob")}, failed, look=look)
+
+    monkeypatch.setattr(tokens, "change", made_meanwhile)
+    with refused(Exit.FAILED, "somebody has made tokens meanwhile, for bob: run it again"):
+        tokens.revoke_everybodys(node.url, Recorder(), lambda question: True)
+
+
 def test_a_weak_token_is_not_told_that_its_account_does_not_exist(node: AccessNode) -> None:
     node.answer("GET /access?limit=1000", 200, {"records": {}, "next": None})
     node.answer("GET /whoami", 200, {"name": "bob/write", "account": "bob"})
