@@ -6,6 +6,8 @@ The circuit breakers count a group as one request.
 """
 
 import asyncio
+from collections.abc import Coroutine
+from typing import Any, TypeVar
 
 from node.ports.errors import PeerUnreachable
 from node.ports.transport import TOGETHER_MAX, Answers, Direct
@@ -14,12 +16,16 @@ from node.protocol.messages import DirectReply, Query
 
 GATHER_S = 0.005
 
+T = TypeVar("T")
+
 
 class _Group:
     def __init__(self) -> None:
         self.queries: set[Query] = set()
         self.closed = asyncio.Event()
         self.answers: asyncio.Task[Answers]
+        self.again: dict[Query, asyncio.Task[DirectReply]] = {}
+        """Queries that the peer left out. Each is asked again once, however many reads wait for it."""
 
 
 class SharedQueries:
@@ -32,26 +38,19 @@ class SharedQueries:
         self._under_way = 0
         self._group: _Group | None = None
         """The newest."""
-        self._tasks: set[asyncio.Task[Answers]] = set()
+        self._tasks: set[asyncio.Task[Any]] = set()
 
     async def ask(self, query: Query) -> DirectReply:
         """A query that the peer leaves out of a shared answer is asked again alone, in what is left of its time."""
-        timeout_s = self._timeout_s
-        if self._under_way:
-            loop = asyncio.get_running_loop()
-            ends_at = loop.time() + timeout_s
-            asked = self._join(query).answers
-            await asyncio.wait([asked])
-            if asked.cancelled():
-                raise PeerUnreachable("this node is stopping")
-            if query in (answers := asked.result()):
-                return answers[query]
-            timeout_s = max(0.0, ends_at - loop.time())
-        self._under_way += 1
-        try:
-            return await self._peers.ask(self._to, query, timeout_s=timeout_s)
-        finally:
-            self._ended()
+        if not self._under_way:
+            return await self._ask_alone(query, self._timeout_s)
+        loop = asyncio.get_running_loop()
+        ends_at, group = loop.time() + self._timeout_s, self._join(query)
+        if query in (answers := await _result(group.answers)):
+            return answers[query]
+        if query not in group.again:
+            group.again[query] = self._spawn(self._ask_alone(query, max(0.0, ends_at - loop.time())))
+        return await _result(group.again[query])
 
     async def close(self) -> None:
         for task in self._tasks:
@@ -61,9 +60,7 @@ class SharedQueries:
     def _join(self, query: Query) -> _Group:
         if (group := self._group) is None or group.closed.is_set():
             self._group = group = _Group()
-            group.answers = asyncio.create_task(self._send(group))
-            self._tasks.add(group.answers)
-            group.answers.add_done_callback(self._forget)
+            group.answers = self._spawn(self._send(group))
         group.queries.add(query)
         if len(group.queries) == TOGETHER_MAX:
             group.closed.set()
@@ -79,7 +76,20 @@ class SharedQueries:
         finally:
             self._ended()
 
-    def _forget(self, task: asyncio.Task[Answers]) -> None:
+    async def _ask_alone(self, query: Query, timeout_s: float) -> DirectReply:
+        self._under_way += 1
+        try:
+            return await self._peers.ask(self._to, query, timeout_s=timeout_s)
+        finally:
+            self._ended()
+
+    def _spawn(self, request: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        task = asyncio.create_task(request)
+        self._tasks.add(task)
+        task.add_done_callback(self._forget)
+        return task
+
+    def _forget(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)
         if not task.cancelled():
             task.exception()  # it is for the readers, who may all have left
@@ -88,3 +98,11 @@ class SharedQueries:
         self._under_way -= 1
         if self._group is not None:
             self._group.closed.set()
+
+
+async def _result(request: asyncio.Task[T]) -> T:
+    """A read that is cancelled leaves the request to the others."""
+    await asyncio.wait([request])
+    if request.cancelled():
+        raise PeerUnreachable("this node is stopping")
+    return request.result()

@@ -81,6 +81,15 @@ async def test_a_broken_or_slow_repository_does_not_silence_the_others() -> None
 
 
 @simulated
+async def test_a_query_that_was_left_out_is_asked_again_once_for_all_its_reads() -> None:
+    """[sixteen reads of one broken repository were sixteen failures, and opened the peer's circuit]"""
+    pair = Pair()
+    _, _, *errors = await asyncio.gather(*pair.reads(["first", "good", *["broken"] * 16]), return_exceptions=True)
+    assert all("it is broken" in str(error) for error in errors)
+    assert pair.letters == [1, 2, 1]
+
+
+@simulated
 async def test_all_hear_why_there_is_no_answer() -> None:
     pair = Pair()
     for error in await asyncio.gather(*pair.reads(f"broken{number}" for number in range(3)), return_exceptions=True):
