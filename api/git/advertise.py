@@ -35,8 +35,10 @@ RECEIVE_PACK = (
     b"report-status report-status-v2 delete-refs side-band-64k quiet atomic ofs-delta push-options object-format=sha1 " + AGENT
 )
 
-PAGE = 1000
-"""Refs in one piece."""
+PIECE_BYTES = 64 * 1024
+"""A client that does not read holds a few pieces. A piece may be twice as long if all its refs are annotated tags."""
+_LINE_BYTES = 46
+"""Without the name of the ref."""
 
 Lines = Callable[[Mapping[RefName, Ref], Sequence[RefName]], list[str]]
 
@@ -97,11 +99,13 @@ def _pieces(
     first: list[str], register: Register, names: Sequence[RefName], lines_of: Lines, head: bytes = b"", offered: bytes = b""
 ) -> Iterator[bytes]:
     """Capabilities ride on the first line; upload-pack of an empty repository has none, and only ends."""
-    lines = first + lines_of(register.refs, names[:PAGE])
+    page = PIECE_BYTES // (_LINE_BYTES + max(map(len, names), default=0))
+    lines = first + lines_of(register.refs, names[:page])
     if lines and offered:
         lines[0] += f"\0{offered.decode()}"
     piece = head + pkt_lines(lines)
-    for at in range(PAGE, len(names), PAGE):
+    del lines
+    for at in range(page, len(names), page):
         yield piece
-        piece = pkt_lines(lines_of(register.refs, names[at : at + PAGE]))
+        piece = pkt_lines(lines_of(register.refs, names[at : at + page]))
     yield piece + FLUSH_PKT

@@ -6,12 +6,13 @@ import json
 import random
 import zlib
 from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from api.git import budget, side_band
+from api.git import advertise, budget, side_band
 from api.git.budget import Budget
 from api.git.pkt import packets, pkt
 from api.git.smart_http import SmartHttp
@@ -21,7 +22,7 @@ from node.ports.service import Consistency
 from node.protocol.ids import ZERO_OID, Position, RefName, TxnId, digest_of
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.register import Register
+from node.protocol.register import Ref, Register
 from tests.kit.asgi import Answer, ask
 from tests.kit.git_node import GitNode, git, git_node
 from tests.kit.runtime import A, chunks_of, stream
@@ -353,6 +354,15 @@ async def test_two_hundred_garbage_pushes_are_all_refused_and_cost_nothing(app: 
     assert {answer.status for answer in answers} <= {400, 413}
     assert set(service.calls) == {"read"}, "the node is not asked to push anything"
     assert app._budget.held == 0
+
+
+@pytest.mark.parametrize("length", [1, 1000])
+async def test_an_advertisement_comes_in_small_pieces_however_long_its_names_are(service: GitNode, length: int) -> None:
+    tags = {RefName(f"refs/tags/{'x' * length}{number}"): Ref(ZERO_OID, ZERO_OID) for number in range(3000)}
+    register = replace(await service.read(RepositoryName.parse("alice/project"), Consistency.LOCAL), refs=tags)
+    pieces = list(advertise.upload_pack_v0(register))
+    assert sum(piece.count(b" refs/tags/") for piece in pieces) == 2 * len(tags)
+    assert max(map(len, pieces)) < 2.1 * advertise.PIECE_BYTES
 
 
 async def test_gathered_requests_of_all_clients_together_are_bounded(
