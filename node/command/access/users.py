@@ -27,7 +27,7 @@ def add(url: str, name: str, output: Output, *, admin: bool) -> dict[str, Any]:
     lines = [
         f"{account} can use git now. Git will ask for",
         f"  Username: {account}",
-        f"  Password: {token['token']}      shown once; {tokens.end_of(token)}",
+        f"  Password: {token['token']}      (shown once; {tokens.end_of(token)})",
         *([f"{account} is a cluster admin"] if admin else []),
         *([f"these repositories are {account}'s now: {', '.join(older)}"] if older else []),
     ]

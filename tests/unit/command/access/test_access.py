@@ -71,7 +71,7 @@ def test_a_new_account_gets_a_token_and_its_person_is_told_what_git_asks_for(nod
     assert said.splitlines() == [
         "dave can use git now. Git will ask for",
         "  Username: dave",
-        "  Password: gqt_1      shown once; expires 2028-05-31",
+        "  Password: gqt_1      (shown once; expires 2028-05-31)",
     ]
     assert node.record("dave")["tokens"]["first"]["may"] == "all"
     assert not node.record("dave").get("admin")
