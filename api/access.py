@@ -20,7 +20,7 @@ from node.access import rules
 from node.access.records import Name
 from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Decision, Right, Ruling, Who, right_of
 from node.ports.errors import AccessRefused
-from node.ports.service import Access
+from node.ports.service import AccessControl
 from node.protocol.names import RepositoryName
 
 
@@ -92,7 +92,7 @@ log = structlog.get_logger(__name__)
 class Door:
     """A dependency of every REST route: lets a request in, and leaves ``by`` and ``who`` in its state."""
 
-    def __init__(self, access: Callable[[], Access], ceiling: Ceiling) -> None:
+    def __init__(self, access: Callable[[], AccessControl], ceiling: Ceiling) -> None:
         self._access = access
         self._ceiling = ceiling
 
@@ -115,7 +115,7 @@ class Door:
                 note(access, await visitor(access, by), f"{request.method} {path}", "", request.scope, reads=True)
 
 
-async def admitted(access: Access, by: Credential, right: Right, on: Name, scope: Scope, ceiling: Ceiling) -> Who:
+async def admitted(access: AccessControl, by: Credential, right: Right, on: Name, scope: Scope, ceiling: Ceiling) -> Who:
     """Who it is. Whoever is refused counts by address: a wrong token has no name.
 
     Raises:
@@ -128,7 +128,7 @@ async def admitted(access: Access, by: Credential, right: Right, on: Name, scope
         raise
 
 
-def note(access: Access, who: Who, what: str, repository: str, scope: Scope, *, reads: bool) -> None:
+def note(access: AccessControl, who: Who, what: str, repository: str, scope: Scope, *, reads: bool) -> None:
     """Log what no history has: who reads a repository that is not public. And whatever an operator does."""
     if access.open:
         return
@@ -137,7 +137,7 @@ def note(access: Access, who: Who, what: str, repository: str, scope: Scope, *, 
         log.info("request", actor=who.name, what=what, repository=repository, address=address)
 
 
-async def visitor(access: Access, credential: Credential) -> Who:
+async def visitor(access: AccessControl, credential: Credential) -> Who:
     """Who it is, for what everybody may ask: somebody with a valid credential, or nobody in particular.
 
     Raises:
@@ -151,14 +151,14 @@ async def visitor(access: Access, credential: Credential) -> Who:
     return decision.who
 
 
-async def sees_all(access: Access, credential: Credential) -> bool:
+async def sees_all(access: AccessControl, credential: Credential) -> bool:
     """Whether to show how the cluster is. Nobody waits here who shows nothing: this has to work on a node that is cut off."""
     if credential == Credential() and not access.open:
         return False
     return (await access.decide(credential, Right.ADMIN)).answer is Ruling.ALLOWED
 
 
-def is_admin(access: Access, request: Request) -> bool:
+def is_admin(access: AccessControl, request: Request) -> bool:
     """Whether somebody whom the door has let in is a cluster admin too."""
     return right_of(access.snapshot, request.state.who, CLUSTER) >= Right.ADMIN
 
@@ -175,7 +175,7 @@ def _named(on: On, request: Request) -> Name:
     return CLUSTER if on is On.CLUSTER else SELF
 
 
-def client_of(access: Access, who: Who, scope: Scope) -> str:
+def client_of(access: AccessControl, who: Who, scope: Scope) -> str:
     """For fair turns: an account, a repository's token, or the address of somebody unknown. Not in an open cluster, where all
     are unknown and come from this machine."""
     address = scope.get("client")

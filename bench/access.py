@@ -18,7 +18,7 @@ from pathlib import Path
 from statistics import quantiles
 
 from bench.closed import clients, clone_over_tls
-from node.access.records import Group, Record, Repository, Role, User, encode, tag_of
+from node.access.records import Group, Record, RepositoryRecord, Role, User, encode, tag_of
 from node.access.rules import Credential, Right, Ruling, decide
 from node.access.snapshot import Snapshot
 from node.access.tokens import Token, new_secret, sha256_of
@@ -91,7 +91,7 @@ def world(chance: random.Random) -> tuple[dict[str, Record], list[str]]:
         records[name] = User(tokens=tokens())
     for n in range(REPOSITORIES):
         grants: dict[str, Role] = dict.fromkeys(chance.sample(accounts + groups, GRANTS), "read")
-        records[f"{chance.choice(groups)}/repository-{n}"] = Repository(grants=grants, tokens=tokens())
+        records[f"{chance.choice(groups)}/repository-{n}"] = RepositoryRecord(grants=grants, tokens=tokens())
     return records, secrets
 
 

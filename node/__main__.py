@@ -365,7 +365,7 @@ def audit(
         for name, at in (("since_ms", since), ("until_ms", until))
         if at is not None
     }
-    wanted = audits.Wanted(
+    wanted = audits.AuditFilter(
         **times, account=owner_name(account) if account else "", repository=repository_key(repo) if repo else ""
     )
     writer = writers.Csv() if as_csv else writers.Json() if as_json else writers.Text()

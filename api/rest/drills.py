@@ -16,7 +16,7 @@ from node.config import Config
 from node.peers.partition import ISOLATION_S_MAX, Isolation
 
 
-class _Wanted(msgspec.Struct, forbid_unknown_fields=True):
+class _IsolationBody(msgspec.Struct, forbid_unknown_fields=True):
     """The body of ``PUT``."""
 
     seconds: Annotated[float, msgspec.Meta(gt=0, le=ISOLATION_S_MAX)]
@@ -42,7 +42,7 @@ class DrillRoutes:
         """Isolates the node from now on."""
         check_media_type(request)
         body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
-        self._isolation.begin(decode_json(body, _Wanted).seconds)
+        self._isolation.begin(decode_json(body, _IsolationBody).seconds)
         return self._state()
 
     async def end(self) -> Response:

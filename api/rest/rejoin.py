@@ -20,7 +20,7 @@ from node.ports.upkeep import Rejoins
 from node.protocol.ids import NodeId
 
 
-class _Wanted(msgspec.Struct, forbid_unknown_fields=True):
+class _RejoinBody(msgspec.Struct, forbid_unknown_fields=True):
     """The body: the members to learn from, and whether to do it."""
 
     sources: Annotated[list[str], msgspec.Meta(max_length=64)]
@@ -43,7 +43,7 @@ class RejoinRoutes:
             raise problem("no-such-path")
         check_media_type(request)
         body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
-        wanted = decode_json(body, _Wanted)
+        wanted = decode_json(body, _RejoinBody)
         sources = frozenset(NodeId(source) for source in wanted.sources)
         try:
             plan = self._rejoins.plan(sources, accept_loss=wanted.accept_loss)

@@ -22,7 +22,7 @@ from node.access.records import (
     Record,
     RecordRefused,
     Removed,
-    Repository,
+    RepositoryRecord,
     User,
     check_name,
     decode,
@@ -85,7 +85,7 @@ def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
 def stamped(access: Snapshot, changed: Changed, by: str, *, cluster_admin: bool = False) -> Changed:
     """With who let in each new or changed CI job. Only a cluster admin may name somebody else, as an import does."""
     for name, after in list(changed.items()):
-        if isinstance(after, Repository) and after.jobs:
+        if isinstance(after, RepositoryRecord) and after.jobs:
             before = access.repository(name).jobs
             new = {
                 label: msgspec.structs.replace(job, by=by)
@@ -131,13 +131,13 @@ def _takes_cluster_admin(before: Record | None, after: Record | None) -> bool:
             return True
         case User(), User() if not subjects_of(after) <= subjects_of(before):
             return True
-        case (User(), User()) | (Repository() | None, Repository() | None):
+        case (User(), User()) | (RepositoryRecord() | None, RepositoryRecord() | None):
             return not (tokens_of(after).items() <= tokens_of(before).items() and _keys(after) <= _keys(before))
     return True
 
 
 def _keys(record: Record | None) -> set[tuple[str, Key]]:
-    return set(record.keys.items()) if isinstance(record, User | Repository) else set()
+    return set(record.keys.items()) if isinstance(record, User | RepositoryRecord) else set()
 
 
 def merged(target: object, patch: object) -> object:

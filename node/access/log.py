@@ -6,7 +6,7 @@ The changes are the register's history, and old records stay in its packs. Whoev
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from node.access.records import Group, Name, Record, RecordRefused, Repository, decode, name_of
+from node.access.records import Group, Name, Record, RecordRefused, RepositoryRecord, decode, name_of
 from node.protocol.change import Change, RefUpdate
 from node.protocol.ids import ZERO_OID, NodeId, Oid
 from node.protocol.names import NameRefused
@@ -67,7 +67,7 @@ def _given(record: Record | None, account: str) -> object:
     match record:
         case Group(members=members):
             return [members.get(account)]
-        case Repository(grants=grants, protect=protect):
+        case RepositoryRecord(grants=grants, protect=protect):
             given = [(pattern, account in rule.push, account in rule.force) for pattern, rule in protect.items()]
             return [grants.get(account), *(each for each in given if any(each[1:]))]
     return [None]

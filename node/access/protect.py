@@ -17,7 +17,7 @@ ALWAYS = {"HEAD": Protection(), "refs/tags/*": Protection()}
 """Every repository has these rules. One of its own for the same pattern replaces them."""
 
 
-class Refused(NamedTuple):
+class RefusedUpdates(NamedTuple):
     """By ref, why its update is refused."""
 
     anyway: dict[RefName, str]
@@ -25,7 +25,7 @@ class Refused(NamedTuple):
     """Only if the new value does not descend from the old one, which git has to say."""
 
 
-def refused(access: Snapshot, who: Who, repository: RepoId, head: RefName, updates: Iterable[RefUpdate]) -> Refused:
+def refused(access: Snapshot, who: Who, repository: RepoId, head: RefName, updates: Iterable[RefUpdate]) -> RefusedUpdates:
     """Judges the updates of somebody who may push at all. ``head`` is the default branch."""
     rules, has = {**ALWAYS, **access.repository(repository).protect}, right_of(access, who, repository)
 
@@ -41,7 +41,7 @@ def refused(access: Snapshot, who: Who, repository: RepoId, head: RefName, updat
 
     push = barred("push", {pattern: rule.push for pattern, rule in rules.items()})
     force = barred("force", {pattern: rule.force for pattern, rule in rules.items()})
-    found = Refused({}, {})
+    found = RefusedUpdates({}, {})
     for update in updates:
         if why := push(update.ref):
             found.anyway[update.ref] = why

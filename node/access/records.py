@@ -123,7 +123,7 @@ class Removed(_Strict, frozen=True, tag_field="kind", tag="removed"):
     """Stays for ever: old grants to this name must not pass to somebody else."""
 
 
-class Repository(_Strict, frozen=True):
+class RepositoryRecord(_Strict, frozen=True):
     """What is set for a repository. One without a record has these defaults."""
 
     about: str = ""
@@ -151,7 +151,7 @@ class Repository(_Strict, frozen=True):
             raise ValueError("a repository's token may read or write; for settings use an account's token")
 
 
-Record = User | Group | Removed | Repository
+Record = User | Group | Removed | RepositoryRecord
 
 Name = OwnerId | RepoId
 """Of a record. Only a repository's has a slash."""
@@ -178,7 +178,7 @@ def check_name(text: str) -> Name:
     return check_repo_id(text) if "/" in text else check_owner(text)
 
 
-_REPOSITORY = msgspec.json.Decoder(Repository)
+_REPOSITORY = msgspec.json.Decoder(RepositoryRecord)
 _OWNER = msgspec.json.Decoder(User | Group | Removed)
 
 
@@ -196,7 +196,7 @@ def encode(record: Record) -> bytes:
 
 def tokens_of(record: Record | None) -> Mapping[str, Token]:
     """By name."""
-    return record.tokens if isinstance(record, User | Repository) else {}
+    return record.tokens if isinstance(record, User | RepositoryRecord) else {}
 
 
 def subjects_of(record: Record | None) -> set[tuple[str, str]]:
@@ -204,7 +204,7 @@ def subjects_of(record: Record | None) -> set[tuple[str, str]]:
     match record:
         case User(links=links):
             return set(links.items())
-        case Repository(jobs=jobs):
+        case RepositoryRecord(jobs=jobs):
             return {(job.issuer, job.sub) for job in jobs.values()}
     return set()
 
@@ -214,7 +214,7 @@ def mentioned(record: Record | None) -> set[str]:
     match record:
         case Group(members=members):
             return set(members)
-        case Repository(grants=grants, protect=protect):
+        case RepositoryRecord(grants=grants, protect=protect):
             listed = {name for rule in protect.values() for name in (*rule.push, *rule.force)}
             return (listed | grants.keys()) - set(ROLES)
     return set()

@@ -12,7 +12,7 @@ from node.access.records import (
     Group,
     Record,
     RecordRefused,
-    Repository,
+    RepositoryRecord,
     User,
     decode,
     name_of,
@@ -24,12 +24,12 @@ from node.access.tokens import Token
 from node.protocol.ids import RefName
 from node.protocol.names import NameRefused
 
-_NOTHING_SET = Repository()
-_UNREADABLE = Repository(archived=True)
+_NOTHING_SET = RepositoryRecord()
+_UNREADABLE = RepositoryRecord(archived=True)
 """Private, and closed to pushes: its record may have protected something."""
 
 
-class Held(NamedTuple):
+class HeldToken(NamedTuple):
     """A token and its place."""
 
     holder: str
@@ -44,7 +44,7 @@ class Snapshot:
 
     records: Mapping[str, Record] = field(default_factory=dict)
     """By name: ``ada``, ``acme``, ``acme/web``."""
-    tokens: Mapping[str, Held] = field(default_factory=dict, repr=False)
+    tokens: Mapping[str, HeldToken] = field(default_factory=dict, repr=False)
     """By the SHA-256 of the secret, and by nothing else: a public key or a name must never pass as a password."""
     subjects: Mapping[tuple[str, str], frozenset[str]] = field(default_factory=dict, repr=False)
     """By issuer and subject of a login: the records that name it. An index of its own, so a subject is never a password."""
@@ -74,7 +74,7 @@ class Snapshot:
             for token in tokens_of(record).values():
                 tokens.pop(token.sha256, None)
         for holder, record in new.items():
-            tokens.update({token.sha256: Held(holder, name, token) for name, token in tokens_of(record).items()})
+            tokens.update({token.sha256: HeldToken(holder, name, token) for name, token in tokens_of(record).items()})
         records.update(new)
         subjects = _indexed(self.subjects, old, new)
         regrouped = any(isinstance(record, Group) for record in (*old.values(), *new.values()))
@@ -93,10 +93,10 @@ class Snapshot:
         record = self.records.get(name)
         return record.members if isinstance(record, Group) else {}
 
-    def repository(self, name: str) -> Repository:
+    def repository(self, name: str) -> RepositoryRecord:
         """What is set for it, whether it exists or not."""
         record = self.records.get(name)
-        if isinstance(record, Repository):
+        if isinstance(record, RepositoryRecord):
             return record
         return _UNREADABLE if self.unreadable and tag_of(name) in self.unreadable else _NOTHING_SET
 

@@ -97,7 +97,7 @@ Rule = Callable[[NodeId, NodeId, Message], float | None]
 
 
 @dataclass(slots=True)
-class _Place:
+class _RunningNode:
     """One node that is running."""
 
     transport: "FakeTransport | None" = None
@@ -118,7 +118,7 @@ class Network:
         self.brokerless: frozenset[NodeId] = frozenset()
         self.sent: Counter[tuple[NodeId, str]] = Counter()
         self.log: list[tuple[NodeId, NodeId, Message]] = []
-        self.places: dict[NodeId, _Place] = {}
+        self.places: dict[NodeId, _RunningNode] = {}
 
     def without_broker(self, *nodes: NodeId) -> None:
         """From now on these nodes, and no others, have lost their broker. Direct HTTP still works."""
@@ -129,10 +129,10 @@ class Network:
 
     def attach(self, node: NodeId, direct: DirectHandler, download: DownloadHandler, origins: Origins | None = None) -> None:
         """``origins`` says from which life the node answers. Without it every answer counts."""
-        place = self.places.setdefault(node, _Place())
+        place = self.places.setdefault(node, _RunningNode())
         place.direct, place.download, place.origins = direct, download, origins
 
-    async def carry(self, sender: NodeId, to: NodeId, message: Message) -> _Place:
+    async def carry(self, sender: NodeId, to: NodeId, message: Message) -> _RunningNode:
         """Returns when the message has arrived; never if it is lost."""
         if sender in self.down or to in self.down or to not in self.places:
             raise PeerUnreachable(f"{to} refused the connection")
@@ -172,12 +172,12 @@ class FakeTransport:
 
     async def start(self, mailbox: Mailbox) -> None:
         self._mailbox = mailbox
-        self._network.places.setdefault(self._me, _Place()).transport = self
+        self._network.places.setdefault(self._me, _RunningNode()).transport = self
         self.changed.set()
 
     async def stop(self) -> None:
         self._mailbox = None
-        self._network.places.setdefault(self._me, _Place()).transport = None
+        self._network.places.setdefault(self._me, _RunningNode()).transport = None
         self.changed.set()
         for task in self._posting:
             task.cancel()

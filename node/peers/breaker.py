@@ -61,7 +61,7 @@ class Circuit(Enum):
 
 
 @dataclass(slots=True)
-class _Peer:
+class _PeerCircuit:
     circuit: Circuit = Circuit.CLOSED
     reason: str = ""
     failures: int = 0
@@ -84,7 +84,7 @@ class Breakers:
         self, peers: Iterable[NodeId], *, needed: int, suspected: Callable[[], frozenset[NodeId]], on_change: Callable[[], None]
     ) -> None:
         """``needed`` is the write quorum, this node included. ``suspected`` is the failure detector's opinion."""
-        self._peers = {peer: _Peer() for peer in peers}
+        self._peers = {peer: _PeerCircuit() for peer in peers}
         self._needed = needed
         self._suspected = suspected
         self._on_change = on_change
@@ -196,7 +196,7 @@ class Breakers:
 
     # ------------------------------------------------------------ the states
 
-    def _open(self, node: NodeId, peer: _Peer, reason: str, now: float) -> None:
+    def _open(self, node: NodeId, peer: _PeerCircuit, reason: str, now: float) -> None:
         peer.pause_s = min(peer.pause_s * 2, PAUSE_S_MAX) if peer.circuit is Circuit.HALF_OPEN else PAUSE_S
         peer.circuit, peer.reason, peer.open_until = Circuit.OPEN, reason, now + peer.pause_s
         peer.slow = 0
@@ -204,7 +204,7 @@ class Breakers:
         log.warning("circuit open", peer=node, reason=reason, pause_s=peer.pause_s)
         self._on_change()
 
-    def _close(self, node: NodeId, peer: _Peer) -> None:
+    def _close(self, node: NodeId, peer: _PeerCircuit) -> None:
         peer.circuit, peer.reason = Circuit.CLOSED, ""
         peer.failures = peer.slow = 0
         log.info("circuit closed", peer=node)

@@ -153,7 +153,7 @@ class AccessLogPage:
     """``since`` of the next page; ``None``: this is the last one."""
 
 
-class Access(Protocol):
+class AccessControl(Protocol):
     """Who may do what. Every way in asks this before it reads or looks up anything."""
 
     @property
@@ -195,7 +195,7 @@ class Service(Protocol):
     def state(self) -> NodeState: ...
 
     @property
-    def access(self) -> "Access": ...
+    def access(self) -> "AccessControl": ...
 
     async def edit_access(self, by: Credential, patch: Mapping[str, object]) -> Outcome | None:
         """Change accounts, groups and rights (``access/edit.py``). ``None``: everything is so already.

@@ -24,7 +24,7 @@ log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True)
-class _Request:
+class _PeerRequest:
     """A peer's request that is not answered yet. ``number`` is the peer's."""
 
     sender: NodeId
@@ -40,7 +40,7 @@ class Letters:
         self._repository = repository
         self._packs = packs
         self._tasks = tasks
-        self._requests: dict[int, _Request] = {}
+        self._requests: dict[int, _PeerRequest] = {}
         self._request_count = 0
         self._last_sent: dict[tuple[NodeId, type[TransportRequest]], Ballot] = {}
         self._prepare: tuple[Prepare | None, Prepare | None] = (None, None)
@@ -96,7 +96,7 @@ class Letters:
     def receive(self, sender: NodeId, number: str, message: TransportRequest) -> int:
         """The number under which ``reply`` answers it."""
         self._request_count += 1
-        self._requests[self._request_count] = _Request(sender, number, message)
+        self._requests[self._request_count] = _PeerRequest(sender, number, message)
         return self._request_count
 
     def reply(self, request: int, message: TransportReply) -> None:

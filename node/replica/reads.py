@@ -68,7 +68,7 @@ class Reader:
             return replica.applied_register
         replica.readers += 1
         try:
-            return await _Local(self, replica, at_least).read()
+            return await _LocalRead(self, replica, at_least).read()
         finally:
             replica.readers -= 1
 
@@ -149,7 +149,7 @@ class _Linearizable(_Read):
                 raise ReadUnavailable(f"{doubt}; try again, or ask for local consistency")
 
 
-class _Local(_Read):
+class _LocalRead(_Read):
     """Not R5: any peer that knows the version will do, and only committed changes count."""
 
     async def read(self) -> Register:

@@ -18,7 +18,7 @@ INLINE_BYTES_MAX = 256 * 1024
 """More are decoded in a thread."""
 
 
-class AccessLog:
+class AccessLogReader:
     def __init__(self, context: Context, reads: Reads) -> None:
         self._context = context
         self._reads = reads

@@ -19,7 +19,7 @@ from node.replica.records import Records
 from node.replica.registry import Registry
 from node.service.access import Access
 from node.service.access_edits import AccessEdits
-from node.service.access_log import AccessLog
+from node.service.access_log import AccessLogReader
 from node.service.disk import Disk
 from node.service.push import Pushes
 from node.service.read import Reads
@@ -60,7 +60,7 @@ class ClientService:
         edits = AccessEdits(access, reads, writes, pushes, [issuer.name for issuer in config.issuers])
         self.create, self.delete = edits.create, edits.delete
         self.edit_access, self.create_token = edits.edit, edits.create_token
-        self.access_log = AccessLog(context, reads).page
+        self.access_log = AccessLogReader(context, reads).page
 
     async def close(self) -> None:
         """When the front end has ended: nobody holds a fetch any more."""

@@ -39,7 +39,7 @@ class KeysUnknown(Exception):
     """There may be a key that this node does not have."""
 
 
-class _Refused(Exception):
+class _BadAnswer(Exception):
     """An issuer's answer cannot be used."""
 
 
@@ -115,7 +115,7 @@ class IssuerKeys:
             async with asyncio.timeout(ANSWER_S):
                 self._keys = await _keys_of(self._issuer.url)
             self._loaded_at = now
-        except (_Refused, aiohttp.ClientError, OSError, ValueError) as error:  # TimeoutError is an OSError
+        except (_BadAnswer, aiohttp.ClientError, OSError, ValueError) as error:  # TimeoutError is an OSError
             log.warning("keys of an issuer not loaded", issuer=self._issuer.name, reason=str(error) or "no answer in time")
         finally:
             self._loading = None
@@ -126,25 +126,25 @@ async def _keys_of(url: str) -> logins.Keys:
     async with aiohttp.ClientSession(auto_decompress=False, headers={"Accept-Encoding": "identity"}) as session:
         metadata = await _get(session, url.rstrip("/") + DISCOVERY, _Metadata)
         if metadata.issuer != url:
-            raise _Refused(f"{url} calls itself {metadata.issuer!r}: set that as url, if it is the same")
+            raise _BadAnswer(f"{url} calls itself {metadata.issuer!r}: set that as url, if it is the same")
         keys = logins.usable((await _get(session, metadata.jwks_uri, _KeySet)).keys)
     if not keys:
-        raise _Refused(f"{metadata.jwks_uri} has no key that can be used")
+        raise _BadAnswer(f"{metadata.jwks_uri} has no key that can be used")
     return keys
 
 
 async def _get(session: aiohttp.ClientSession, url: str, kind: type[_T]) -> _T:
     if not is_protected(url):
-        raise _Refused(f"{url} does not begin with https://")
+        raise _BadAnswer(f"{url} does not begin with https://")
     async with session.get(url, allow_redirects=False) as response:
         if response.status != 200:
-            raise _Refused(f"{url} answered {response.status}")
+            raise _BadAnswer(f"{url} answered {response.status}")
         body = bytearray()
         async for piece in response.content.iter_any():
             body += piece
             if len(body) > ANSWER_BYTES_MAX:
-                raise _Refused(f"{url} has more than {ANSWER_BYTES_MAX} bytes")
+                raise _BadAnswer(f"{url} has more than {ANSWER_BYTES_MAX} bytes")
     try:
         return msgspec.json.decode(body, type=kind)
     except (msgspec.MsgspecError, RecursionError) as error:
-        raise _Refused(f"{url}: {error}") from error
+        raise _BadAnswer(f"{url}: {error}") from error

@@ -48,7 +48,7 @@ REMEMBERED_MAX = 1024
 
 
 @dataclass(slots=True, eq=False)
-class _Waiter:
+class _WaitingAnswer:
     answer: SharedAnswer
     turn: "asyncio.Future[str]"
     """Brings whose turn it is."""
@@ -63,7 +63,7 @@ class Turns:
         self._clock = clock
         self._held: Counter[str] = Counter()
         """By client."""
-        self._waiting: list[_Waiter] = []
+        self._waiting: list[_WaitingAnswer] = []
         """In the order in which they came."""
         self._dropped_at = 0.0
         """When a reader had to give way last."""
@@ -96,7 +96,7 @@ class Turns:
         finally:
             self._give_back(client)
 
-    def _order(self) -> list[tuple[str, _Waiter]]:
+    def _order(self) -> list[tuple[str, _WaitingAnswer]]:
         """Who gets the next turns, if no other is given back."""
         held, ranked = self._held.copy(), []
         for waiter in self._waiting:
@@ -112,7 +112,7 @@ class Turns:
             self._held[client] += 1
             return client
         turn: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        waiter = _Waiter(answer, turn, self._clock.now())
+        waiter = _WaitingAnswer(answer, turn, self._clock.now())
         self._waiting.append(waiter)
         try:
             async with asyncio.timeout(WAIT_S):

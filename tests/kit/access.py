@@ -42,7 +42,7 @@ def shows(secret: str) -> Credential:
 
 
 class FakeAccess:
-    """``ports.Access`` by the records that it is given; without any it is open. ``gqo_`` is an operator's secret."""
+    """``ports.AccessControl`` by the records that it is given; without any it is open. ``gqo_`` is an operator's secret."""
 
     def __init__(self, snapshot: Snapshot | None = None, *, open_: bool | None = None) -> None:
         self.open = snapshot is None if open_ is None else open_

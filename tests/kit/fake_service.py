@@ -21,7 +21,7 @@ from node.access.tokens import Token, sha256_of
 from node.config import Config, Member
 from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReached
 from node.ports.journal import TransactionRecord
-from node.ports.service import Access, AccessLogPage, Consistency, NewToken, NodeState, PeerState, ReplicaView, TokenWish
+from node.ports.service import AccessControl, AccessLogPage, Consistency, NewToken, NodeState, PeerState, ReplicaView, TokenWish
 from node.protocol.certificate import Certificate, SignedVote
 from node.protocol.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.ids import Ballot, NodeId, Position, RefName, RepoId, TxnId, digest_of
@@ -71,7 +71,7 @@ class FakeService:
     entries: dict[RepoId, list[HistoryEntry]] = field(default_factory=dict)
     records: dict[TxnId, TransactionRecord] = field(default_factory=dict)
     access_changes: list[RecordChange] = field(default_factory=list)
-    access: Access = field(default_factory=lambda: FakeAccess())
+    access: AccessControl = field(default_factory=lambda: FakeAccess())
     _numbers: "count[int]" = field(default_factory=lambda: count(1))
 
     def state(self) -> NodeState:

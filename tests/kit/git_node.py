@@ -9,7 +9,7 @@ from typing import Any
 
 from node.access.rules import Credential
 from node.config import Config
-from node.ports.service import Access, Command, Consistency, Waiting, Wanted
+from node.ports.service import AccessControl, Command, Consistency, Waiting, Wanted
 from node.protocol.ids import ZERO_OID, Oid, Position, RefName
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
@@ -83,8 +83,8 @@ class GitNode:
             raise self.fails[call]
 
     @property
-    def access(self) -> Access:
-        access: Access = self.cluster[A].service.access
+    def access(self) -> AccessControl:
+        access: AccessControl = self.cluster[A].service.access
         return access
 
     def __getattr__(self, name: str) -> Any:

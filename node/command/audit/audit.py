@@ -41,7 +41,7 @@ ReadBlobs = Callable[[Collection[Oid]], Mapping[Oid, bytes]]
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class AuditFilter:
     """Which changes are shown. All are checked."""
 
     since_ms: float = float("-inf")
@@ -63,7 +63,7 @@ class Wanted:
         return self.since_ms <= at_ms < self.until_ms
 
 
-def audit(home: Home, node: str | None, wanted: Wanted, earlier: Sequence[Sequence[str]], writer: Writer) -> None:
+def audit(home: Home, node: str | None, wanted: AuditFilter, earlier: Sequence[Sequence[str]], writer: Writer) -> None:
     """Raises ``CommandError`` (FAILED) after the result if anything is not proven."""
     place = _place(home, node)
     config = Config.from_file(place.config)
@@ -77,7 +77,7 @@ def audit(home: Home, node: str | None, wanted: Wanted, earlier: Sequence[Sequen
         raise CommandError(f"{flaws} entries on {place.id} cannot be believed; look at another node with --node")
 
 
-def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Wanted, writer: Writer, disk: Line) -> int:
+def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: AuditFilter, writer: Writer, disk: Line) -> int:
     """Returns how many entries are not proven."""
     rights, flaws = Rights(), 0
     rows = chain(proofs.changes(db), gaps(db))

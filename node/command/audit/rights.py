@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from node.access.log import RecordChange
-from node.access.records import Group, Record, Repository, User, tokens_of
+from node.access.records import Group, Record, RepositoryRecord, User, tokens_of
 
 EVERYBODY = "everybody"
 
@@ -32,12 +32,14 @@ class Rights:
         """With what each one has been given. Everybody is also an admin of what is named under them."""
         records, given = self._now(), dict[str, list[str]]()
         for name, record in records.items():
-            where = record.grants if isinstance(record, Repository) else record.members if isinstance(record, Group) else {}
+            where = (
+                record.grants if isinstance(record, RepositoryRecord) else record.members if isinstance(record, Group) else {}
+            )
             for who, role in where.items():
                 given.setdefault(who, []).append(f"{role} {'on' if '/' in name else 'in'} {name}")
             if isinstance(record, User):
                 given.setdefault(name, []).extend(f"login at {issuer}: {subject}" for issuer, subject in record.links.items())
-            if isinstance(record, Repository) and record.public:
+            if isinstance(record, RepositoryRecord) and record.public:
                 given.setdefault(EVERYBODY, []).append(f"read on {name}")
         for name, record in records.items():
             if isinstance(record, User | Group):
@@ -60,7 +62,7 @@ class Rights:
                     "ends": token.ends and token.ends.isoformat(),
                     "made_by": token.by,
                 }
-            for name, job in sorted(record.jobs.items() if isinstance(record, Repository) else ()):
+            for name, job in sorted(record.jobs.items() if isinstance(record, RepositoryRecord) else ()):
                 job_of = {"token": f"{holder}/{name} (CI job)", "may": job.may, "made": None, "age_days": None}
                 yield {**job_of, "ends": None, "made_by": job.by}
 

@@ -67,7 +67,7 @@ def push(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output
         connection.close()
 
 
-class Reader(Protocol):
+class Readable(Protocol):
     def read(self, size: int, /) -> bytes: ...
 
 
@@ -125,7 +125,7 @@ def _finish(answer: HTTPResponse, output: Output) -> None:
     raise CommandError(unpack if unpack != "ok" else f"{ref}: {reason}")
 
 
-def _packets(file: Reader) -> Iterator[bytes]:
+def _packets(file: Readable) -> Iterator[bytes]:
     """Without framing. Ends at a flush packet, or where the bytes end."""
     while len(size := file.read(4)) == 4 and (length := int(size, 16) - 4) > 0:
         yield file.read(length)

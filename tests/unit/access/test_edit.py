@@ -6,7 +6,7 @@ import pytest
 
 from node.access import edit
 from node.access.edit import edited, merged, stamped, takes_cluster_admin
-from node.access.records import Group, RecordRefused, Removed, Repository, User, encode, tag_of
+from node.access.records import Group, RecordRefused, Removed, RepositoryRecord, User, encode, tag_of
 from node.access.tokens import sha256_of
 from node.protocol.names import NameRefused
 from tests.kit.access import access, group, tokens, user
@@ -59,12 +59,12 @@ def test_one_edit_changes_several_records() -> None:
         },
     )
     web = changed.pop("acme/web")
-    assert isinstance(web, Repository)
+    assert isinstance(web, RepositoryRecord)
     assert (web.public, web.grants) == (True, {"bob": "read", "carol": "write", "dave": "write"})
     assert changed == {
         "dave": User(),
         "acme": Group({"dave": "read"}),
-        "acme/api": Repository(archived=True),
+        "acme/api": RepositoryRecord(archived=True),
         "bob": Removed(),
     }
 
@@ -217,9 +217,9 @@ def test_one_request_changes_no_more_than_all_nodes_can_read_at_once() -> None:
 def test_a_new_job_says_who_let_it_in_and_an_old_one_still_does() -> None:
     job = {"issuer": "github", "sub": "repo:octo/web"}
     first = stamped(WORLD, edited(WORLD, {"acme/web": {"jobs": {"ci": job}}}), "bob/laptop")["acme/web"]
-    assert isinstance(first, Repository)
+    assert isinstance(first, RepositoryRecord)
     assert first.jobs["ci"].by == "bob/laptop"
     world = WORLD.updated({tag_of("acme/web"): encode(first)})
     second = stamped(world, edited(world, {"acme/web": {"jobs": {"more": job}}}), "ada/first")["acme/web"]
-    assert isinstance(second, Repository)
+    assert isinstance(second, RepositoryRecord)
     assert {name: each.by for name, each in second.jobs.items()} == {"ci": "bob/laptop", "more": "ada/first"}

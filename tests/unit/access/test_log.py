@@ -6,7 +6,7 @@ import pytest
 from dulwich.objects import Blob
 
 from node.access.log import RecordChange, blobs_of, changes_of, concerns
-from node.access.records import Group, Repository, User, tag_of
+from node.access.records import Group, RepositoryRecord, User, tag_of
 from node.protocol.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.ids import ORIGIN, ZERO_OID, NodeId, Oid, RefName, RepoId, TxnId
 from tests.kit.access import group, user
@@ -36,7 +36,7 @@ def test_each_record_is_shown_before_and_after() -> None:
     assert isinstance(ada.before, User)
     assert isinstance(ada.after, User)
     assert (ada.before.admin, ada.after.admin, ada.problem) == (False, True, "")
-    assert (web.name, web.before, web.after) == ("acme/web", Repository(), None)
+    assert (web.name, web.before, web.after) == ("acme/web", RepositoryRecord(), None)
 
 
 @pytest.mark.parametrize(("blobs", "words"), [({}, "missing on this node"), ({oid(NEWER): NEWER}, "cannot be read")])
@@ -49,7 +49,10 @@ def test_a_change_concerns_who_made_it_and_who_gets_or_loses_something() -> None
     def about(name: str, before: object, after: object, account: str) -> bool:
         return concerns(RecordChange(1, 0, "ada/laptop", NodeId("node-1"), name, before, after), account)  # type: ignore[arg-type]
 
-    read, write = Repository(grants={"bob": "read", "eve": "read"}), Repository(grants={"bob": "write", "eve": "read"})
+    read, write = (
+        RepositoryRecord(grants={"bob": "read", "eve": "read"}),
+        RepositoryRecord(grants={"bob": "write", "eve": "read"}),
+    )
     assert about("acme/web", read, write, "ada")
     assert about("acme/web", read, write, "bob")
     assert not about("acme/web", read, write, "eve")

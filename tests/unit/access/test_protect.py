@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.access.protect import ALWAYS, Refused, refused
+from node.access.protect import ALWAYS, RefusedUpdates, refused
 from node.access.rules import identify
 from node.access.snapshot import Snapshot
 from node.protocol.change import RefUpdate
@@ -34,7 +34,7 @@ def world(protect: dict[str, Any]) -> Snapshot:
     )
 
 
-def judged(protect: dict[str, Any], who: str, *wanted: str) -> Refused:
+def judged(protect: dict[str, Any], who: str, *wanted: str) -> RefusedUpdates:
     """``wanted``: such as ``push heads/main``."""
     updates = []
     for each in wanted:
@@ -97,7 +97,7 @@ def test_what_a_rule_refuses(protect: dict[str, Any], who: str, wanted: str, ans
 
 def test_one_push_of_many_refs_is_judged_ref_by_ref() -> None:
     found = judged({}, "bob-all", "push heads/main", "push heads/topic", "create tags/v2", "delete tags/v1")
-    assert found == Refused({RefName("refs/tags/v1"): ADMIN}, {MAIN: ADMIN})
+    assert found == RefusedUpdates({RefName("refs/tags/v1"): ADMIN}, {MAIN: ADMIN})
 
 
 _lists = st.lists(st.sampled_from(["read", "write", "admin", "qa", "bob", "carol"]), max_size=2)

@@ -17,7 +17,7 @@ from node.__main__ import main
 from node.access.log import blobs_of
 from node.access.records import REGISTER
 from node.access.rules import Credential
-from node.command.audit.audit import Wanted, records_of, write
+from node.command.audit.audit import AuditFilter, records_of, write
 from node.command.audit.proof import Proofs
 from node.command.audit.writers import Csv, Json, Text, Writer
 from node.command.journals import copied
@@ -92,7 +92,7 @@ def run(recorded: Recorded, disk: Path, writer: Writer, **wanted: Any) -> int:
     """How many entries are not believed."""
     with copied(disk) as db:
         encryption = {"node": A, "encrypted": True}
-        return write(db, Proofs(recorded.config), lambda oids: recorded.blobs, Wanted(**wanted), writer, encryption)
+        return write(db, Proofs(recorded.config), lambda oids: recorded.blobs, AuditFilter(**wanted), writer, encryption)
 
 
 def lines(recorded: Recorded, disk: Path, capsys: Capture, **wanted: Any) -> list[dict[str, Any]]:
