@@ -28,7 +28,7 @@ class On(Enum):
     """What a right is needed on."""
 
     NOTHING = "nothing"
-    """Everybody may, whatever they show."""
+    """Open to every client, with any credential or none."""
     SELF = "self"
     """Any valid credential will do. The handler, or the service, asks again when it knows what the request is about."""
     CLUSTER = "cluster"
@@ -116,7 +116,7 @@ class Door:
 
 
 async def admitted(access: AccessControl, by: Credential, right: Right, on: Name, scope: Scope, ceiling: Ceiling) -> Who:
-    """Who it is. Whoever is refused counts by address: a wrong token has no name.
+    """Identifies the caller. A refused request is counted by address, because a wrong token has no name.
 
     Raises:
         AccessRefused, Problem.
@@ -138,7 +138,7 @@ def note(access: AccessControl, who: Who, what: str, repository: str, scope: Sco
 
 
 async def visitor(access: AccessControl, credential: Credential) -> Who:
-    """Who it is, for what everybody may ask: somebody with a valid credential, or nobody in particular.
+    """Identifies the caller of an open route: the holder of a valid credential, or ``ANONYMOUS``.
 
     Raises:
         AccessRefused: what was shown is not valid, or this node does not know.
@@ -152,19 +152,19 @@ async def visitor(access: AccessControl, credential: Credential) -> Who:
 
 
 async def sees_all(access: AccessControl, credential: Credential) -> bool:
-    """Whether to show how the cluster is. Nobody waits here who shows nothing: this has to work on a node that is cut off."""
+    """Whether to show the cluster's state. A request without a credential never waits: it must work on a cut-off node."""
     if credential == Credential() and not access.open:
         return False
     return (await access.decide(credential, Right.ADMIN)).answer is Ruling.ALLOWED
 
 
 def is_admin(access: AccessControl, request: Request) -> bool:
-    """Whether somebody whom the door has let in is a cluster admin too."""
+    """Whether the admitted caller is also a cluster admin."""
     return right_of(access.snapshot, request.state.who, CLUSTER) >= Right.ADMIN
 
 
 def by(request: Request) -> Credential:
-    """Whoever sent this request."""
+    """The credential that came with this request."""
     shown: Credential = request.state.by
     return shown
 
@@ -176,8 +176,8 @@ def _named(on: On, request: Request) -> Name:
 
 
 def client_of(access: AccessControl, who: Who, scope: Scope) -> str:
-    """For fair turns: an account, a repository's token, or the address of somebody unknown. Not in an open cluster, where all
-    are unknown and come from this machine."""
+    """For fair turns: an account, a repository's token, or an anonymous client's address. An open cluster uses no address: all
+    its clients are anonymous and on this machine."""
     address = scope.get("client")
     return rules.client_of(who.name) or (address[0] if address and not access.open else "")
 
@@ -207,7 +207,7 @@ def secret_of(given: Iterable[str], *, basic: bool = False) -> str:
 
 
 def refusal(decision: Decision) -> Problem:
-    """What a client is told. To somebody who may not read a repository it looks as if it did not exist."""
+    """What a client is told. A repository that the client may not read appears not to exist."""
     reason = f"{decision.reason[:1].upper()}{decision.reason[1:]}."
     match decision.answer:
         case Ruling.UNIDENTIFIED:

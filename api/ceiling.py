@@ -1,4 +1,4 @@
-"""A ceiling against abuse: how many requests one client may send. Who is below it may still have to wait for its turn
+"""A ceiling against abuse: how many requests one client may send. A client below it may still have to wait for its turn
 (``node/service/gates.py``)."""
 
 import time

@@ -34,7 +34,7 @@ for each in (repo, user, group, token, access, tx, broker):
 
 Image = Annotated[str | None, typer.Option(envvar="GITQUORUM_RABBITMQ_IMAGE", hidden=True)]
 Access = Annotated[Literal["tokens", "open"], typer.Option(envvar="GITQUORUM_ACCESS", hidden=True)]
-"""``open`` is for tests and benchmarks on one machine: there, everybody may do everything."""
+"""``open`` is for tests and benchmarks on one machine: it turns off access control."""
 
 
 def _print_version(asked: bool) -> None:

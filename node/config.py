@@ -82,7 +82,7 @@ class Member(BaseModel):
 
 
 class Issuer(BaseModel):
-    """Whoever signs company logins or names CI jobs."""
+    """A service that signs company logins or names CI jobs."""
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
@@ -384,7 +384,7 @@ class Config(BaseSettings):
 
     @property
     def signed_cluster(self) -> str:
-        """What envelopes say of the cluster. A node that is open to everybody is a stranger to those that are not."""
+        """What envelopes say of the cluster. Open nodes and nodes with access control reject each other's envelopes."""
         return self.cluster if self.access == "tokens" else f"{self.cluster}+open"
 
     @property
@@ -414,7 +414,7 @@ class Config(BaseSettings):
 
 
 def is_protected(url: str) -> bool:
-    """Whether nobody on the way can change what comes from there."""
+    """Whether responses from this URL are safe from tampering in transit."""
     parts = urlsplit(url)
     return parts.scheme == "https" or (parts.scheme == "http" and _is_loopback(parts.hostname))
 

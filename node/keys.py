@@ -29,7 +29,7 @@ class KeyRefused(ValueError):
 
 
 class Keyring:
-    """Signs with this node's key, verifies with anybody's."""
+    """Signs with this node's key, verifies with any node's."""
 
     def __init__(
         self,

@@ -1,7 +1,7 @@
 """How busy this machine is, and what its operator has set up on it: sampled in a thread, read without waiting.
 
 psutil reads ``/proc``; that is quick, but it is a file system, and the event loop waits for no file system. So a sample is
-taken every ``INTERVAL_S`` by a worker thread, and whoever asks gets the last one, with the time at which it was taken.
+taken every ``INTERVAL_S`` by a worker thread, and callers get the last one, with the time at which it was taken.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ class Sample:
     memory_percent: float
     at: datetime
     encrypted: bool | None = None
-    """Whether ``data_dir`` lies on an encrypted disk; ``None``: nobody can tell."""
+    """Whether ``data_dir`` lies on an encrypted disk; ``None`` if that cannot be determined."""
     pre_receive: str = ""
     """What judges pushes: the SHA-256 of that program, or why it cannot be read. Empty: there is none."""
 

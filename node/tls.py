@@ -58,7 +58,7 @@ class ServerCertificate:
 
     @property
     def problem(self) -> str:
-        """What somebody has to do about it soon, or empty."""
+        """What the operator has to do about it soon, or empty."""
         self._look()
         if self._refusal:
             return f"{self._refusal}; the old certificate is still in use"

@@ -1,8 +1,8 @@
-"""The answer to a fetch as its client gets it: words for the person while it waits for its turn, then what git says.
+"""The answer to a fetch as the client receives it: progress messages while it waits for its turn, then git's output.
 
-Words travel in side-band 2 (``remote: …``), which the protocol allows from some point of the answer on (``Objects.opening``):
-what comes before that point is then said here, and left out of git's own answer. A client that waits gets something every few
-seconds, so that no proxy takes the silence for the end. Where the protocol allows nothing it waits in silence.
+Messages travel in side-band 2 (``remote: …``), which the protocol allows only after the answer's opening (``Objects.opening``).
+So this module sends the opening itself and strips it from git's output. A waiting client gets a packet every few seconds, so
+that no proxy closes the connection as idle. Where the protocol allows no messages, the client waits in silence.
 """
 
 from http import HTTPStatus
@@ -16,23 +16,23 @@ from node.ports.service import Waiting
 RESULT = b"application/x-git-upload-pack-result"
 ERROR_BYTES_MAX = 1000
 ONCE, OVERWRITTEN = b"\n\n", b"\r"
-"""Ends of a line. git before 2.44 takes one newline off before it looks for any, and prints no line that has none."""
+"""Line endings. git before 2.44 strips one newline before it looks for any, and does not print a line without one."""
 
 _ERR = b"ERR "
 
 
 class FetchAnswer:
-    """One request's."""
+    """Writes the answer to one fetch request."""
 
     def __init__(self, exchange: GitExchange, asked: Objects) -> None:
         self._exchange = exchange
         self._asked = asked
         self._left_out = b""
-        """What git is still to say, and the client has heard already."""
+        """The start of git's output that the client has already received."""
         self.waited = False
-        """Whether the person was told to wait: there is no status any more that could say anything else."""
+        """Whether the client was told to wait. The HTTP status is then sent, and cannot report an error."""
         self.begun = False
-        """Whether anything of git's own has been sent."""
+        """Whether any of git's output has been sent."""
 
     async def wait(self, waiting: Waiting) -> None:
         """A client that wants no progress is told once."""
@@ -60,7 +60,7 @@ class FetchAnswer:
         await self._exchange.write(piece)
 
     async def refuse(self, said: str) -> None:
-        """To a client that has waited, in the side-band for errors: git prints it and ends."""
+        """Sends an error to a client that has waited, in the error side-band. Git prints it and exits."""
         self.begun = True
         await self._exchange.write(pkt(b"\x03" + said.encode()[:ERROR_BYTES_MAX] + b"\n") + FLUSH_PKT)
 

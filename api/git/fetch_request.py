@@ -66,7 +66,7 @@ class Objects:
     """A well-formed request for ``git upload-pack``."""
 
     same: bytes
-    """Equal for requests that differ in nothing but who asks."""
+    """Equal for requests that differ only in their sender."""
     opening: bytes | None
     """What git's answer begins with, for certain, before it may tell the person anything; ``None`` where that is not known."""
     quiet: bool

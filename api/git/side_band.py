@@ -53,7 +53,7 @@ class SideBand:
         """Send what is left: ``remark`` as a hook's words, which git shows also where it asked for quiet, and last the report.
 
         Raises:
-            ClientStalled: nobody reads it.
+            ClientStalled: the client does not read it.
         """
         await self.close()
         self._add(remark)

@@ -41,11 +41,11 @@ from node.protocol.outcome import Outcome, OutcomeKind
 Account = Annotated[str | None, Query(max_length=64, description="What this account did, and what was changed about it.")]
 
 LISTS_MAX = 4
-"""Lists of records that are made at once: somebody who may edit little makes a node look through all of them."""
+"""How many lists of records are built at once. A caller with few rights makes the node scan all records."""
 PAGE_BYTES_MAX = 1024**2
 
 DAYS = 365
-"""How long an account's token works where nobody says it. A repository's does not end: pipelines would stop a year later."""
+"""How long an account's token is valid by default. A repository's never expires: pipelines would stop a year later."""
 
 
 class _TokenBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
@@ -212,7 +212,7 @@ class AccessRoutes:
         return answer(shown, headers=headers)
 
     async def _created_ms(self, name: RecordName) -> float:
-        """From when on a record is about what has its name now: an earlier repository may have been somebody else's."""
+        """Since when the record refers to the current bearer of its name. An earlier repository may have had another owner."""
         if "/" not in name:
             return 0
         first = await self._service.history(RepositoryName.parse(name), 0, 1)
@@ -261,7 +261,7 @@ class AccessRoutes:
 
 
 def _editable(access: Snapshot, who: Who, after: str, count: int) -> list[str]:
-    """The next records that somebody may edit. In a thread: there may be 100,000."""
+    """The next records that the caller may edit. In a thread: there may be 100,000."""
     names = (name for name in sorted(access.records) if name > after)
     return list(islice((name for name in names if right_of(access, who, check_name(name)) >= Right.ADMIN), count))
 

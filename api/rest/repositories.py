@@ -59,7 +59,7 @@ from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
 
 LISTS_MAX = 4
-"""At once. Somebody who may read little makes a node look through all repositories."""
+"""How many lists are built at once. A caller with few rights makes the node scan all repositories."""
 
 REFS_INLINE_MAX = 5_000
 """More refs than this are sorted in a thread."""
@@ -253,7 +253,7 @@ class RepositoryRoutes:
         return answer(RepositoryPage(repositories=shown, next=following), headers=headers)
 
     async def _readable(self, who: Who, after: str, count: int) -> list[Register]:
-        """The next repositories that somebody may read. All others are passed over here: a page that ended at one of them would
+        """The next repositories that the caller may read. The others are skipped here: a page that ended at one of them would
         give its name away."""
         found: list[Register] = []
         size = count

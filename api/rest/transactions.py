@@ -49,7 +49,7 @@ class TransactionRoutes:
         return answer(state_of(record), headers=headers)
 
     async def _may_read(self, credential: Credential, record: TransactionRecord) -> bool:
-        """Whoever may read the repository, and whoever sent the request: it may have been a change of access rights."""
+        """True for readers of the repository, and for the request's sender: it may have been a change of access rights."""
         decision = await self._service.access.decide(credential, Right.READ, record.repository)
         if decision.answer is Ruling.UNKNOWN:
             raise AccessRefused(decision)

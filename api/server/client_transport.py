@@ -73,7 +73,7 @@ class ClientTransport(asyncio.Transport):
             self._inner.write(b"".join((head, data)))
 
     def drop(self, size: int) -> None:
-        """Input that nobody wants came in while lingering."""
+        """Counts unwanted input that arrived while lingering."""
         self._dropped_bytes += size
         if self._dropped_bytes > self._limits.linger_bytes_max:
             self._inner.abort()

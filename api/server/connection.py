@@ -57,12 +57,12 @@ class ConnectionPhase(Enum):
 
 
 class Connections:
-    """All clients of one server: who is let in, and who has waited too long."""
+    """All connections of one server. Decides which are admitted and which have waited too long."""
 
     def __init__(self, limits: Limits) -> None:
         self.limits = limits
         self.leaving: set[Connection] = set()
-        """Refused, and still being told so: they take nobody's place."""
+        """Connections that are still being sent their refusal. They take up no slot."""
         self.served: set[Any] = set()
         """uvicorn's own set of connections, those leaving taken out."""
         self.sending = asyncio.Lock()

@@ -1,4 +1,4 @@
-"""The listening socket and the uvicorn server around the application: started, drained and ended by whoever calls ``serve``.
+"""The listening socket and the uvicorn server around the application: started, drained and ended by the caller of ``serve``.
 
 uvicorn runs inside the caller's event loop (the stock asyncio one: it starts git processes in half of uvloop's time). Its
 habit of raising the captured signal again at the end would kill the process before the composition root has closed the
@@ -41,7 +41,7 @@ async def serve(
     cut: asyncio.Event | None = None,
 ) -> bool:
     """Serve until SIGTERM, SIGINT or ``stop``, then drain: no new connections, requests under way may finish. Or until ``cut``:
-    then nobody is waited for. Returns whether a signal came, before that or meanwhile. With a ``certificate``: over TLS.
+    then no request is waited for. Returns whether a signal came, before that or meanwhile. With a ``certificate``: over TLS.
 
     Raises:
         OSError: the address cannot be listened on.

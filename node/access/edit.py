@@ -48,7 +48,7 @@ Changed = dict[str, Record | None]
 
 
 class TokenExists(RecordRefused):
-    """There is a token of that name, and nobody asked to replace it."""
+    """A token of that name exists, and the request did not ask to replace it."""
 
 
 class LoginTaken(RecordRefused):
@@ -83,7 +83,8 @@ def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
 
 
 def stamped(access: Snapshot, changed: Changed, by: str, *, cluster_admin: bool = False) -> Changed:
-    """With who let in each new or changed CI job. Only a cluster admin may name somebody else, as an import does."""
+    """Records the account that admitted each new or changed CI job. Only a cluster admin may name another, as an import
+    does."""
     for name, after in list(changed.items()):
         if isinstance(after, RepositoryRecord) and after.jobs:
             before = access.repository(name).jobs
@@ -119,7 +120,7 @@ def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> 
 
 def takes_cluster_admin(access: Snapshot, changed: Changed) -> bool:
     """Whether ``ADMIN`` on the changed names is not enough: accounts and groups come, go or get power, an account gets a login,
-    somebody else than this node has made a token's secret, or there is a new SSH key, which nothing checks yet."""
+    a token's secret was not made by this node, or there is a new SSH key, which nothing checks yet."""
     return any(_takes_cluster_admin(access.records.get(name), after) for name, after in changed.items())
 
 

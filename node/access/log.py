@@ -1,6 +1,6 @@
 """What a change of ``gitquorum/access`` did: each record before and after.
 
-The changes are the register's history, and old records stay in its packs. Whoever calls this has read them.
+The changes are the register's history, and old records stay in its packs. The caller has read them.
 """
 
 from collections.abc import Iterator, Mapping
@@ -57,7 +57,7 @@ def holder_of(actor: str) -> str:
 
 
 def concerns(change: RecordChange, account: str) -> bool:
-    """Whether somebody made this change, or it is about them: their own record, or what another one gives them."""
+    """Whether the account made this change or is affected by it: in its own record, or in what another record gives it."""
     if change.name == account or holder_of(change.actor) == account:
         return True
     return _given(change.before, account) != _given(change.after, account)

@@ -14,7 +14,7 @@ from node.access.rules import Credential, Login
 ALGORITHMS = frozenset(["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"])
 """All have a private key: what an issuer publishes signs nothing."""
 LIFETIME_S_MAX = 24 * 3600
-"""Nobody can take a JWT back, so whoever leaves the company stays signed in for so long."""
+"""A JWT cannot be revoked, so a user who leaves the company stays signed in for up to this long."""
 CLOCKS_S = 60
 """What two clocks may differ by."""
 

@@ -1,9 +1,9 @@
-"""Operators: whoever can read a node's private key. They need no record, no quorum and no broker, so this is the way in before
-the first account, and after the last token is lost.
+"""An operator is any user who can read a node's private key. Operators need no record, no quorum and no broker, so this is the
+way in before the first account, and after the last token is lost.
 
-The key signs a secret that is valid for some minutes, on one node or on all. Commands send each node one of its own:
-who listens on the port of a node that is down gets nothing that works elsewhere. It grants nothing new: who has that key can
-vote.
+The key signs a secret that is valid for some minutes, on one node or on all. Commands send each node its own secret, so a
+process that listens on the port of a stopped node gets nothing that works elsewhere. The secret grants nothing new: the key's
+holder can already vote.
 """
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode

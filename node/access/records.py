@@ -29,7 +29,7 @@ SYSTEM = "gitquorum"
 """Repositories below this name belong to the program: only operators write them."""
 
 REGISTER = RepositoryName(SYSTEM, "access")
-"""The repository with the records. Nobody writes it but by ``edit.py``."""
+"""The repository with the records. It is written only through ``edit.py``."""
 
 RESERVED = frozenset(
     f"""{SYSTEM} operator anonymous everybody all read write admin
@@ -39,7 +39,7 @@ RESERVED = frozenset(
 """No account or group has these names: they mean something else in records, in history or in addresses."""
 
 KEYS_TAG = RefName("refs/tags/keys")
-"""No record: whoever adds an SSH key moves it, so that no key gets two holders."""
+"""Not a record. Every change that adds an SSH key moves this tag, so that no key gets two holders."""
 
 
 RULES_MAX = 100
@@ -102,7 +102,7 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
     tokens: Mapping[str, Token] = {}
     keys: Mapping[str, Key] = {}
     links: Mapping[str, str] = {}
-    """Company logins: the subject (``sub``) by issuer. A name or an e-mail address could pass to somebody else."""
+    """Company logins: the subject (``sub``) by issuer. A name or an e-mail address could pass to another person."""
 
     def __post_init__(self) -> None:
         _check_labels(self.tokens, self.keys, self.links)
@@ -120,7 +120,7 @@ class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
 
 
 class Removed(_Strict, frozen=True, tag_field="kind", tag="removed"):
-    """Stays for ever: old grants to this name must not pass to somebody else."""
+    """Stays for ever: old grants to this name must not pass to a new holder."""
 
 
 class RepositoryRecord(_Strict, frozen=True):
@@ -234,7 +234,7 @@ def _check_pattern(pattern: str) -> None:
 
 
 def _check_labels(*labels: Iterable[str]) -> None:
-    """Of all that somebody may show: tokens, keys, and logins or jobs."""
+    """Checks the labels of all credentials: tokens, keys, and logins or jobs."""
     names = Counter(name for each in labels for name in each)
     for name, times in names.items():
         check_token_name(name)

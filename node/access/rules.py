@@ -1,6 +1,6 @@
 """Who may do what. Every way in asks ``decide`` before it reads or looks up anything.
 
-Somebody has the highest right that ``rights`` finds, but never more than the credential allows. Nothing else opens anything. So
+A client has the highest right that ``rights`` finds, but never more than the credential allows. Nothing else opens anything. So
 what has no record, or one that this node cannot read, is closed. ``protect.py`` and ``edit.py`` only take away: some updates of
 refs, and some changes of records.
 """
@@ -21,17 +21,17 @@ CLUSTER = OwnerId("*")
 """Stands for the cluster where a repository, an account or a group is expected."""
 
 SELF = OwnerId("-")
-"""Stands for whoever asks: everybody with a valid credential has all rights on that."""
+"""Stands for the caller. Every valid credential has all rights on it."""
 
 WARNING_DAYS = 14
 """Each push says that its token ends, in so many last days."""
 
 
 class Right(IntEnum):
-    """What somebody has, and what a request needs. Each right includes those before it."""
+    """What a client has, and what a request needs. Each right includes those before it."""
 
     NONE = 0
-    """Everybody may: is the node alive, who am I."""
+    """Open to all: is the node alive, who am I."""
     FETCH = 1
     """Clone, fetch, refs: what a public repository shows to strangers."""
     READ = 2
@@ -74,7 +74,7 @@ def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str
 
 
 def _closed(access: Snapshot, holder: str, right: Right, on: Name) -> str:
-    """Why somebody may not do this, whatever right they have."""
+    """Why this is refused regardless of the client's rights, or empty."""
     if right > Right.READ and (on == REGISTER.key or (holder != CLUSTER and (on in RESERVED or on.startswith(f"{SYSTEM}/")))):
         return f"the name {on} is reserved: choose another one"
     if right is Right.WRITE and access.repository(on).archived:
@@ -82,7 +82,7 @@ def _closed(access: Snapshot, holder: str, right: Right, on: Name) -> str:
     return ""
 
 
-# ---------------------------------------------------------------- who asks
+# ---------------------------------------------------------------- the caller
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +132,7 @@ class Who:
 
 def client_of(name: str) -> str:
     """Whose turn it is when many wait. ``name`` is that of a ``Who``: all tokens of an account are one client, each token of a
-    repository is one of its own. Empty if it names nobody."""
+    repository is one of its own. Empty for an anonymous caller."""
     holder = name.rpartition("/")[0]
     return name if "/" in holder or holder == "operator" else holder
 
@@ -211,7 +211,7 @@ class Decision(NamedTuple):
 def decide(access: Snapshot, credential: Credential, today: date, right: Right, on: Name = CLUSTER) -> Decision:
     """Whether a client has ``right`` on a repository, an account, a group or the cluster.
 
-    To create a repository takes ``ADMIN`` on its owner, not on its name: somebody may still have a grant on an earlier one.
+    To create a repository takes ``ADMIN`` on its owner, not on its name: an account may still have a grant on an earlier one.
     """
     who = identify(access, credential, today, on)
     has, closed = _highest(access, who.holder, on), _closed(access, who.holder, right, on)
@@ -257,7 +257,7 @@ def _highest(access: Snapshot, holder: str, on: Name) -> Right:
 
 
 def roles_of(access: Snapshot, repository: RepoId, today: date) -> Iterator[tuple[str, Right, str]]:
-    """(who, may do what, because): accounts by name, then tokens of the repository, then everybody."""
+    """(who, may do what, because): accounts by name, then tokens of the repository, then the public."""
     settings, owner = access.repository(repository), repository.partition("/")[0]
     groups = (owner, *settings.grants)
     names = {*groups, *(member for group in groups for member in access.members(group)), *access.admins()}

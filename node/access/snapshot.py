@@ -1,6 +1,6 @@
 """All records in memory, as every decision of a node reads them.
 
-A snapshot never changes. Whoever has one can go on reading while the node replaces it by the next.
+A snapshot never changes. A reader can keep using one while the node replaces it with the next.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -51,7 +51,7 @@ class Snapshot:
     groups: Mapping[str, Sequence[str]] = field(default_factory=dict, repr=False)
     """By account: those that it is a member of."""
     unreadable: Mapping[RefName, str] = field(default_factory=dict)
-    """Tags whose records are damaged or come from a newer version, and why. They give nobody a right."""
+    """Tags whose records are damaged or come from a newer version, and why. They grant no rights."""
 
     def updated(self, blobs: Mapping[RefName, bytes | None]) -> "Snapshot":
         """With the tags that changed; ``None``: it was deleted. An empty snapshot with all tags is how a node starts."""

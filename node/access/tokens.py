@@ -1,6 +1,6 @@
 """Tokens: random secrets that identify their holder. A secret is shown once; only its SHA-256 is stored.
 
-A secret has 192 random bits, so it needs neither salt nor a slow hash, and nobody has to count guesses.
+A secret has 192 random bits, so it needs neither salt nor a slow hash, and guesses need not be counted.
 """
 
 from base64 import urlsafe_b64encode
@@ -35,7 +35,7 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 
 
 def new_secret(random: bytes) -> str:
-    """From ``RANDOM_BYTES`` that nobody can guess."""
+    """``random`` is ``RANDOM_BYTES`` unpredictable bytes."""
     return "gqt_" + urlsafe_b64encode(random).decode()
 
 

@@ -3,7 +3,7 @@
 It uses only the standard library, on purpose: the environment's proxy settings must not apply between this command and a node
 on the loopback address, and a short command should start fast.
 
-Who asks is the same for every request of a command: its wallet (``wallet.py``) knows the secret for each address. Without a
+All requests of a command have the same caller: its wallet (``wallet.py``) knows the secret for each address. Without a
 wallet, as in tests of an open cluster, nothing is sent.
 """
 
@@ -32,7 +32,7 @@ Result = TypeVar("Result")
 
 
 class Secrets(Protocol):
-    """The secrets of whoever runs this command, by URL; empty: none."""
+    """The secrets of the user who runs this command, by URL; empty: none."""
 
     def secret(self, url: str) -> str: ...
 
@@ -45,7 +45,7 @@ _wallet: list[Secrets] = []
 
 @contextmanager
 def acting_with(wallet: Secrets) -> Iterator[None]:
-    """All requests meanwhile say who asks."""
+    """Requests made in this context authenticate with the wallet."""
     _wallet.append(wallet)
     try:
         yield
@@ -107,7 +107,7 @@ def request(
     timeout_s: float = TIMEOUT_S,
     unknown: bool = False,
 ) -> NodeAnswer:
-    """One request. ``unknown``: without saying who asks.
+    """One request. ``unknown``: send no credential.
 
     Raises:
         NodeSilent: there was no answer.

@@ -1,7 +1,8 @@
 """``gitquorum repo mirror``: keeps a copy that any git can read; from any node, also from one that is alone.
 
 Git sends a password only after it was asked for one, and a node without a majority cannot ask: it does not know whether the
-repository is public. So whoever runs this is named with the first request, in git's environment, where ``ps`` does not show it.
+repository is public. So the user's credential goes with the first request. It is passed in git's environment, where ``ps`` does
+not show it.
 """
 
 import os

@@ -1,8 +1,8 @@
 """Checks with stock git that the cluster works: pushes one commit to one node, clones from another, compares.
 
 The repository ``gitquorum/selfcheck`` is kept; each run adds one commit to it. Git runs without the user's configuration,
-credentials and proxies, so that a failure is the cluster's. It gets this command's secret in its environment, because everybody
-on the machine can see a command line.
+credentials and proxies, so that a failure is the cluster's. It gets this command's secret in its environment, because every
+user of the machine can see a command line.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""What to send to which address, so that a node knows who asks.
+"""What to send to which address, so that a node can identify the caller.
 
 - **An operator's secret**, if this user can read a node's private key. It goes only to the nodes of that cluster, each at its
   own address: ``--node http://elsewhere`` must not collect it.
@@ -38,13 +38,13 @@ class Wallet:
         self._own: dict[Address, str] = {}
 
     def secret(self, url: str) -> str:
-        """For a request to the node at ``url``; empty if there is none, or if nobody asks for one."""
+        """For a request to the node at ``url``; empty if there is none, or if the cluster needs none."""
         cluster = self._cluster()
         node = next((node for node in cluster.nodes if _address(node.url) == _address(url)), None) if cluster else None
         if cluster is None or node is None:
             return self.own(url)
         if self._home.exists and processes.running(node) is None:
-            return ""  # whoever listens there now is somebody else
+            return ""  # any process that listens there now is not this node
         return "" if _is_open(cluster) else self.operator(node.id) or self.own(url)
 
     def own(self, url: str) -> str:
@@ -116,7 +116,7 @@ def _address(url: str) -> Address:
 
 
 def _is_open(cluster: Cluster) -> bool:
-    """Whether its nodes are configured to let everybody do everything."""
+    """Whether its nodes are configured without access control."""
     for node in cluster.nodes:
         try:
             return tomllib.loads(node.config.read_text()).get("access") == "open"

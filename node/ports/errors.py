@@ -15,7 +15,7 @@ NodeError
 ├── PackRefused                 the client's objects, in git's own words
 ├── FetchBroke                  git could not answer a fetch
 ├── Busy                        a stated bound is reached
-├── AccessRefused               who asks may not do this
+├── AccessRefused               the caller may not do this
 └── ReadRefused                 a read of one repository; has this node's position, if it is known
     ├── RepositoryAbsent        never existed, deleted, or named with other capitals
     └── ReadUnavailable         no majority answered in time, or this replica is set aside
@@ -129,7 +129,7 @@ class Busy(NodeError):
 
 
 class AccessRefused(NodeError):
-    """Who asks may not do this, or this node does not know. ``decision`` has what they may be told."""
+    """The caller may not do this, or this node cannot tell. ``decision`` has what the caller may be told."""
 
     def __init__(self, decision: Decision) -> None:
         super().__init__(decision.reason)

@@ -285,7 +285,7 @@ class ObjectStore(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """Bytes of a file, which the system still has in memory: they are sent from there, and nobody has to read them."""
+    """Bytes of a file that are still in the page cache. They are sent from there without being read."""
 
     file: IO[bytes]
     """Closed if their reader gave way: then the answer breaks off."""

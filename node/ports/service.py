@@ -120,7 +120,7 @@ class Command:
 
 @dataclass(frozen=True, slots=True)
 class TokenWish:
-    """A token that somebody wants."""
+    """A request for a new token."""
 
     holder: str
     """An account, or a repository."""
@@ -158,12 +158,12 @@ class AccessControl(Protocol):
 
     @property
     def snapshot(self) -> Snapshot:
-        """The records, for lists of what somebody may read."""
+        """The records, for lists of what a caller may read."""
         ...
 
     @property
     def open(self) -> bool:
-        """Whether everybody may do everything."""
+        """Whether access control is off."""
         ...
 
     @property
@@ -261,7 +261,7 @@ class Service(Protocol):
     async def read(self, name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = "") -> Register:
         """The committed value. Its refs may be served at once; its objects are on this disk. ``at_least`` is a version that the
         reader has already seen: with any consistency, the read waits for it, or is refused. ``client``, here and below, is for
-        fair turns when many wait: ``client_of(who.name)``, or the address of somebody unknown.
+        fair turns when many wait: ``client_of(who.name)``, or an anonymous client's address.
 
         Raises:
             RepositoryAbsent, ReadUnavailable, VersionNotReached, Busy.

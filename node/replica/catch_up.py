@@ -65,7 +65,7 @@ class CatchUpFailed(NodeError):
 
 @dataclass(frozen=True, slots=True)
 class Learned:
-    """Proven changes, in order, whose objects are staged. Whoever asked commits them before it asks for more."""
+    """Proven changes, in order, whose objects are staged. The caller commits them before it asks for more."""
 
     steps: Sequence[Step]
     deleted_at_version: int

@@ -1,9 +1,9 @@
 """Who may do what, as this node knows it: follows ``gitquorum/access``, keeps its records in memory, and decides.
 
-A decision asks nobody, but for two cases:
+A decision needs no other node, except in two cases:
 
 - The records count for ``access_max_age_s`` from the moment before a majority was last asked. So a node that is cut off, frozen
-  or set back serves nobody for longer.
+  or set back stops serving after that time.
 - Before a client that showed a credential is refused, a majority is asked: the right may just have been granted. That question
   begins after the request arrived. All who wait share it. Ten a second are sent at most, and one more for each change.
 
@@ -46,7 +46,7 @@ log = structlog.get_logger()
 
 
 class Access:
-    """The decisions of one node. With ``access = "open"`` everybody may do everything."""
+    """The decisions of one node. With ``access = "open"`` every request is allowed."""
 
     def __init__(self, context: Context, registry: Registry, healing: Healing) -> None:
         self.snapshot = Snapshot()
@@ -164,7 +164,7 @@ class Access:
         clock = self._context.clock
         async with self._asking:  # the question before this one
             await asyncio.sleep(self._asked_at + PAUSE_S - clock.now())
-            self._next, self._asked_at = None, clock.now()  # whoever comes from now on needs a later one
+            self._next, self._asked_at = None, clock.now()  # requests that arrive from now on need a later question
             try:
                 await self._healing.back(REGISTER.key)
                 replica = await self._registry.get(REGISTER.key)
@@ -204,7 +204,7 @@ class Access:
                 if self._unread:
                     self._context.damage_signs.tell(register, f"records are missing: {min(self._unread)}")
             if register.position.version > self._version:
-                self._asked_at = float("-inf")  # whoever was just locked out hears it without a pause
+                self._asked_at = float("-inf")  # a client that was just locked out is refused without a pause
             self.refs, self._version = refs, register.position.version
 
 

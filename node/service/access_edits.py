@@ -1,5 +1,5 @@
 """Changes of accounts, groups, tokens and rights: written to ``gitquorum/access`` as a push is, with old values. So two people
-never overwrite each other: whoever loses the race is judged anew, by the records as they are then."""
+never overwrite each other: the change that loses the race is judged again, against the new records."""
 
 import asyncio
 import secrets
@@ -31,7 +31,7 @@ from node.service.write import Writes
 TRIES = 20
 """Changes on one node take turns, so only those on other nodes can come in between."""
 WAITING_MAX = 16
-"""Changes of one client that wait on this node: whoever locks somebody out stands behind them."""
+"""How many changes of one client may wait on this node. A lockout queues behind them."""
 FORGET_S = 2.0
 """How long the answer to a deletion waits for the removal of the repository's record."""
 
@@ -148,8 +148,8 @@ class AccessEdits:
     # ------------------------------------------------------------ how
 
     async def _change(self, by: Credential, needed: Needed, wished: Callable[[Snapshot, Who], Changed]) -> Outcome | None:
-        """Changes of one record take turns, and only those who may change it get one, a few each: nobody can keep a record
-        busy, and so prevent being locked out."""
+        """Changes of one record take turns, and only clients that may change it get one, a few each. So a client cannot keep a
+        record busy to avoid being locked out."""
         client = ""
         for name, right in sorted(needed.items()):
             client = client_of((await self._access.require(by, right, name)).name)

@@ -1,15 +1,15 @@
-"""Gates: how much of one kind of work this node does at once, over all and for one repository; who waits, and for how long.
+"""Gates limit how much of one kind of work this node does at once, in total and per repository, and queue the rest.
 
-A bounded number works, a bounded number waits for a bounded time; everybody else hears ``Busy`` at once, and may come again.
-One repository may take only its share of both, so a storm on it leaves room for the others: whoever waits behind its limit is
-passed by those whose repository has room.
+A bounded number of requests run, and a bounded number wait for a bounded time. The rest get ``Busy`` at once and may retry. One
+repository may take only its share of both limits, so a storm on it leaves room for the others: requests whose repository has
+room overtake those whose repository is at its limit.
 
-The next turn goes to the client that holds the fewest, and of those to who has waited longest. So a build farm that is alone
-gets all turns, and somebody else's request does not queue behind all of it. A client is a short text
-(``access.rules.client_of``). All unknown ones have an empty one in common, and may take all places to wait in.
+The next turn goes to the client that holds the fewest; ties go to the longest wait. So a build farm gets all turns while it is
+alone, but another client's request does not queue behind the whole farm. A client is a short string
+(``access.rules.client_of``). Unknown clients share the empty string, and may fill the whole queue.
 
-Nothing here is held while a client types: packs are received before (``storage/git/quarantine.py`` has turns for that), and
-answers are sent after.
+No turn is held during client I/O: packs are received before it (``storage/git/quarantine.py`` has its own turns for that), and
+answers are sent after it.
 """
 
 import asyncio
@@ -37,8 +37,8 @@ class Gate:
     """One kind of work; ``what`` names it in refusals: "pushes", "reads"."""
 
     def __init__(self, what: str, *, at_once: int, at_once_each: int, waiting: int, wait_s: float) -> None:
-        """``at_once_each`` and half of ``waiting`` are one repository's share. Half of the places to wait in are one client's:
-        of the node's, and of each repository's."""
+        """``at_once_each`` and half of ``waiting`` are one repository's share. One client may fill half of the node's queue,
+        and half of each repository's."""
         self._what = what
         self._at_once = at_once
         self._at_once_each = min(at_once, at_once_each)
@@ -57,7 +57,7 @@ class Gate:
         return f"<Gate {self._what}: {self._working}/{self._at_once} work, {len(self._waiters)} wait, {self.refused} refused>"
 
     def check(self, key: RepoId, client: str = "") -> None:
-        """Raise ``Busy`` if whoever came now would be refused: before anything is read from a client that would be in vain."""
+        """Raises ``Busy`` if a request would be refused now, so that the caller does not read it in vain."""
         if self._free(key):
             return
         if self._waiting_by_key[key] >= self._waiting_each:
@@ -93,7 +93,7 @@ class Gate:
     async def _take(self, key: RepoId, client: str) -> None:
         self.check(key, client)
         if self._free(key):
-            # Whoever waits, waits for its own repository's share: else it would have been let in.
+            # This jumps no queue: any waiter is blocked by its own repository's share, or it would be running.
             self._enter(key, client)
             return
         waiter = _Waiter(key, client, asyncio.get_running_loop().create_future())
@@ -111,7 +111,7 @@ class Gate:
             raise
 
     def _abandon(self, waiter: _Waiter) -> None:
-        """It gave up; a turn that it was given in the same moment goes on to the next."""
+        """The waiter gave up. If it got a turn at the same moment, that turn passes to the next waiter."""
         if waiter.turn.done() and not waiter.turn.cancelled():
             self._give_back(waiter.key, waiter.client)
         else:
@@ -129,15 +129,15 @@ class Gate:
             self._left(waiter)
             self._enter(waiter.key, waiter.client)
             waiter.turn.set_result(None)
-        _less(self._by_client, client)  # only now: who has just had a turn comes after those who hold as few
+        _less(self._by_client, client)  # last, so that this client ranks behind others that now hold equally few
 
     def _next(self) -> _Waiter | None:
-        """Of those whose repository has room."""
+        """The next waiter among those whose repository has room."""
         fewest = min((self._by_client[client] for client in self._waiting_by_client), default=0)
         found, least = None, math.inf
         for waiter in self._waiters:
             holds = self._by_client[waiter.client]
-            if holds < least and self._free(waiter.key) and not waiter.turn.done():  # done: it gives up in this moment
+            if holds < least and self._free(waiter.key) and not waiter.turn.done():  # done: it is just giving up
                 found, least = waiter, holds
                 if holds == fewest:
                     break

@@ -81,7 +81,7 @@ class Issuers:
 
 
 class IssuerKeys:
-    """The keys of one issuer, loaded when somebody needs them."""
+    """The keys of one issuer, loaded on demand."""
 
     def __init__(self, issuer: Issuer, clock: Clock, tasks: Tasks) -> None:
         self._issuer = issuer

@@ -1,4 +1,4 @@
-"""What peers ask of this node: the protocol's requests, questions by direct HTTP, and bytes of packs."""
+"""Serves this node's peers: protocol requests, questions by direct HTTP, and pack downloads."""
 
 from collections.abc import AsyncIterator, Iterable
 from dataclasses import replace
@@ -108,12 +108,12 @@ class PeerService:
             replica.reply(sender, message)
 
     def _obstacle(self, message: TransportRequest) -> str:
-        """Short, since every client of the coordinator reads it."""
+        """Why the disk cannot take this request, or empty. It is short because every client of the coordinator sees it."""
         refuses = isinstance(message, Prepare) and self._disk.refuses(message.repository, message.change.kind)
         return self._disk.failed or ("disk full" if refuses else "")
 
     async def on_question(self, sender: NodeId, message: DirectRequest) -> DirectReply:
-        """Everything that is asked by direct HTTP and answered by a message."""
+        """Handles every direct HTTP request whose reply is a message."""
         match message:
             case Ping():
                 return await self._pong(sender, message)
@@ -143,7 +143,7 @@ class PeerService:
         assert_never(message)
 
     async def _pong(self, sender: NodeId, message: Ping) -> Pong:
-        """A heartbeat is answered whatever this node is worth: it says so."""
+        """The node answers a heartbeat in any state. The answer reports that state."""
         mine = self._peers.heartbeats.ping(sender)
         self._membership.met(sender, message)
         identity = self._journal.identity
@@ -161,7 +161,7 @@ class PeerService:
         )
 
     async def _enrol(self, node: NodeId, incarnation: int, life: str) -> Enrolment:
-        """R4, step 1: durable, and known to every machine, before it is granted; by members only."""
+        """R4, step 1. Only members grant an enrolment, and only once it is durable and known to every machine."""
         self._registry.check()
         lives = self._journal.lives
         known = newest(lives.incarnations, node)
@@ -173,7 +173,8 @@ class PeerService:
         return replace(enrolment, life=lives.life)
 
     async def _records_page(self, node: NodeId, message: AcceptorRecords) -> AcceptorPage:
-        """R4, step 2: to nobody but who is enrolled so; asked anew, because another process may have enrolled meanwhile."""
+        """R4, step 2. Records go only to an enrolled incarnation. The check is repeated because another process may have
+        enrolled meanwhile."""
         lives = self._journal.lives
         granted = (await self._enrol(node, message.incarnation, message.life)).granted
         records, more = await lives.records(message.after, RECORDS_PAGE, self._config.voters) if granted else ((), False)
@@ -184,7 +185,7 @@ class PeerService:
         return AcceptorPage(granted, held, more, incarnation, lives.incarnations, lives.life, seen)
 
     def _as_it_answers(self, record: HeldRecord) -> HeldRecord:
-        """A replica may be set aside in memory only: its disk refused to note it."""
+        """A replica may be set aside in memory only: the disk refused to record it."""
         replica = self._registry.peek(record.repository)
         return replace(record, set_aside=True) if replica is not None and replica.aside else record
 
@@ -200,8 +201,8 @@ class PeerService:
     async def _watched(
         self, stream: AsyncIterator[bytes], sender: NodeId, message: Download, register: Register
     ) -> AsyncIterator[bytes]:
-        """O3: a transfer that moves is progress of the push that waits for it. Other packs are old, and may have rotted: the
-        peer notices, and asks another node. So that this node notices too, it looks at what it sends."""
+        """O3: a transfer that moves counts as progress for the push that waits for it. Other packs are old and may be corrupt.
+        The peer detects that and asks another node. This node hashes what it sends, so it detects the damage too."""
         pack, sent, old = message.pack, sha256(), message.offset == 0
         try:
             async for chunk in stream:
@@ -221,15 +222,15 @@ class PeerService:
     async def _history_page(self, repository: RepoId, since: int, limit: int) -> HistoryPage:
         replica = await self._registry.get(repository)
         register = replica.register
-        if replica.aside:  # what is wrong with it may be its history
+        if replica.aside:  # its history may be the damaged part
             return HistoryPage(repository, (), ORIGIN, 0)
         entries = await self._journal.history(repository, since, limit)
         packs = await self._riding_along(register, entries)
         return HistoryPage(repository, entries, register.position, register.deleted_at_version, packs)
 
     async def _riding_along(self, register: Register, entries: Iterable[HistoryEntry]) -> tuple[InlinePack, ...]:
-        """Small packs of these changes: one answer instead of two requests for each of them. A convenience: what cannot be
-        had this way is downloaded."""
+        """The small packs of these changes, sent inline to save two requests each. This is only an optimisation: the peer
+        downloads any pack that is left out."""
         chosen: list[PackRef] = []
         left = INLINE_TOTAL_BYTES_MAX
         needed = (entry.change for entry in entries if entry.change.position.version > register.deleted_at_version)

@@ -1,13 +1,13 @@
-"""What one ``git upload-pack`` says, for everybody who asked the same: kept from its beginning, so that whoever comes later can
-join, and read by each at its own pace.
+"""The output of one ``git upload-pack``, shared by identical requests. It is kept from its beginning, so that later readers can
+join. Each reader has its own pace.
 
-The newest part is in memory, the rest in a spool, as long as there is room for it: then git waits for nobody and soon ends.
-Its first piece stays in memory too: whoever sends the answer may have to look at how it begins.
-Without room the answer is closed to newcomers, what every reader has is forgotten, and git waits for the slowest of them. One
-that is too slow while others wait is let go: its client hears of it when it reads on, by an answer that breaks off. What is too
-slow depends on how long the others wait (``shared_fetches.py``).
+The newest part is in memory and the rest in a spool. While the spool has room, git waits for no reader and ends soon. The first
+piece also stays in memory, because the sender may have to inspect how the answer begins. Without room, the answer is closed to
+new readers, data that all readers have is discarded, and git waits for the slowest. A reader that is too slow while others wait
+is dropped: its client's answer breaks off at the next read. The speed required depends on how long the others have waited
+(``shared_fetches.py``).
 
-Only a reader that holds what it was given can be slow: time in which git makes the next piece is not the client's.
+A reader can be slow only while it holds a piece. The time that git takes to make the next piece does not count.
 """
 
 import asyncio
@@ -25,28 +25,28 @@ from node.ports.service import Waiting
 from node.ports.surroundings import Clock
 
 MEMORY_BYTES = 1024**2
-"""So much of an answer is in memory while git makes it …"""
+"""How much of an answer is in memory while git makes it …"""
 LEFT_BYTES = 64 * 1024
-"""… and so much afterwards, for readers that take their time."""
+"""… and afterwards, for slow readers."""
 
 READ_BYTES = 256 * 1024
 """One read from the spool. A reader may take 8 s for it before it is behind ``PACE_BYTES_PER_S``."""
 
 GRACE_S = 2.0
 PACE_BYTES_PER_S = 32 * 1024
-"""While others wait, a reader may be this far behind this pace. What it was quicker before does not count: sockets' buffers
-take the first piece at once, whether or not anybody reads."""
+"""While others wait, a reader may be this far behind this pace. Earlier speed earns no credit: socket buffers take the first
+piece at once, even if the client does not read."""
 
 LATELY_S = 30.0
 """A reader's speed is a mean over about this time."""
 QUICK_BYTES_PER_S = 512 * 1024
-"""Who reads at this speed is never too slow. A newcomer counts as quick."""
+"""A reader at this speed is never too slow. A new reader counts as quick."""
 
 LOOK_S = 0.25
-"""How often a git that waits for its readers looks for those that have become too slow."""
+"""How often an answer checks for slow readers while git waits for them."""
 
 WORD_S = 5.0
-"""How often a reader hears that it still waits for its turn."""
+"""How often a reader is told that it still waits for its turn."""
 
 log = structlog.get_logger(__name__)
 
@@ -58,11 +58,11 @@ class SharedAnswer:
         """``key``: what was asked for. ``before``: how many wait for a turn before this one; ``None`` if it has its turn."""
         self.key = key
         self.open = True
-        """Whether a newcomer finds all of it."""
+        """Whether a new reader can still read the whole answer."""
         self.shared = False
         """Whether more than one reader asked for it."""
         self.clients: set[str] = set()
-        """Who asked for it."""
+        """The clients that asked for it."""
         self.ended = False
         self.stored = 0
         """How many bytes, from the beginning, are in the spool."""
@@ -90,8 +90,8 @@ class SharedAnswer:
         may_store: Callable[["SharedAnswer", int], bool],
         held_up: Callable[["SharedAnswer"], None],
     ) -> None:
-        """Returns when all of it but the last ``LEFT_BYTES`` is stored or read. ``may_store`` says whether there is room for so
-        many bytes more; ``held_up`` is told again and again while git waits for its readers."""
+        """Returns when all of it but the last ``LEFT_BYTES`` is stored or read. ``may_store`` says whether there is room for
+        that many more bytes; ``held_up`` is called repeatedly while git waits for its readers."""
         async for piece in pieces:
             self._first = self._first or piece
             self._pieces.append((self._end, piece))
@@ -103,7 +103,7 @@ class SharedAnswer:
         await self._keep_in_memory(LEFT_BYTES, may_store, held_up)
 
     def fail(self, failure: Exception) -> None:
-        """It broke off. Nobody else gets it, and its readers hear why."""
+        """The answer broke off. It is closed to new readers, and its readers raise ``failure``."""
         self.open, self._failure = False, failure
         self._tell()
 
@@ -119,7 +119,7 @@ class SharedAnswer:
             self.open = False
             self._forget()
             if self._held > bytes_max:
-                if any(reader.at == self._end for reader in self.readers):  # they have all there is, and wait for the others
+                if any(reader.at == self._end for reader in self.readers):  # a reader has caught up and waits for the rest
                     self.let_go_of_slow()
                 held_up(self)
                 self._read_on.clear()
@@ -128,7 +128,7 @@ class SharedAnswer:
                         await self._read_on.wait()
 
     async def _store(self) -> bool:
-        """False: the disk will not have it, and it stays in memory."""
+        """Returns false if the disk refuses the data, which then stays in memory."""
         try:
             await self._spool.append(b"".join(piece for _, piece in self._pieces))
         except DiskRefused as error:
@@ -143,7 +143,7 @@ class SharedAnswer:
         return self._end - self._pieces[0][0] if self._pieces else 0
 
     def _forget(self) -> None:
-        """What every reader has; the spool keeps the beginning until the last of them has gone."""
+        """Discards the pieces that every reader has. The spool keeps the beginning until the last reader has left."""
         reached = min((reader.at for reader in self.readers), default=self._end)
         while self._pieces and self._pieces[0][0] + len(self._pieces[0][1]) <= reached:
             del self._pieces[0]
@@ -154,8 +154,8 @@ class SharedAnswer:
         return bool(self.stored and self.readers) and all(reader.slow for reader in self.readers)
 
     def let_go_of_slow(self, bytes_per_s: float = 0.0) -> bool:
-        """Those that are behind the pace. If there are none, the last one, if it reads less than ``bytes_per_s``. Returns
-        whether anybody had to go."""
+        """Drops the readers that are behind the pace. If there are none, drops the one furthest back if it reads slower than
+        ``bytes_per_s``. Returns whether a reader was dropped."""
         going = [reader for reader in self.readers if reader.slow]
         if not going:
             last = sorted(self.readers, key=attrgetter("at"))[:1]
@@ -197,13 +197,13 @@ class SharedAnswer:
         self._read_on.set()
 
     def close(self) -> None:
-        """When nobody makes or reads it any more."""
+        """Called when the answer is no longer being made or read."""
         self.open = False
         self._spool.close()
 
 
 class AnswerReader:
-    """One client's way through an answer; ``aclose`` ends it, also if nobody ever began to read."""
+    """One client's position in an answer. ``aclose`` ends the reader, even if reading never began."""
 
     def __init__(
         self,
@@ -212,7 +212,7 @@ class AnswerReader:
         left: Callable[[SharedAnswer], None],
         hung_up: Callable[[], None] = lambda: None,
     ) -> None:
-        """``left`` is told when this reader has gone, ``hung_up`` if it went in the middle."""
+        """``left`` is called when this reader leaves, and ``hung_up`` if it leaves in mid-answer."""
         self.at = 0
         self._answer = answer
         self._clock = clock
@@ -224,9 +224,9 @@ class AnswerReader:
         """How far it was behind the pace when it asked for the last piece."""
         self._piece_bytes = 0
         self._lately_bytes = QUICK_BYTES_PER_S * LATELY_S
-        """What it has read; the longer ago, the less it counts."""
+        """The bytes it has read, with older ones weighted less."""
         self._held_since: float | None = clock.now()
-        """When it was given what it has; ``None`` while it waits for more."""
+        """When it got its current piece; ``None`` while it waits for more."""
         self._gave_way = False
         answer.shared = answer.shared or bool(answer.readers)
         answer.readers.add(self)
@@ -262,7 +262,7 @@ class AnswerReader:
 
     @property
     def bytes_per_s(self) -> float:
-        """Its speed of late, without the time in which it waited for more."""
+        """Its recent speed, excluding the time spent waiting for data."""
         held_s = 0.0 if self._held_since is None else self._clock.now() - self._held_since
         return self._lately_bytes / LATELY_S * math.exp(-held_s / LATELY_S)
 
@@ -271,7 +271,7 @@ class AnswerReader:
         return self._held_since is not None and self.behind_s > GRACE_S
 
     def give_way(self) -> None:
-        """Others wait for what it holds up. Its client hears of it when it reads on."""
+        """Drops this reader because it holds up others. Its client finds out at the next read."""
         self._gave_way = True
         self._leave()
 

@@ -1,11 +1,11 @@
-"""Fetches of one node: who asks the same gets the same answer, and who has to wait, waits.
+"""The fetches of one node: identical requests share an answer, and answers queue for a turn.
 
-So many ``git upload-pack`` run at once. The next turn goes to the client that holds the fewest, and of those to who has waited
-longest; all who wait hear how many are before them. Forty-eight clones of a CI system cost one: requests that ask the same of
-the same version share a ``SharedAnswer``. What was asked for twice is kept for a while, for whoever comes next; most requests
-never come again.
+A bounded number of ``git upload-pack`` processes run at once. The next turn goes to the client that holds the fewest; ties go
+to the longest wait. Waiting clients are told how many fetches are ahead. Forty-eight clones by a CI system cost as much as one:
+identical requests for the same version share a ``SharedAnswer``. An answer that was requested twice is kept for a while; most
+requests are never repeated.
 
-Nothing is decided here about who may read, or how fresh an answer is: that was asked before, for each request by itself.
+This module checks neither read access nor freshness. Both are checked earlier, for each request.
 """
 
 import asyncio
@@ -23,40 +23,40 @@ from node.ports.surroundings import Clock
 from node.service.shared_answer import PACE_BYTES_PER_S, QUICK_BYTES_PER_S, AnswerReader, SharedAnswer
 
 WAIT_S = 3600.0
-"""How long a fetch waits for its turn at most. Connections are bounded (``connections_max``), so those who wait are."""
+"""The longest a fetch waits for its turn. ``connections_max`` bounds the number of waiting fetches."""
 
 KEEP_S = 60.0
-"""How long an answer that was asked for twice is kept for the next one, and how long it is remembered what was asked for."""
+"""How long an answer that was requested twice is kept, and how long a request is remembered."""
 
 KEPT_MAX = 256
-"""Each has its first piece and its last part in memory."""
+"""Each kept answer has its first piece and its last part in memory."""
 
 STORED_BYTES_MAX = 1024**3
-"""All answers together, in the spool."""
+"""The limit for all answers in the spool together."""
 ALONE_BYTES_MAX = 64 * 1024**2
-"""An answer that only one reader wants. Beyond, its beginning is let go, and it flows as fast as it is read."""
+"""The limit for an answer with a single reader. Beyond it, the beginning is dropped and the reader sets the pace."""
 
 STRICTER_S = 30.0
-"""A git that waits for its reader keeps its turn. For every such time that another fetch has waited for one, readers have to be
-quicker by ``PACE_BYTES_PER_S``. The slowest goes first, then the time begins anew."""
+"""A git process keeps its turn while it waits for its reader. The speed required of readers rises by ``PACE_BYTES_PER_S`` for
+each such interval that another fetch has waited. The slowest reader is dropped first, and then the interval restarts."""
 
 PLACES_S = 1.0
-"""How long it is valid who waits before whom. Hundreds ask every few seconds."""
+"""How long queue positions are cached. Hundreds of readers ask for theirs every few seconds."""
 
 REMEMBERED_MAX = 1024
-"""Requests of which it is remembered when they were made."""
+"""How many requests have their time remembered."""
 
 
 @dataclass(slots=True, eq=False)
 class _WaitingAnswer:
     answer: SharedAnswer
     turn: "asyncio.Future[str]"
-    """Brings whose turn it is."""
+    """Resolves to the client that the turn is charged to."""
     since: float
 
 
 class Turns:
-    """So many at once. An answer that several clients wait for has the turn of the one who holds the fewest."""
+    """Limits how many answers are made at once. A shared answer's turn is charged to its client that holds the fewest."""
 
     def __init__(self, at_once: int, clock: Clock) -> None:
         self._free = at_once
@@ -64,14 +64,14 @@ class Turns:
         self._held: Counter[str] = Counter()
         """By client."""
         self._waiting: list[_WaitingAnswer] = []
-        """In the order in which they came."""
+        """In order of arrival."""
         self._dropped_at = 0.0
-        """When a reader had to give way last."""
+        """When a slow reader was last dropped."""
         self._places: dict[SharedAnswer, int] = {}
         self._places_until = 0.0
 
     def before(self, answer: SharedAnswer) -> int | None:
-        """How many wait before it, or did a moment ago; ``None`` if it does not wait."""
+        """How many answers are ahead of this one, as of a moment ago; ``None`` if it is not waiting."""
         now = self._clock.now()
         if now >= self._places_until:
             self._places = {waiter.answer: place for place, (_, waiter) in enumerate(self._order())}
@@ -79,7 +79,8 @@ class Turns:
         return self._places.get(answer)
 
     def held_up(self, answer: SharedAnswer) -> None:
-        """Its git waits for its readers, and keeps its turn. If others wait for one, those who read too slowly give way."""
+        """The answer's git process keeps its turn while it waits for readers. If other answers wait, slow readers are
+        dropped."""
         if not self._waiting:
             return
         now = self._clock.now()
@@ -89,7 +90,7 @@ class Turns:
 
     @asynccontextmanager
     async def turn(self, answer: SharedAnswer) -> AsyncIterator[None]:
-        """Raises ``Busy`` when none has come for very long."""
+        """Raises ``Busy`` if no turn comes within ``WAIT_S``."""
         client = await self._take(answer)
         try:
             yield
@@ -97,7 +98,7 @@ class Turns:
             self._give_back(client)
 
     def _order(self) -> list[tuple[str, _WaitingAnswer]]:
-        """Who gets the next turns, if no other is given back."""
+        """The order in which waiters get turns, assuming that no other turn is given back."""
         held, ranked = self._held.copy(), []
         for waiter in self._waiting:
             client = _lightest(waiter.answer, held)
@@ -119,7 +120,7 @@ class Turns:
                 return await turn
         except BaseException as error:
             if turn.done() and not turn.cancelled():
-                self._give_back(turn.result())  # it came at this very moment
+                self._give_back(turn.result())  # the turn came at the same moment
             else:
                 self._waiting.remove(waiter)
             if isinstance(error, TimeoutError):
@@ -129,9 +130,9 @@ class Turns:
             self._places.pop(answer, None)
 
     def _give_back(self, client: str) -> None:
-        """To the next who still waits; one who was cancelled just now removes himself."""
+        """Passes the turn to the next waiter. A waiter that was just cancelled removes itself."""
         order = self._order()
-        self._held -= Counter([client])  # only now, as in ``gates.py``
+        self._held -= Counter([client])  # after the ranking, as in ``gates.py``
         for following, waiter in order:
             if not waiter.turn.done():
                 self._waiting.remove(waiter)
@@ -142,12 +143,12 @@ class Turns:
 
 
 def _lightest(answer: SharedAnswer, held: Counter[str]) -> str:
-    """Of those who asked for it."""
+    """The answer's client that holds the fewest turns."""
     return min(answer.clients, key=held.__getitem__, default="")
 
 
 class Fetches:
-    """One node's."""
+    """The shared answers of one node."""
 
     def __init__(self, turns_max: int, clock: Clock, store: ObjectStore, free_bytes_min: int) -> None:
         self._turns = Turns(turns_max, clock)
@@ -155,13 +156,13 @@ class Fetches:
         self._store = store
         self._free_bytes_min = free_bytes_min
         self._answers: dict[Hashable, SharedAnswer] = {}
-        """The latest to each request; one that is open may be joined."""
+        """The latest answer to each request. Readers may join it while it is open."""
         self._alive: dict[SharedAnswer, asyncio.Task[None] | None] = {}
-        """All that are made, read or kept; with the task that makes it."""
+        """Every answer that is being made, read or kept, with the task that makes it."""
         self._kept: OrderedDict[SharedAnswer, asyncio.TimerHandle] = OrderedDict()
-        """Whole, and nobody reads them now; those that will go first come first."""
+        """Complete answers without readers, in order of expiry."""
         self._asked = Latest[Hashable, float](REMEMBERED_MAX)
-        """When it was asked for last."""
+        """When each request was last made."""
 
     def __repr__(self) -> str:
         return f"<Fetches {len(self._alive)} answers, {len(self._kept)} of them kept>"
@@ -174,9 +175,9 @@ class Fetches:
         client: str = "",
         ready: Callable[[], Awaitable[None]] | None = None,
     ) -> AnswerReader:
-        """The answer that ``make`` brings, or has brought to somebody with the same ``key``. ``doubt`` is told what may be a
-        sign that an answer was broken though git saw nothing: it copies what it does not need to understand. ``client`` as in
-        ``gates.py``. ``ready`` is awaited before there is a turn for it."""
+        """Returns a reader of the answer that ``make`` produces, or has produced for the same ``key``. ``doubt`` receives signs
+        that an answer may be broken although git reported no error: git copies data that it does not need to parse. ``client``
+        is as in ``gates.py``. ``ready`` is awaited before the answer queues for a turn."""
         answer = self._answers.get(key)
         lately = self._clock.now() - self._asked.get(key, -KEEP_S) < KEEP_S
         if lately and (answer is None or not answer.readers):
@@ -192,7 +193,7 @@ class Fetches:
         return AnswerReader(answer, self._clock, self._left, partial(doubt, "a client hung up in the middle of an answer"))
 
     async def close(self) -> None:
-        """When the front end has ended: nobody reads any more."""
+        """Called after the front end has stopped, when no readers are left."""
         tasks = [task for task in self._alive.values() if task is not None]
         for task in tasks:
             task.cancel()
@@ -221,7 +222,7 @@ class Fetches:
             self._left(answer)
 
     def _left(self, answer: SharedAnswer) -> None:
-        """A reader has gone, or git has: is this answer of use to anybody?"""
+        """Called when a reader leaves or git ends. An answer without readers is cancelled, kept or dropped."""
         if answer.readers or answer not in self._alive:
             return
         if (task := self._alive[answer]) is not None:
@@ -244,8 +245,8 @@ class Fetches:
         answer.close()
 
     def _may_store(self, answer: SharedAnswer, size: int) -> bool:
-        """Whether so many bytes more may go to the spool; answers that nobody reads make room, then those that nobody reads at
-        the pace."""
+        """Whether ``size`` more bytes may go to the spool. To make room, answers without readers are dropped first, then those
+        whose readers are all too slow."""
         spare_bytes = self._store.free_bytes() - self._free_bytes_min
         if spare_bytes < size or (not answer.shared and answer.stored + size > ALONE_BYTES_MAX):
             return False
@@ -260,5 +261,5 @@ class Fetches:
 
     @property
     def _stored(self) -> int:
-        """Without what is being ended: its room is free in a moment."""
+        """Excludes answers that are being ended: their space is about to be freed."""
         return sum(each.stored for each in self._alive if each.open or each.readers)

@@ -1,4 +1,4 @@
-"""What this node says of itself: for /health, ``gitquorum status``, and whoever waits until it is ready."""
+"""This node's status: for /health, ``gitquorum status``, and readiness checks."""
 
 from node.membership.membership import Membership
 from node.ports.service import NodeState

@@ -150,8 +150,8 @@ class Writes:
         after: int | None = None,
         judged_head: RefName | None = None,
     ) -> Outcome:
-        """``admit`` is asked when the turn has come: who asks may have lost the right while waiting. A ``NodeError`` means that
-        nothing was submitted."""
+        """``admit`` is called when the turn has come: the client may have lost the right while waiting. A ``NodeError`` means
+        that nothing was submitted."""
         config = self._context.config
         await self._healing.back(name.key)
         replica = await self._registry.get(name.key)

@@ -50,7 +50,7 @@ def words(before: Record | None, after: Record | None) -> Iterator[str]:
 
 
 def _settings(record: Record) -> dict[str, Any]:
-    """By name. Whatever is set for somebody, or for a ref, is a setting of its own."""
+    """By name. Each entry for a holder or a ref is a separate setting."""
     found: dict[str, Any] = {}
     for name, value in record.items():
         if isinstance(value, dict):

@@ -31,7 +31,7 @@ def grant(url: str, name: str, who: str, role: str, output: Output) -> dict[str,
 
 
 def show(url: str, name: str, output: Output) -> list[dict[str, Any]]:
-    """Everybody who may do something, and why."""
+    """Lists the holders of rights on the repository, with the reason for each."""
     answer = get(url, f"{path_of(repository_name(name))}/access")
     if not answer.ok:
         raise refuse(answer, name)

@@ -25,7 +25,7 @@ class Holder:
 
     name: str
     given: bool = True
-    """Whether the command line names it. Else it is whoever runs the command."""
+    """Whether the command line names it. Otherwise it is the user who runs the command."""
 
     @property
     def option(self) -> str:
@@ -34,7 +34,7 @@ class Holder:
 
 
 def whose(url: str, user: str | None, repository: str | None) -> Holder:
-    """Raises ``CommandError`` (USAGE) if nobody is named, and this user has no token."""
+    """Raises ``CommandError`` (USAGE) if no holder is named and this user has no token."""
     if user is not None and repository is not None:
         raise CommandError("--user and --repo exclude each other: a token has one holder", Exit.USAGE)
     if user is not None:

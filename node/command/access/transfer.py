@@ -1,7 +1,7 @@
 """``gitquorum access export | import``: all accounts, groups and rights as one JSON document.
 
 An import makes everything as the document says. It shows the difference first, and applies it only with ``--yes``. Only
-differences are sent, so what somebody else changes meanwhile stays.
+differences are sent, so concurrent changes are kept.
 """
 
 import json
@@ -104,7 +104,7 @@ def _without(record: Record, removed: AbstractSet[str]) -> Record:
 
 
 def _steps(patch: Record, before: dict[str, Record]) -> list[Record]:
-    """One request if it fits. Else who is to be locked out comes first, and accounts before the records that name them."""
+    """One request if it fits. Otherwise lockouts come first, and accounts before the records that name them."""
     steps = list(portions(dict(sorted(patch.items(), key=lambda item: _turn(*item))), before))
     if len(steps) == 1:
         return steps

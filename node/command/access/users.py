@@ -10,7 +10,7 @@ from node.command.output import CommandError, Exit, Output, table
 
 LOOK = "gitquorum user list"
 OUTDATED_S = 10
-"""``access_max_age_s``, if nobody changed it."""
+"""The default of ``access_max_age_s``."""
 
 
 def add(url: str, name: str, output: Output, *, admin: bool) -> dict[str, Any]:
@@ -56,7 +56,7 @@ def edit(url: str, name: str, output: Output, *, admin: bool) -> dict[str, Any]:
 
 
 def show_list(url: str, output: Output) -> list[dict[str, Any]]:
-    """Accounts that the caller may edit: everybody's for a cluster admin, else one's own."""
+    """Accounts that the caller may edit: all for a cluster admin, otherwise the caller's own."""
     everything = records(url)
     groups = {name: record["members"] for name, record in everything.items() if "members" in record}
     found = [
@@ -89,7 +89,7 @@ def link(url: str, name: str, issuer: str, subject: str | None, output: Output) 
 
 
 def disable(url: str, name: str, output: Output) -> dict[str, Any]:
-    """Locks somebody out. What they have made for others may be known to them, and still works."""
+    """Locks a user out. What they have made for others may be known to them, and still works."""
     account = owner_name(name)
     change(url, {account: {"disabled": True}}, f"{account} is not locked out", look=LOOK)
     late = f"a node that is cut off from the others may still accept {account}'s tokens for up to {OUTDATED_S} s"
@@ -108,7 +108,7 @@ def enable(url: str, name: str, output: Output) -> dict[str, Any]:
 
 
 def remove(url: str, name: str, output: Output, confirm: Callable[[str], bool]) -> dict[str, Any]:
-    """For good: old grants must not pass to somebody else."""
+    """For good: old grants must not pass to a new holder."""
     account = owner_name(name)
     check_kind(url, account, "user")
     left = taken_over(url, account)

@@ -1,7 +1,7 @@
 """``gitquorum audit``: who wrote what, when and from which node; each change of rights; who may do what now; and whether the
 disk that it read is encrypted.
 
-It reads a node's disk, so it needs neither the cluster nor a majority, and nobody can be asked to lie.
+It reads a node's disk, so it needs neither the cluster nor a majority, and no running node can falsify the answer.
 """
 
 import sqlite3

@@ -1,7 +1,7 @@
-"""Reads all changes of a journal, and checks each one before anybody sees it.
+"""Reads all changes of a journal, and checks each one before it is shown.
 
-What a change says is bound by its digest, and the digest by the signatures in its certificate. So whoever edits the journal
-needs the keys of a quorum. The journal's own checksums are not asked: anybody can write new ones.
+What a change says is bound by its digest, and the digest by the signatures in its certificate. So forging the journal takes the
+keys of a quorum. The journal's own checksums are ignored: a forger can recompute them.
 
 Not noticed: newest changes that were cut off together with their repository's row. The journals of other nodes still have them.
 """

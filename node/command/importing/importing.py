@@ -52,7 +52,7 @@ def import_(url: str, source: str, name: str, output: Output) -> dict[str, Any]:
 
 
 def _remove(url: str, repository: RepositoryName, version: int) -> bool:
-    """Deletes the new repository, unless somebody else has pushed to it meanwhile. ``version`` is what it was last."""
+    """Deletes the new repository, unless another client has pushed to it meanwhile. ``version`` is what it was last."""
     try:
         found = get(url, path_of(repository))
         untouched = found.ok and found.body.get("version") == version

@@ -49,7 +49,7 @@ def url_of(context: typer.Context, node: str | None) -> str:
 
 
 def confirm(question: str, what: str) -> bool:
-    """``what`` would happen. Raises ``CommandError`` (USAGE) if there is nobody to answer."""
+    """``what`` would happen. Raises ``CommandError`` (USAGE) if no answer can be read."""
     try:
         return typer.confirm(question, err=True)
     except typer.Abort as error:

@@ -161,8 +161,8 @@ class Home:
         return self.file.is_file()
 
     def check_found(self) -> None:
-        """For a folder that nobody has named: a clone may bring one along, to collect tokens or to start programs. Git cannot
-        make it private.
+        """For a folder that the user did not name: a clone may bring one along, to collect tokens or to start programs. Git
+        cannot make it private.
 
         Raises:
             CommandError: it is not certain that this folder is the user's own.

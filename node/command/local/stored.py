@@ -53,7 +53,7 @@ def store(home: Home, secret: str) -> None:
 
 def secrets(home: Home) -> list[str]:
     """The token that git would find for each node; empty if it is not this user's. Git removes one that was refused, and adds
-    what somebody has typed."""
+    what the user has typed."""
     if not home.credentials.is_file():
         return [""]
     cluster = home.load()

@@ -195,7 +195,7 @@ def _unwritten(pipe: int, data: bytes) -> bytes:
 
 
 def make_home(home: Path) -> None:
-    """The git directory that index-pack runs in, also everybody's empty HOME."""
+    """The git directory that index-pack runs in, also the empty HOME of every git process."""
     for folder in (home, home / "refs", home / "objects"):
         folder.mkdir(exist_ok=True)
     for name, content in _SKELETON.items():

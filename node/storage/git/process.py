@@ -79,7 +79,7 @@ class Git:
             raise StorageError("git is not installed; install it, for example with: apt-get install git")
         _check_version(found)
         self.home = home
-        """Everybody's empty HOME, and a git directory without refs for processes that need only objects."""
+        """The empty HOME of every git process, and a git directory without refs for processes that need only objects."""
         self._binary = found
         self.limits = limits
         self.threads = threads
@@ -184,12 +184,12 @@ class Spawned:
     def end(self, grace_s: float = END_GRACE_S) -> None:
         """Ends the process and its children, reaps it and closes the pipes. May be called again.
 
-        A child may survive SIGTERM, also one that does not ignore it: a shell loses the signal between fork and exec. So
-        whoever is left in the group is killed, before the process is reaped: until then nobody else can have its number.
+        A child may survive SIGTERM, also one that does not ignore it: a shell loses the signal between fork and exec. So the
+        rest of the group is killed before the process is reaped: until then its id cannot be reused.
         """
         process = self.process
         if process.returncode is None:
-            with suppress(ProcessLookupError, ChildProcessError):  # somebody else has reaped it
+            with suppress(ProcessLookupError, ChildProcessError):  # it was reaped elsewhere
                 os.killpg(process.pid, signal.SIGTERM)
                 _await_exit(process.pid, grace_s)
                 os.killpg(process.pid, signal.SIGKILL)

@@ -1,4 +1,4 @@
-"""Receiving one push: git judges the pack in a folder that nobody looks into; then it is promoted, or gone.
+"""Receiving one push: git judges the pack in an isolated folder; then it is promoted, or gone.
 
 A small pack comes whole (``judge.py``) and ends up in memory, to ride in messages and in the journal. A larger one is fed to
 git while it streams, with the loop's back-pressure, bounded in size and by free disk; ``promote`` makes it durable in the
@@ -54,7 +54,7 @@ class IntakeTurns:
 
     @property
     def crowded(self) -> bool:
-        """Whether somebody waits for a large one's turn."""
+        """Whether a large pack is waiting for its turn."""
         return self._waiting > 0
 
     @asynccontextmanager

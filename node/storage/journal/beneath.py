@@ -29,7 +29,7 @@ from node.storage.journal.place import identity, open_files
 CHECKPOINT_PAGES = 4000
 """The log is copied back after 16 MiB. With SQLite's 1,000 pages, more pushes pay the extra fsyncs."""
 RETRY_PAGES = 1000
-"""… and is tried again after so many more, if somebody was reading the log."""
+"""… and is tried again after this many more, if another connection was reading the log."""
 
 _INDEX = struct.Struct("=14xHI4xII8s")
 """The header of the log's index: size of a page, frames, checksum of the last frame, salt."""
@@ -101,7 +101,7 @@ class Beneath:
 
     def copy_back(self, connection: sqlite3.Connection) -> None:
         """Called after each transaction; does something after thousands of pages. Also if the log began anew by itself: then
-        somebody else has copied it back (``PRAGMA wal_checkpoint``), and the database needs a new stamp.
+        another connection has copied it back (``PRAGMA wal_checkpoint``), and the database needs a new stamp.
 
         Raises:
             StorageError: something else was written into the files. They are left as they are.

@@ -98,8 +98,8 @@ def renew_stamp(connection: sqlite3.Connection, over: int) -> None:
 
 
 def copy_back(connection: sqlite3.Connection) -> None:
-    """Copies the log back into the file, and begins the next log with the file's stamp. Not if somebody reads the log: then it
-    grows on, and remains right."""
+    """Copies the log back into the file, and begins the next log with the file's stamp. If another connection is reading the
+    log, it keeps growing instead, and remains valid."""
     busy, pages, copied = connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone()
     if busy or pages != copied:
         return
