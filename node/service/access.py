@@ -35,7 +35,7 @@ ASK_S = 1.0
 PAUSE_S = 0.1
 """Between two questions."""
 FOLLOW_S = 2.0
-"""A majority is asked again after this time without a change: this node may have missed one."""
+"""A majority is asked again after this time without a question: this node may have missed a change."""
 
 RECORDS_INLINE_MAX = 1000
 """More are read in a thread, as at the start."""
@@ -136,8 +136,8 @@ class Access:
         clock = self._context.clock
         while not self.open:
             await self.ask()
-            until = clock.now() + FOLLOW_S
-            while (left_s := until - clock.now()) > 0:
+            tried_at = clock.now()
+            while (left_s := max(tried_at, self._known_at) + FOLLOW_S - clock.now()) > 0:
                 try:
                     replica = await self._registry.get(REGISTER.key)
                     refuse_if_set_aside(replica)  # one that is does not wait
