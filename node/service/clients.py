@@ -135,31 +135,34 @@ class ClientService:
         )
 
     async def _pieces(self, register: Register, wanted: Wanted) -> AsyncGenerator[bytes, None]:
-        """git's answer. A git that meets damage before anything has left runs again after the repair."""
+        """git's answer. If damage is found before anything has left, git runs once more after the repair."""
         await self._healing.whole(register)
         repaired = False
         while True:
             if await self._deleted_at(register.repository) > register.position.version:
                 raise RepositoryAbsent(f"repository {register.name} was deleted while this fetch waited")
-            begun = False
+            begun, repairs = False, self._healing.repair_number(register.repository)
             try:
                 git = self._context.store.upload_pack(register.name, protocol=wanted.protocol, request=wanted.body)
                 async with aclosing(git) as pieces:
-                    async for piece in pieces:
+                    piece = await anext(pieces, b"")
+                    await self._healing.whole(register)  # git copies a byte that was changed meanwhile, and says nothing
+                    if repaired or self._healing.repair_number(register.repository) == repairs:
                         begun = True
-                        yield piece
-                return
+                        while piece:
+                            yield piece
+                            piece = await anext(pieces, b"")
+                        return
             except RepositoryAbsent as absent:  # its folder was removed a moment ago; or it was deleted
                 if repaired or not await self._healing.failed(register, f"not a git repository: {absent}"):
                     raise
-                repaired = True
             except FetchBroke as broke:
                 if begun:
                     self._healing.doubt(register, str(broke))
                     raise
                 if repaired or not await self._healing.failed(register, str(broke)):
                     raise
-                repaired = True
+            repaired = True
 
     async def size_bytes(self, name: RepositoryName) -> int:
         return await self._context.store.size_bytes(str(name))

@@ -3,22 +3,23 @@
 The request is written while the answer is read, so neither can block the other. The process starts with the first read. It
 ends, with its child, when the iterator is closed or exhausted.
 
-The beginning of the answer is held back for a moment: git usually meets damage before it has sent much, and then the client
-need not notice. After that every piece is passed on as it comes, including git's keep-alives.
+The beginning of the answer is held back: git usually meets damage before it has sent much, and then the client need not
+notice. After that every piece is passed on as it comes, including git's keep-alives.
 """
 
 import asyncio
 import re
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
 from node.ports.errors import FetchBroke
-from node.storage.git.process import Git, GitProcess, Spawned, git_words
+from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, git_words
 
-HELD_BYTES = 32 * 1024
-HELD_S = 1.0
-"""Limits of what is held back: size and time."""
+HELD_BYTES = 1024**2
+"""Most fetches are shorter, so their clients get a whole answer or none. Git writes this much in some milliseconds."""
+HELD_S, HELD_QUIET_S = 1.0, 10.0
+"""How long the beginning is held back if a person waits for git's progress, and if the client asked for none."""
 
 NICE = 10
 """Votes, pushes and repairs go first: sixteen fetches would leave the node itself a seventeenth of its processor time."""
@@ -49,10 +50,10 @@ async def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request
     async with await git.start(spawn) as process:
         feeding = asyncio.create_task(_feed(process, request), name="upload-pack request")
         try:
-            held, ended = await _beginning(process)
+            held, ended = await _beginning(process, HELD_QUIET_S if b"no-progress" in request else HELD_S)
             if not ended:
-                if held:
-                    yield held
+                for piece in _pieces(held):
+                    yield piece
                 held = b""
                 while piece := await process.read():
                     yield piece
@@ -63,8 +64,12 @@ async def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request
         code, errors = await git.threads.finish(process.spawned.wait)
     if code:
         raise FetchBroke(git_words(errors) or f"git upload-pack failed ({code})", held if _says_why(held) else b"")
-    if held:
-        yield held
+    for piece in _pieces(held):
+        yield piece
+
+
+def _pieces(held: bytes) -> Iterator[bytes]:
+    return (held[at : at + READ_BYTES] for at in range(0, len(held), READ_BYTES))
 
 
 def _says_why(answer: bytes) -> bool:
@@ -72,11 +77,11 @@ def _says_why(answer: bytes) -> bool:
     return any(int(found[1], 16) == len(answer) - found.start() for found in _REASON.finditer(answer))
 
 
-async def _beginning(process: GitProcess) -> tuple[bytes, bool]:
+async def _beginning(process: GitProcess, held_s: float) -> tuple[bytes, bool]:
     """(the beginning of git's output, whether that is all)."""
     held = bytearray()
     with suppress(TimeoutError):
-        async with asyncio.timeout(HELD_S):
+        async with asyncio.timeout(held_s):
             while len(held) < HELD_BYTES:
                 piece = await process.read()
                 if not piece:

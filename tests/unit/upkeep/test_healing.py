@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import replace
+from itertools import count
 from unittest.mock import AsyncMock
 
 import pytest
@@ -489,3 +490,23 @@ async def test_a_fetch_that_waited_reads_no_later_repository_of_that_name() -> N
         await pushed(cluster)
         with pytest.raises(RepositoryAbsent, match="was deleted while this fetch waited"):
             await chunks_of(cluster[B].service.upload_pack(allowed, Wanted(b"all", "", b"all")))
+
+
+@simulated
+async def test_what_git_read_while_a_pack_was_damaged_reaches_no_client() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        runs = count()
+
+        async def answered(name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
+            if next(runs) == 0:
+                damaged_pack(cluster, noticed=True)
+            yield (
+                b"broken"
+                if any(each.pack == b"wrong" for each in cluster[B].store.repositories[name].packs.values())
+                else b"good"
+            )
+
+        cluster[B].store.upload_pack = answered  # type: ignore[method-assign]
+        assert await chunks_of(cluster[B].service.upload_pack(await applied(cluster), Wanted(b"all", "", b"all"))) == b"good"
+        assert next(runs) == 2

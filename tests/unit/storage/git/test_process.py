@@ -17,6 +17,7 @@ from node.storage.git.process import Git, GitLimits, Spawned, git_words
 from node.storage.git.store import DiskObjects
 from node.storage.git.upload_pack import HELD_BYTES, safe_protocol
 from node.storage.threads import Threads
+from tests.kit.runtime import chunks_of
 from tests.kit.storage import MAIN, NAME, created, filled, history, pack_of, pushed
 
 MIB = 1024**2
@@ -166,16 +167,17 @@ def test_only_a_git_protocol_header_becomes_one(text: str, safe: str) -> None:
     assert safe_protocol(text) == safe
 
 
-async def test_the_beginning_of_a_fetch_is_held_back(objects: DiskObjects) -> None:
-    things = history(1, os.urandom(MIB))
+async def test_the_beginning_of_a_fetch_is_held_back(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.storage.git.upload_pack.HELD_S", 0.0)  # this client wants no progress
+    things = history(1, os.urandom(HELD_BYTES - 4096))
     await pushed(objects, await created(objects), pack_of(*things), {MAIN: things[-1].oid}, "one")
-    lines = [b"command=fetch", None, f"want {things[-1].oid}\n".encode(), b"done\n", None]
+    lines = [b"command=fetch", None, f"want {things[-1].oid}\n".encode(), b"no-progress\n", b"done\n", None]
     request = b"".join(b"0001" if line is None and number == 1 else pkt_line(line) for number, line in enumerate(lines))
     answer = objects.upload_pack(str(NAME), protocol="version=2", request=request)
-    chunks = [chunk async for chunk in answer]
-    assert sum(map(len, chunks)) > MIB
-    assert len(chunks[0]) >= HELD_BYTES
-    assert b"packfile" in chunks[0]
+    assert b"packfile" in await anext(answer)
+    (pack,) = objects.path(str(NAME)).glob("objects/pack/*.pack")
+    os.truncate(pack, 0)
+    assert (await chunks_of(answer)).endswith(b"0000"), "git had read all of it before the first piece left"
 
 
 async def test_what_git_cannot_answer_is_told_with_its_answer(objects: DiskObjects) -> None:
