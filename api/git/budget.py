@@ -6,6 +6,8 @@ Each request has its own bound, but five hundred large ones at once would still 
 - A request that grows large waits, in order of arrival, until there is room for the most that it may become. It never waits a
   second time, so half-read requests cannot block each other. It gives back the rest when it is complete.
 - Equal requests keep one copy. A crowd that clones a repository with 20,000 tags costs 1 MB, not 1 MB for each client.
+
+Not guaranteed: four clients that send large requests very slowly keep other large requests out.
 """
 
 import asyncio
@@ -17,8 +19,14 @@ from node.ports.errors import Busy
 SMALL_BYTES = 64 * 1024
 """Some 1,300 wants, or 600 ref updates."""
 
+BYTES_MAX = 64 * 1024**2
+AT_ONCE_MIN = 4
+"""If the settings allow larger requests, the budget has room for this many of them."""
+
 WAIT_S = 45.0
 """How long a request waits for room. It cannot be told anything yet, and proxies close after 60 silent seconds."""
+
+_BUSY = "too many large requests at this moment"
 
 
 @dataclass(slots=True)
@@ -30,15 +38,20 @@ class _Copy:
 class Budget:
     """The memory that all large requests share."""
 
-    def __init__(self, bytes_max: int) -> None:
+    def __init__(self, request_bytes_max: int, waiting_max: int) -> None:
+        """``waiting_max``: a request that waits does not notice that its client has gone, so connections do not bound them."""
         self.held = 0
-        self._bytes_max = bytes_max
+        self._bytes_max = max(BYTES_MAX, AT_ONCE_MIN * request_bytes_max)
+        self._places = waiting_max
         self._queue = asyncio.Lock()
         self._freed = asyncio.Event()
         self._copies: dict[Hashable, _Copy] = {}
 
     async def reserve(self, size: int) -> None:
-        """Raises ``Busy`` after ``WAIT_S``."""
+        """Raises ``Busy``: at once if too many wait, or after ``WAIT_S``."""
+        if not self._places:
+            raise Busy(_BUSY)
+        self._places -= 1
         try:
             async with asyncio.timeout(WAIT_S), self._queue:
                 while self.held + size > self._bytes_max:
@@ -46,7 +59,9 @@ class Budget:
                     await self._freed.wait()
                 self.held += size
         except TimeoutError:
-            raise Busy("too many large requests at this moment") from None
+            raise Busy(_BUSY) from None
+        finally:
+            self._places += 1
 
     def give_back(self, size: int) -> None:
         self.held -= size

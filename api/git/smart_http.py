@@ -51,9 +51,6 @@ from node.ports.service import Consistency, Service
 from node.protocol.names import BadRepositoryName, RepositoryName
 from node.protocol.register import Register
 
-GATHERED_BYTES_MAX = 64 * 1024**2
-"""Command lists and want/have lists of all clients together; an honest one is a few KB."""
-
 QUERY_FIELDS_MAX = 16
 
 _PATH = re.compile(r"/([^/]+)/([^/]+)\.git/(.+)", re.DOTALL)
@@ -78,7 +75,7 @@ class SmartHttp:
         self._service = service
         self._config = config
         self._ceiling = Ceiling(config)
-        self._budget = Budget(max(GATHERED_BYTES_MAX, config.fetch_request_bytes_max, config.push_commands_bytes_max))
+        self._budget = Budget(max(config.fetch_request_bytes_max, config.push_commands_bytes_max), config.connections_max)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         exchange = GitExchange(scope, receive, send, self._config)

@@ -4,17 +4,17 @@ import asyncio
 
 import pytest
 
-from api.git.budget import SMALL_BYTES, WAIT_S, Budget, Share
+from api.git.budget import BYTES_MAX, SMALL_BYTES, WAIT_S, Budget, Share
 from node.ports.errors import Busy
 from tests.kit.runtime import simulated
 
-LARGE, MOST = 2 * SMALL_BYTES, 8 * SMALL_BYTES
+LARGE, MOST = 2 * SMALL_BYTES, BYTES_MAX // 4
 
 
 @simulated
 async def test_a_full_budget_refuses_a_large_request_in_the_end_and_never_a_small_one() -> None:
-    budget = Budget(MOST)
-    with Share(budget, MOST) as first, Share(budget, MOST) as second:
+    budget = Budget(MOST, 1)
+    with Share(budget, BYTES_MAX) as first, Share(budget, MOST) as second:
         await first.take(LARGE)
         await second.take(SMALL_BYTES)
         began_at = asyncio.get_running_loop().time()
@@ -26,7 +26,7 @@ async def test_a_full_budget_refuses_a_large_request_in_the_end_and_never_a_smal
 
 @simulated
 async def test_requests_that_arrive_in_pieces_at_once_do_not_block_each_other() -> None:
-    budget, most_held = Budget(2 * MOST), 0
+    budget, most_held = Budget(MOST, 100), 0
 
     async def request() -> None:
         nonlocal most_held
@@ -38,12 +38,12 @@ async def test_requests_that_arrive_in_pieces_at_once_do_not_block_each_other() 
             share.complete()
 
     await asyncio.gather(*(request() for _ in range(100)))
-    assert (most_held, budget.held) == (2 * MOST, 0)
+    assert (most_held, budget.held) == (BYTES_MAX, 0)
 
 
 @simulated
 async def test_equal_requests_keep_one_copy_until_the_last_has_ended() -> None:
-    budget = Budget(2 * MOST)
+    budget = Budget(MOST, 1)
 
     async def gathered(share: Share, size: int) -> bytes:
         await share.take(size)
@@ -55,3 +55,15 @@ async def test_equal_requests_keep_one_copy_until_the_last_has_ended() -> None:
             assert await gathered(first, LARGE) is await gathered(second, LARGE + 7)
         assert budget.held == LARGE
     assert budget.held == 0
+
+
+@simulated
+async def test_those_that_wait_are_bounded_too() -> None:
+    """[a client that hung up left its request waiting, with 300 KB, and sent the next one]"""
+    budget = Budget(MOST, 3)
+    await budget.reserve(BYTES_MAX)
+    waiting = [asyncio.create_task(budget.reserve(1)) for _ in range(5)]
+    await asyncio.sleep(1)
+    budget.give_back(BYTES_MAX)
+    assert [isinstance(end, Busy) for end in await asyncio.gather(*waiting, return_exceptions=True)] == [False] * 3 + [True] * 2
+    await budget.reserve(1)

@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 
 from api.git import advertise, budget, side_band
-from api.git.budget import Budget
 from api.git.pkt import packets, pkt
 from api.git.smart_http import SmartHttp
 from node.ports.errors import Busy, DiskRefused, PackRefused, ReadUnavailable, RepositoryAbsent, StorageError
@@ -365,25 +364,25 @@ async def test_an_advertisement_comes_in_small_pieces_however_long_its_names_are
     assert max(map(len, pieces)) < 2.1 * advertise.PIECE_BYTES
 
 
-async def test_gathered_requests_of_all_clients_together_are_bounded(
-    app: SmartHttp, service: GitNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_gathered_requests_of_all_clients_together_are_bounded(service: GitNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(budget, "SMALL_BYTES", 1000)
     monkeypatch.setattr(budget, "WAIT_S", 0.05)
-    app._budget = Budget(2 * service.config.fetch_request_bytes_max)
+    monkeypatch.setattr(budget, "BYTES_MAX", 0)
+    app = SmartHttp(service, service.config.model_copy(update={"push_commands_bytes_max": 8192}))
     line = pkt(b"want " + b"a" * 40)
-    slow = [asyncio.create_task(ask(app, "POST", UPLOAD, [line * 100], [UPLOAD_TYPE], then="stall")) for _ in range(4)]
+    slow = [asyncio.create_task(ask(app, "POST", UPLOAD, [line * 100], [UPLOAD_TYPE], then="stall")) for _ in range(6)]
     answers = await asyncio.gather(*slow)
-    assert sorted(answer.status for answer in answers) == [408, 408, 503, 503]
+    assert sorted(answer.status for answer in answers) == [408] * budget.AT_ONCE_MIN + [503, 503]
     assert app._budget.held == 0
 
 
 async def test_a_crowd_of_equal_large_fetches_is_served_though_none_of_it_reads(
-    app: SmartHttp, service: GitNode, monkeypatch: pytest.MonkeyPatch
+    service: GitNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """[each kept its request in memory until its download ended: of 70 clones with 20,000 tags, three got 503]"""
     monkeypatch.setattr(budget, "SMALL_BYTES", 1000)
-    app._budget = Budget(2 * service.config.fetch_request_bytes_max)
+    monkeypatch.setattr(budget, "BYTES_MAX", 0)
+    app = SmartHttp(service, service.config.model_copy(update={"push_commands_bytes_max": 8192}))
     body = pkt(b"want " + main_of(service).encode()) * 100 + b"0000" + pkt(b"done")
     all_served = asyncio.Barrier(20)
 
