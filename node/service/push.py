@@ -9,7 +9,8 @@
 A step that refuses a command takes it out, and the others go on; an atomic push ends there. Until ``submit`` nothing is visible
 and nothing is sent, and a client that vanishes leaves nothing behind. From then on the outcome does not depend on the client.
 
-Who may push is decided before ``select``, where nothing has been read from the client, and again when the push has its turn.
+Who may push is decided three times: before anything is read from the client; after ``receive``, which takes as long as the
+client likes; and when the push has its turn.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -127,7 +128,13 @@ class Pushes:
             return _rejected(txn, refusals)
 
         look = SecondLook(self._reads, self._healing, name, await self._admit(name))
-        async with await self._receive(name, txn, pack, shallow, look) as quarantine:
+        try:
+            quarantine = await self._receive(name, txn, pack, shallow, look)
+        except PackRefused:
+            await admit()  # git's reason tells which objects exist
+            raise
+        async with quarantine:
+            await admit()
             updates, faults = await self._examine(quarantine, updates, look)
             refusals |= faults
             head = None

@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 from collections import Counter
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from datetime import timedelta
 from typing import Any
@@ -15,9 +16,10 @@ from node.access import operators
 from node.access.records import REGISTER, RecordRefused, User
 from node.access.rules import CLUSTER, Credential, Right, Ruling
 from node.config import Issuer
-from node.ports.errors import AccessRefused, Busy, RepositoryAbsent
+from node.ports.errors import AccessRefused, Busy, PackRefused, RepositoryAbsent
 from node.ports.service import Command, Consistency, TokenWish
 from node.protocol.ids import OwnerId
+from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
@@ -331,6 +333,25 @@ async def test_a_rule_that_comes_while_a_push_waits_counts() -> None:
         done = await asyncio.gather(*pushes, return_exceptions=True)
         assert isinstance(done[-1], AccessRefused)
         assert "push again" in str(done[-1])
+
+
+@pytest.mark.parametrize("failure", [None, PackRefused("did not receive expected object")], ids=["stale", "missing"])
+@simulated
+async def test_a_push_that_is_held_open_learns_nothing_after_a_lock_out(failure: PackRefused | None) -> None:
+    """[a large push with wrong old values was told where each ref stood by then]"""
+    async with closed() as cluster:
+        await edit(cluster, {"alice": user("alice")})
+        await make(cluster, str(NAME), "alice-all")
+
+        async def held() -> AsyncIterator[bytes]:
+            yield bytes(2 * INLINE_PACK_BYTES_MAX)
+            await edit(cluster, {"alice": {"disabled": True}})
+            await cluster.settle(1)
+            if failure:
+                raise failure
+
+        with pytest.raises(AccessRefused):
+            await cluster[A].service.push(NAME, [Command(MAIN, oid(7), oid(1))], held(), by=Credential.of("alice-all"))
 
 
 @simulated
