@@ -26,8 +26,9 @@ REF_PREFIXES_MAX = 65_536
 _V0_WORDS = (b"want ", b"have ", b"shallow ", b"deepen ", b"deepen-since ", b"deepen-not ", b"deepen-relative", b"filter ")
 _MALFORMED = re.compile(rb"shallow (?![0-9a-f]{40}\Z)|deepen(-since)? (?![0-9]+\Z)")
 """git repeats such a line in its error, where a client's words would look like git's own."""
-_V2_CAPABILITIES = (b"agent", b"object-format", b"server-option", b"session-id")
-_WHO_ASKS = (b"agent=", b"session-id=")
+_V2_CAPABILITIES = (b"agent", b"object-format", b"server-option")
+_WHO_ASKS = re.compile(rb"(agent|session-id)=[!-~]*")
+"""Without other bytes: after a NUL git sees no more capabilities, and after a tab it sees another one."""
 _PACK_AT_ONCE = {b"want", b"have", b"done", b"thin-pack", b"no-progress", b"include-tag", b"ofs-delta", b"filter"}
 """Arguments of a v2 fetch after which the pack is the only section of the answer."""
 
@@ -98,7 +99,7 @@ def _v0(first: bytes | Special, lines: Iterator[bytes | Special]) -> Objects:
         raise BadFetchRequest("a fetch begins with what it wants")
     want, oid, *capabilities = first.split(b" ")
     asked, words, last = sha256(), set[bytes](), b""
-    _add(asked, b" ".join((want, oid, *(word for word in capabilities if not word.startswith(_WHO_ASKS)))))
+    _add(asked, b" ".join((want, oid, *(word for word in capabilities if not _WHO_ASKS.fullmatch(word)))))
     for line in lines:
         if isinstance(line, bytes):
             if _MALFORMED.match(line) or (not line.startswith(_V0_WORDS) and line != b"done"):

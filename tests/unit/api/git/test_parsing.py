@@ -274,6 +274,13 @@ def test_two_requests_are_the_same_if_only_who_asks_differs() -> None:
     assert clone("ofs-delta", "done").same != clone("", "done").same
 
 
+def test_nobody_can_spoil_the_answer_to_somebody_elses_request() -> None:
+    for agent in ("agent=\0", "agent=a\tno-progress"):
+        assert clone(f"{agent} side-band-64k", "done").same != clone("agent=git/2 side-band-64k", "done").same
+    with pytest.raises(BadFetchRequest, match="unknown capability"):  # it is not offered, and git dies of it
+        read_request(pkt(b"session-id=7") + FETCH, 2)
+
+
 def test_nobody_can_ask_for_less_under_the_key_of_somebody_elses_request() -> None:
     """git ignores capabilities that it does not know; a line that is hidden in one is no line to it."""
     second = pkt(f"want {B}".encode())
