@@ -33,7 +33,7 @@ def import_(url: str, source: str, name: str, output: Output) -> dict[str, Any]:
     try:
         with tempfile.TemporaryDirectory(prefix="gitquorum-import-") as folder:
             refs, pack = download(source, Path(folder) / "copy.git", output)
-            for portion in portions(refs):
+            for portion in portions(refs, head):
                 for _ in written(url, name, portion, pack, output):
                     version, pack = version + 1, None
     except CommandError as error:

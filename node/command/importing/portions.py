@@ -23,11 +23,12 @@ SETTLED_S = 60.0
 """Within this time an unknown outcome is known, unless a majority is away."""
 
 
-def portions(refs: Mapping[str, str]) -> Iterator[dict[str, str]]:
-    """What a node takes in one push. Branches come last: without them a clone is empty."""
+def portions(refs: Mapping[str, str], head: str | None) -> Iterator[dict[str, str]]:
+    """What a node takes in one push. Branches come last: without them a clone is empty. ``head`` is the first of them: else the
+    node would make another one the default."""
     portion: dict[str, str] = {}
     size = 0
-    for ref in sorted(refs, key=lambda ref: ref.startswith("refs/heads/")):
+    for ref in sorted(refs, key=lambda ref: (ref.startswith("refs/heads/"), ref != head)):
         size += len(ref.encode()) + REF_BYTES
         if len(portion) == UPDATES_PER_REQUEST_MAX or size > COMMANDS_BYTES_MAX:
             yield portion

@@ -36,7 +36,7 @@ def download(source: str, copy: Path, output: Output) -> tuple[dict[str, str], P
     output.progress(f"reading {shown(source)}")
     # A clone takes branches and tags by itself. Without --no-local it would copy a near repository file by file.
     notes = "remote.origin.fetch=+refs/notes/*:refs/notes/*"
-    _git("clone", "--bare", "--no-local", "--template=", "-c", notes, source, str(copy))
+    _git("-c", "clone.defaultRemoteName=origin", "clone", "--bare", "--no-local", "--template=", "-c", notes, source, str(copy))
     here = f"--git-dir={copy}"
     listing = _git(here, "for-each-ref", "--format=%(refname) %(objectname)", *NAMESPACES)
     packs = list(copy.glob("objects/pack/*.pack"))

@@ -66,6 +66,20 @@ def test_more_refs_than_a_node_takes_at_once_come_in_several_changes(node: Serve
     assert written[-2:] == ["refs/heads/develop", "refs/heads/topic"]
 
 
+def test_the_default_branch_stays_though_another_one_sorts_before_it(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    path = source_of(node, "sorted")
+    node.git("branch", "a-feature", cwd=path)
+    monkeypatch.setattr(portions, "UPDATES_PER_REQUEST_MAX", 2)
+    import_(address(node), str(path), "team/sorted", Recorder())
+    assert get(address(node), "/repos/team/sorted").body["head"] == "refs/heads/develop"
+
+
+def test_notes_come_whatever_the_user_calls_remotes(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    path = source_of(node, "upstream")
+    monkeypatch.setenv("GIT_CONFIG_PARAMETERS", "'clone.defaultRemoteName'='upstream'")
+    assert import_(address(node), str(path), "team/upstream", Recorder())["notes"] == 1
+
+
 def test_what_fails_between_two_changes_leaves_nothing(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "between")
     pushes = []
