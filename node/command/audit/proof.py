@@ -101,6 +101,6 @@ _ALL = "SELECT repository, version, change, certificate FROM history ORDER BY se
 _ONE = "SELECT change, certificate FROM history WHERE repository = ? AND version = ?"
 _GAPS = """
     SELECT repository, MAX(newest) AS latest, SUM(there) AS found FROM (
-        SELECT repository, MAX(version) AS newest, COUNT(*) AS there FROM history GROUP BY repository
+        SELECT repository, MAX(version) AS newest, COUNT(DISTINCT version) AS there FROM history GROUP BY repository
         UNION ALL SELECT repository, version, 0 FROM registers
     ) GROUP BY repository HAVING found < latest ORDER BY repository"""

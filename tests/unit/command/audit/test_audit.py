@@ -162,6 +162,14 @@ def test_an_edited_journal_is_named_and_not_believed(
     assert "NOT PROVEN" in capsys.readouterr().out
 
 
+def test_a_copy_of_another_change_hides_no_gap(recorded: Recorded, disk: Path, capsys: Capture) -> None:
+    with closing(sqlite3.connect(disk / ".journal" / "journal.sqlite")) as db:  # the same rows, without constraints
+        db.executescript("CREATE TABLE new AS SELECT * FROM history; DROP TABLE history; ALTER TABLE new RENAME TO history")
+    edit(disk, f"DELETE FROM history WHERE {PUSH}")
+    edit(disk, "INSERT INTO history SELECT * FROM history WHERE repository = 'alice/project'")
+    assert any("1 of its 2 changes are missing" in each["problem"] for each in lines(recorded, disk, capsys, account="bob"))
+
+
 def test_a_change_without_a_certificate_is_proven_by_the_next_one(recorded: Recorded, disk: Path) -> None:
     first = "repository = 'alice/project' AND version = 1"
     edit(disk, f"UPDATE history SET certificate = NULL WHERE {first}")
