@@ -112,12 +112,12 @@ class ServerCertificate:
 
 
 def _state(path: Path) -> tuple[int, int, int] | None:
-    """It changes with the file."""
+    """It changes with the file, and with its owner and mode: a key that could not be read is tried again after a ``chown``."""
     try:
         found = os.stat(path)
     except OSError:
         return None
-    return found.st_ino, found.st_size, found.st_mtime_ns
+    return found.st_ino, found.st_size, found.st_ctime_ns
 
 
 def peer_context() -> ssl.SSLContext:

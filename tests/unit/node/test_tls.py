@@ -1,9 +1,11 @@
 """A node's certificate: what is said of it in time, and what is refused."""
 
 import ssl
+import time
 from collections.abc import Callable
 from datetime import timedelta
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -53,4 +55,15 @@ def test_while_only_the_key_is_new_the_old_certificate_stays(tmp_path: Path, mon
     assert "the old certificate is still in use" in served.problem
     certify(tmp_path)
     assert served.context is not before
+    assert served.problem == ""
+
+
+def test_a_key_that_could_not_be_read_is_tried_again_after_chmod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tls, "LOOK_S", 0.0)
+    served = ServerCertificate(*certify(tmp_path))
+    _, key = certify(tmp_path)
+    with patch.object(ssl.SSLContext, "load_cert_chain", side_effect=PermissionError(13, "Permission denied")):
+        assert "cannot be read" in served.problem
+    time.sleep(0.02)  # the times of files are coarse
+    key.chmod(0o640)
     assert served.problem == ""
