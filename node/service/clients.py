@@ -28,6 +28,9 @@ from node.service.status import NodeStatus
 from node.service.write import Writes
 from node.upkeep.healing import Healing
 
+RUNS_MAX = 4
+"""How often git runs for one fetch. Damage comes in series: an ``rm -r`` is still at work when the first repair has ended."""
+
 
 class ClientService:
     """One node's ``ports.Service``."""
@@ -135,10 +138,9 @@ class ClientService:
         )
 
     async def _pieces(self, register: Register, wanted: Wanted) -> AsyncGenerator[bytes, None]:
-        """git's answer. If damage is found before anything has left, git runs once more after the repair."""
+        """git's answer. If damage is found before anything has left, git runs again after the repair."""
         await self._healing.whole(register)
-        repaired = False
-        while True:
+        for run in range(1, RUNS_MAX + 1):
             if await self._deleted_at(register.repository) > register.position.version:
                 raise RepositoryAbsent(f"repository {register.name} was deleted while this fetch waited")
             begun, repairs = False, self._healing.repair_number(register.repository)
@@ -147,22 +149,21 @@ class ClientService:
                 async with aclosing(git) as pieces:
                     piece = await anext(pieces, b"")
                     await self._healing.whole(register)  # git copies a byte that was changed meanwhile, and says nothing
-                    if repaired or self._healing.repair_number(register.repository) == repairs:
+                    if run == RUNS_MAX or self._healing.repair_number(register.repository) == repairs:
                         begun = True
                         while piece:
                             yield piece
                             piece = await anext(pieces, b"")
                         return
             except RepositoryAbsent as absent:  # its folder was removed a moment ago; or it was deleted
-                if repaired or not await self._healing.failed(register, f"not a git repository: {absent}"):
+                if run == RUNS_MAX or not await self._healing.failed(register, f"not a git repository: {absent}"):
                     raise
             except FetchBroke as broke:
                 if begun:
                     self._healing.doubt(register, str(broke))
                     raise
-                if repaired or not await self._healing.failed(register, str(broke)):
+                if run == RUNS_MAX or not await self._healing.failed(register, str(broke)):
                     raise
-            repaired = True
 
     async def size_bytes(self, name: RepositoryName) -> int:
         return await self._context.store.size_bytes(str(name))

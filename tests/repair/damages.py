@@ -27,7 +27,6 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
-from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -110,7 +109,6 @@ class Damages:
         """Clients pause while it is not set."""
         self.going.set()
         self._kinds: list[str] = []
-        self._numbers = count()
         self._reports: list[dict[str, Any]] = []
 
     def prepare(self) -> None:
@@ -199,6 +197,8 @@ class Damages:
         path = self._damage(kind, name)
         damage = Damage(len(self.done) + 1, kind, name, str(path), time.time())
         self.done.append(damage)
+        if (removed := self.folder / "removed").exists():
+            shutil.rmtree(removed)  # only now: it takes a while, and the damage is done
         first = wait(lambda: self._first(damage), MET_S, f"somebody asks for {name}", 0.02)
         give_up_at = time.time() + REPAIRED_S + 10
         while time.time() < give_up_at:
@@ -236,9 +236,7 @@ class Damages:
             if kind.endswith("unreadable"):
                 path.chmod(0)
                 return path
-            aside = self.folder / f"removed-{next(self._numbers)}"
-            path.rename(aside)  # at once, as no client sees half of it
-            shutil.rmtree(aside)
+            path.rename(self.folder / "removed")  # at once, as no client sees half of it
             return path
         what, how = kind.rsplit(" ", 1)
         files = sorted(path for path in bare.glob(FILES[what]) if path.is_file() and path.suffix != ".lock")
@@ -308,6 +306,7 @@ class Damages:
             "overloaded": sum(OVERLOADED in asked.error for asked in self.asked),
             "failed_begun_after": late,
             "failed_under_way": early,
+            "most_failed_for_one_damage": max(Counter(each["damages"][-1] for each in early).values(), default=0),
             "by_kind": {kind: dict(counts) for kind, counts in sorted(by_kind.items())},
         }
 

@@ -499,7 +499,7 @@ async def test_what_git_read_while_a_pack_was_damaged_reaches_no_client() -> Non
         runs = count()
 
         async def answered(name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
-            if next(runs) == 0:
+            if next(runs) < 2:
                 damaged_pack(cluster, noticed=True)
             yield (
                 b"broken"
@@ -509,4 +509,4 @@ async def test_what_git_read_while_a_pack_was_damaged_reaches_no_client() -> Non
 
         cluster[B].store.upload_pack = answered  # type: ignore[method-assign]
         assert await chunks_of(cluster[B].service.upload_pack(await applied(cluster), Wanted(b"all", "", b"all"))) == b"good"
-        assert next(runs) == 2
+        assert next(runs) == 3
