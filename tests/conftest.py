@@ -55,6 +55,8 @@ def pytest_collection() -> Iterator[None]:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """The order stays random, but what takes long begins early, so that no process is left alone with it at the end."""
     items.sort(key=_turn)
+    if twins := [nodeid for nodeid, count in Counter(item.nodeid for item in items).items() if count > 1]:
+        raise pytest.UsageError(f"several tests have the id {twins[0]}, and xdist would run only one of them")
 
 
 def _turn(item: pytest.Item) -> int:

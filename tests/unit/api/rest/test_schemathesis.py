@@ -53,6 +53,7 @@ SCHEMA: Any = schemathesis.openapi.from_asgi("/openapi.json", APP)
 
 
 @pytest.mark.timeout(180)
+@pytest.mark.parametrize("checks", [EXPECTED], ids=["all"])  # without a parameter, pytest 9.2 gives all operations one id
 @SCHEMA.parametrize()
 @settings(
     max_examples=25,
@@ -62,5 +63,5 @@ SCHEMA: Any = schemathesis.openapi.from_asgi("/openapi.json", APP)
     phases=[Phase.explicit, Phase.generate],
     suppress_health_check=list(HealthCheck),
 )
-def test_the_api_does_what_its_document_says(case: Any) -> None:
-    case.call_and_validate(checks=EXPECTED)
+def test_the_api_does_what_its_document_says(case: Any, checks: list[Any]) -> None:
+    case.call_and_validate(checks=checks)
