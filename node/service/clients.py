@@ -28,7 +28,7 @@ from node.service.status import NodeStatus
 from node.service.write import Writes
 from node.upkeep.healing import Healing
 
-RUNS_MAX = 4
+RUNS_MAX = 8
 """How often git runs for one fetch. Damage comes in series: an ``rm -r`` is still at work when the first repair has ended."""
 
 
@@ -156,13 +156,13 @@ class ClientService:
                             piece = await anext(pieces, b"")
                         return
             except RepositoryAbsent as absent:  # its folder was removed a moment ago; or it was deleted
-                if run == RUNS_MAX or not await self._healing.failed(register, f"not a git repository: {absent}"):
+                if run == RUNS_MAX or not await self._healing.failed(register, f"not a git repository: {absent}", repairs):
                     raise
             except FetchBroke as broke:
                 if begun:
                     self._healing.doubt(register, str(broke))
                     raise
-                if run == RUNS_MAX or not await self._healing.failed(register, str(broke)):
+                if run == RUNS_MAX or not await self._healing.failed(register, str(broke), repairs):
                     raise
 
     async def size_bytes(self, name: RepositoryName) -> int:

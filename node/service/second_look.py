@@ -35,6 +35,7 @@ class SecondLook:
         self._name = name
         self._register = register
         self._position = register.position
+        self._repairs = healing.repair_number(name.key)
         self._left_s = LOOK_S
 
     async def helped(self, refusal: str) -> bool:
@@ -43,7 +44,8 @@ class SecondLook:
         Raises:
             ReadUnavailable: this node's copy is damaged, and not repaired yet.
         """
-        damaged = self._register.exists and await self._healing.failed(self._register, refusal)
+        damaged = self._register.exists and await self._healing.failed(self._register, refusal, self._repairs)
+        self._repairs = self._healing.repair_number(self._name.key)
         return damaged or await self.moved()
 
     async def moved(self) -> bool:

@@ -40,9 +40,6 @@ HEAL_S = 5.0
 DOUBT_S = 1.0
 """How long a client that repeats a request, or asks for an absent object, waits for the check that this causes."""
 
-JUST_S = 10.0
-"""A request that fails within this time after a repair may have begun before it. It is tried again, without another check."""
-
 QUICK_FILES = 50
 FILES_PER_S = 2000.0
 """For a push, a repository with more than ``QUICK_FILES`` files is compared again only after (files / ``FILES_PER_S``) seconds:
@@ -123,7 +120,6 @@ class Healing:
         self._closed = False
         self._disk = Pauses(context.clock, DISK_PAUSE_S, DISK_PAUSE_S_MAX)
         self._client = Pauses(context.clock, CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX)
-        self._healed_at = Latest[RepoId, float](REPOSITORIES_MAX)
         self._fresh_to = Latest[RepoId, float](REPOSITORIES_MAX)
         """For repositories with many files: until when the last comparison is valid."""
 
@@ -150,15 +146,17 @@ class Healing:
         async with _patience(register.repository):
             await self._whole(register, self._fresh_to.get(register.repository, 0.0) if lately else 0.0)
 
-    async def failed(self, register: Register, said: str) -> bool:
-        """Called when a git process, or a read by this node, failed or found an object absent. ``said`` is the error text.
+    async def failed(self, register: Register, said: str, repairs: int | None = None) -> bool:
+        """Called when a git process, or a read by this node, failed or found an object absent. ``said`` is the error text,
+        ``repairs`` the ``repair_number`` from before it began: another request may have repaired the damage already.
+
         Returns true if the caller should try again: the repository was damaged and is repaired; or only the disk can be the
         cause, and nothing is wrong any more (a push may have written the file meanwhile). Raises what ``whole`` raises."""
         repository, said = register.repository, _REPEATED.sub("", said)
         async with _patience(repository):
-            before = self.repair_number(repository)
+            before = self.repair_number(repository) if repairs is None else repairs
             await self._whole(register)
-            if self.repair_number(repository) != before or self._just_healed(repository):
+            if self.repair_number(repository) != before:
                 return True
             pauses = self._pauses(said)
             if pauses is self._disk and self._worth_it(repository, pauses):
@@ -268,12 +266,7 @@ class Healing:
             if not findings:
                 return "", True
         report = await self._scrub.repair_findings(repository, findings)
-        if not report.problem:
-            self._healed_at[repository] = self._context.clock.now()
         return report.problem, True
-
-    def _just_healed(self, repository: RepoId) -> bool:
-        return self._context.clock.now() < self._healed_at.get(repository, -JUST_S) + JUST_S
 
     async def _joined(self, key: tuple[RepoId, Pauses | None], look: Callable[[], Coroutine[Any, Any, str]]) -> str | None:
         """The result of the running check, or of a new one."""

@@ -108,7 +108,7 @@ async def test_a_small_thin_pack_on_a_commit_that_is_not_here_yet_is_looked_at_t
 async def test_a_push_that_misses_what_this_node_has_lost_is_judged_again_after_the_repair(
     node: Behind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def repaired(register: Register, said: str) -> bool:
+    async def repaired(register: Register, said: str, repairs: int) -> bool:
         await node.read(NAME, Consistency.LINEARIZABLE)
         return True
 
@@ -120,7 +120,7 @@ async def test_a_push_that_misses_what_this_node_has_lost_is_judged_again_after_
 async def test_a_push_to_a_node_that_is_being_repaired_hears_so(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
     said = "alice/project is being repaired on this node; try again in a moment"
 
-    async def repairing(register: Register, words: str) -> bool:
+    async def repairing(register: Register, words: str, repairs: int) -> bool:
         raise ReadUnavailable(said)
 
     monkeypatch.setattr(node.cluster[C].runtime.healing, "failed", repairing)

@@ -194,10 +194,12 @@ async def test_many_requests_for_unknown_objects_cause_few_looks_and_hide_no_dam
         assert scrub(cluster, B).found == 0
         name = damaged_pack(cluster, noticed=False)
         read.clear()
+        before = healing(cluster).repair_number(KEY)
         assert await healing(cluster).failed(value, f"packed object 12 (stored in {name}.pack) is corrupt")
         assert read == [name], "what git named, and nothing else"
         assert scrub(cluster, B).repaired == 1
-        assert await healing(cluster).failed(value, "early EOF"), "it may have begun before the repair"
+        assert await healing(cluster).failed(value, "early EOF", before), "it began before the repair"
+        assert not await healing(cluster).failed(value, "early EOF")
 
 
 @simulated
@@ -510,3 +512,14 @@ async def test_what_git_read_while_a_pack_was_damaged_reaches_no_client() -> Non
         cluster[B].store.upload_pack = answered  # type: ignore[method-assign]
         assert await chunks_of(cluster[B].service.upload_pack(await applied(cluster), Wanted(b"all", "", b"all"))) == b"good"
         assert next(runs) == 3
+
+
+@simulated
+async def test_damage_right_after_a_repair_is_looked_for_too() -> None:
+    """[for ten seconds every failure was blamed on the damage before, and git ran again without a repair]"""
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        for repaired in (1, 2):
+            name = damaged_pack(cluster, noticed=False)
+            assert await healing(cluster).failed(await applied(cluster), f"packed object 12 (stored in {name}.pack) is corrupt")
+            assert scrub(cluster, B).repaired == repaired
