@@ -16,9 +16,9 @@ import random
 import signal
 import sys
 import tempfile
-import threading
 import time
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -55,8 +55,11 @@ class Hostile:
             self.struck[kind.__name__] += struck
 
     def absent(self, chance: random.Random) -> bool:
-        answer = call(self.url, "POST", f"/{self.name}.git/git-upload-pack", _fetch(chance.randbytes(20).hex()), V2)
-        return b"not our ref" in answer.data
+        try:
+            data = call(self.url, "POST", f"/{self.name}.git/git-upload-pack", _fetch(chance.randbytes(20).hex()), V2).data
+        except http.client.IncompleteRead as cut:  # git took over a second to exit, so its refusal had left already
+            data = cut.partial
+        return b"not our ref" in data
 
     def broken(self, chance: random.Random) -> bool:
         pack = self.thin[: chance.randrange(12, len(self.thin) - 1)]
@@ -98,11 +101,8 @@ def run(count: int, folder: Path) -> dict[str, Any]:
             work.git("push", "--quiet", cluster.url(1, name), "HEAD:refs/heads/main")
         cluster.agree(name)
         hostile = Hostile(cluster, name, work)
-        threads = [threading.Thread(target=hostile.client, args=(seed, -(-count // CLIENTS))) for seed in range(CLIENTS)]
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join()
+        with ThreadPoolExecutor(CLIENTS) as pool:
+            list(pool.map(hostile.client, range(CLIENTS), [-(-count // CLIENTS)] * CLIENTS))
         looks, repaired = _events(cluster, "looking for damage"), _events(cluster, "damage found")
         seconds = round(time.monotonic() - began, 1)
         return {
