@@ -17,7 +17,7 @@ from node.config import Config
 
 def check_host(scope: Scope, config: Config) -> None:
     """Raises ``Problem`` (421). A client of HTTP/1.0 may send no ``Host``; browsers always do."""
-    given = next((value for name, value in scope["headers"] if name == b"host"), None)
+    given = dict(scope["headers"]).get(b"host")
     if given is not None and not _is_known(given, config.hosts):
         said = given.decode("latin-1")[:100]
         raise problem("wrong-host", f"This node is not known as {said}. If it should be, set public_url in its configuration.")

@@ -15,7 +15,7 @@ ROWS = {
     "may this client?": "node.access",
     "git judges": """
         node.storage.git.quarantine node.storage.git.index_pack node.storage.git.ref_targets node.storage.git.process
-        node.storage.git.judge subprocess""",
+        node.storage.git.judge node.storage.git.plain node.storage.git.small_pack subprocess""",
     "protocol core, names": "node.protocol enum dataclasses typing",
     "envelopes, keys, broker": "broker node.keys pika nacl base64 json secrets logging",
     "journal": "node.storage.journal",
@@ -31,10 +31,10 @@ ELSEWHERE = "elsewhere"
 """What has no row. ``bench.calls`` names these modules below its table."""
 
 EVENTS = {
-    "jobs for a thread": ("ThreadPoolExecutor.submit", "GroupCommit._write"),
+    "jobs for a thread": ("ThreadPoolExecutor.submit", "Threads._give", "GroupCommit._write"),
     "journal transactions": ("GroupCommit._write",),
     "files and folders synced": ("fsync",),
-    "messages sent and received": ("Codec.seal", "Codec.open"),
+    "messages sent and received": ("Codec._seal", "Codec.open"),
     "processes": ("Popen._execute_child",),
 }
 """Functions whose calls stand for something dearer than a call."""

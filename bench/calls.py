@@ -51,6 +51,8 @@ PUSHES, CROWD_PUSHES = 40, 20
 """Of each client."""
 TRIES = 5
 REST_S = 6.0
+FALLING_IDLE_S, IDLE_S = 13.0, 18.5
+"""Heartbeats become rare after ten seconds. Then whole periods of them are counted."""
 SETTLE_S = 1.5
 """What a push leaves for later is done after a second."""
 LISTED = 15
@@ -89,7 +91,8 @@ def count_calls(broker: str, clients: int = 0, image: str = IMAGE) -> dict[str, 
 def idle_calls(broker: str) -> dict[str, int]:
     """In a second, by role."""
     with patch.dict(os.environ, PYTHONPATH=_path()), lab(broker) as cluster:
-        seconds, calls = spent(partial(told, cluster), partial(time.sleep, REST_S))
+        time.sleep(FALLING_IDLE_S)
+        seconds, calls = spent(partial(told, cluster), partial(time.sleep, IDLE_S))
     return {role: round(_of(role, calls).total() / seconds) for role in ROLES}
 
 

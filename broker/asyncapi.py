@@ -160,6 +160,8 @@ def _operations() -> dict[str, Any]:
             "reply": {"channel": {"$ref": "#/channels/answers"}, "messages": _of("answers", REPLY_WORDS)},
             "bindings": {"amqp": {"ack": True}},
         }
+    del found["sendCommit"]["reply"], found["receiveCommit"]["reply"]
+    found["receiveCommit"]["summary"] = "Receive a commit. It is acknowledged soon, and has no reply."
     for word in REPLY_WORDS:
         found[f"send{word.capitalize()}"] = _sent(word, "answers", f"Answer a request: {word}.")
     for operation, channel, words in (

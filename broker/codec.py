@@ -41,6 +41,8 @@ VERSION = 3
 _DOMAIN = b"gitquorum-envelope-v2\n"
 _ID = pattern(r"[A-Za-z0-9._-]{1,64}")
 
+_FROM_NEWEST_LIFE = frozenset(name for name, kind in BY_NAME.items() if kind.from_newest_life)
+
 LETTERS_MAX = 64
 LETTERS_BYTES_MAX = 1024 * 1024
 """M2: an envelope is full with so many letters or bytes. A larger letter travels alone."""
@@ -174,11 +176,12 @@ class Codec:
 
     def _seal(self, to: NodeId, items: Sequence[tuple[Letter, bytes]]) -> Sealed:
         origin, sent_at_ms = self.origins.own, self._wall_ms()
-        letters = msgspec.Raw(b"[%b]" % b",".join(item for _, item in items))
+        sealed, encoded = zip(*items, strict=True)
+        letters = msgspec.Raw(b"[%b]" % b",".join(encoded))
         envelope = Envelope(VERSION, self.cluster, self.me, to, origin.life, origin.incarnations, sent_at_ms, letters, "")
-        signed = _encoder.encode(envelope).removesuffix(_ending(b""))
+        signed = _encoder.encode(envelope).removesuffix(_UNSIGNED)
         data = signed + _ending(self._signer.sign(_DOMAIN + signed))
-        return Sealed(to, tuple(letter for letter, _ in items), sent_at_ms, data)
+        return Sealed(to, sealed, sent_at_ms, data)
 
     # ------------------------------------------------------------ opening
 
@@ -200,7 +203,7 @@ class Codec:
 
     def _opened(self, envelope: Envelope, items: Sequence[Item]) -> Opened:
         sender, letters, refused = NodeId(envelope.sender), [], []
-        judged = any((kind := BY_NAME.get(item.kind)) and kind.from_newest_life for item in items)
+        judged = not _FROM_NEWEST_LIFE.isdisjoint([item.kind for item in items])
         outdated = judged and not self.origins.counts(sender, Origin(envelope.life, envelope.incarnations))
         for item in items:
             try:
@@ -258,6 +261,7 @@ def _ending(signature: bytes) -> bytes:
     return b',"signature":"%b"}' % b64encode(signature)
 
 
+_UNSIGNED = _ending(b"")
 _encoder = msgspec.json.Encoder()
 
 

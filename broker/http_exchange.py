@@ -21,7 +21,7 @@ import httptools
 from node.tls import expired_on, peer_context
 
 CONNECT_TIMEOUT_S = 2.0
-IDLE_S = 4.0
+IDLE_S = 12.0
 """How long an idle connection is kept. The front end keeps it for 30 s, so both ends seldom close it at once."""
 PIECE_BYTES = 256 * 1024
 """Larger requests are written in pieces of this size, as fast as the peer reads them."""

@@ -5,6 +5,7 @@ carries its version: a node that does not know ``gitquorum.prepare.v2`` refuses 
 """
 
 from dataclasses import dataclass
+from functools import cached_property
 
 from node.protocol import messages as m
 
@@ -28,7 +29,7 @@ MANY = "gitquorum.mail.v1"
 """The AMQP property ``type`` of such an envelope."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, eq=False)
 class Kind:
     """One kind of message."""
 
@@ -37,12 +38,12 @@ class Kind:
     """The last part of ``/replicate/{word}``, and of a routing key."""
     bytes_max: int
     answers: tuple[str, ...] = ()
-    """Words of the kinds that may answer it; empty for a reply."""
+    """Words of the kinds that may answer it; empty for a reply, and for a commit."""
     from_newest_life: bool = False
     """R4: it speaks for a repository, and counts only from the newest life of its sender. Heartbeats and rejoining nodes
     compare lives; for them every life is worth hearing."""
 
-    @property
+    @cached_property
     def name(self) -> str:
         """The kind's name in the envelope and in the AMQP property ``type``."""
         return f"gitquorum.{self.word}.v1"
@@ -52,7 +53,6 @@ TRANSPORT_REPLIES = (
     Kind(m.Promise, "promise", OBJECTS_BYTES_MAX, from_newest_life=True),
     Kind(m.Refused, "refused", 16 * _KIB, from_newest_life=True),
     Kind(m.Vote, "vote", 16 * _KIB, from_newest_life=True),
-    Kind(m.Acknowledged, "acknowledged", 16 * _KIB, from_newest_life=True),
 )
 _ANY = tuple(kind.word for kind in TRANSPORT_REPLIES)
 
@@ -60,7 +60,7 @@ TRANSPORT_REQUESTS = (
     Kind(m.Claim, "claim", 16 * _KIB, _ANY, from_newest_life=True),
     Kind(m.Prepare, "prepare", OBJECTS_BYTES_MAX, _ANY, from_newest_life=True),
     Kind(m.Abort, "abort", 16 * _KIB, _ANY, from_newest_life=True),
-    Kind(m.Commit, "commit", 256 * _KIB, _ANY, from_newest_life=True),
+    Kind(m.Commit, "commit", 256 * _KIB, from_newest_life=True),
 )
 DIRECT_REPLIES = (
     Kind(m.Staged, "staged", 64 * _KIB),

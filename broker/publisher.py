@@ -18,7 +18,7 @@ from pika.exceptions import AMQPError
 
 from broker.codec import Sealed
 from broker.connection import Link, LinkLost, Session
-from broker.kinds import BY_MESSAGE, MANY, REPLIES, REQUESTS
+from broker.kinds import BY_MESSAGE, MANY, REPLIES, REQUESTS, TRANSPORT_REQUESTS
 from broker.topology import EXCHANGE, replies, routing_key
 from node.ports.transport import Letter
 from node.protocol.ids import NodeId
@@ -62,11 +62,12 @@ class Publisher:
             raise LinkLost(self.link.problem)
         if self.link.session.unsent_bytes > UNSENT_BYTES_MAX:
             raise LinkLost("the broker reads too slowly")
-        several, asks = len(sealed.letters) > 1, bool(sealed.kind.answers)
-        word = (REQUESTS if asks else REPLIES) if several else sealed.kind.word
+        kind = sealed.kind
+        several, asks = len(sealed.letters) > 1, kind in TRANSPORT_REQUESTS
+        word = (REQUESTS if asks else REPLIES) if several else kind.word
         properties = pika.BasicProperties(
             content_type="application/json",
-            type=MANY if several else sealed.kind.name,
+            type=MANY if several else kind.name,
             message_id=sealed.letters[0].id if asks else None,
             correlation_id=sealed.letters[0].id,
             reply_to=replies(self._me) if asks else None,

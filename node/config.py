@@ -202,7 +202,7 @@ class Config(BaseSettings):
     read_timeout_s: Positive = Field(
         default=5.0, description="How long a linearizable read waits for a majority, or for a change in doubt."
     )
-    heartbeat_s: Positive = Field(default=0.5, description="Interval between heartbeats.")
+    heartbeat_s: Positive = Field(default=0.5, description="Interval between heartbeats; ten times that in an idle cluster.")
     suspect_after_s: Positive = Field(default=1.5, description="Silence after which the node no longer waits for a peer.")
     stage_stall_timeout_s: Positive = Field(
         default=10.0, description="The node gives up the transfer of a pack from a peer after this long without progress."
@@ -245,6 +245,9 @@ class Config(BaseSettings):
         "needs twice the size of the file, plus the size of the change.",
     )
     git_cpu_s_max: int = Field(default=600, ge=1, description="CPU time that one git process may use.")
+    plain_packs: bool = Field(
+        default=True, description="Whether a small pack of text is accepted without a git process (docs/git.md)."
+    )
     inflated_bytes_max: int = Field(
         default=4 * 1024**3,
         ge=1024**2,

@@ -16,7 +16,7 @@ class FaultPoint(Enum):
     BEFORE_DECISION = "before-decision"
     """The coordinator has counted a quorum; nothing of the decision is written or sent."""
     BEFORE_COMMIT_SENT = "before-commit-sent"
-    """The coordinator's decision is durable; no peer has heard of it."""
+    """The coordinator's decision counts; it is not written, and no peer has heard of it."""
     AFTER_ACCEPT = "after-accept"
     """A voter has accepted durably; its vote is not sent."""
 

@@ -18,8 +18,9 @@ from cryptography.hazmat.primitives.serialization import (
     PublicFormat,
     load_pem_private_key,
 )
+from nacl.bindings import crypto_sign, crypto_sign_BYTES, crypto_sign_seed_keypair
 from nacl.exceptions import CryptoError
-from nacl.signing import SigningKey, VerifyKey
+from nacl.signing import VerifyKey
 
 from node.protocol.ids import NodeId
 
@@ -39,14 +40,14 @@ class Keyring:
         retired: Mapping[NodeId, Sequence[str]] = MappingProxyType({}),
     ) -> None:
         self.node = node
-        self._private = SigningKey(private.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption()))
+        _, self._secret = crypto_sign_seed_keypair(private.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption()))
         self._public = {peer: [read_public(key) for key in keys] for peer, keys in public.items()}
         self._retired = {peer: [read_public(key) for key in keys] for peer, keys in retired.items()}
         if public_text(private) not in public.get(node, ()):
             raise KeyRefused(f"the private key of {node} does not belong to its public_keys in the configuration")
 
     def sign(self, message: bytes) -> bytes:
-        return self._private.sign(message).signature
+        return crypto_sign(message, self._secret)[:crypto_sign_BYTES]
 
     def verify(self, node: NodeId, message: bytes, signature: bytes) -> bool:
         return verify_by(self._public.get(node, ()), message, signature)

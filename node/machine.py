@@ -19,7 +19,7 @@ from node.encryption import encrypted
 from node.system import SystemClock
 from node.tasks import Lasting
 
-INTERVAL_S = 2.0
+INTERVAL_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)

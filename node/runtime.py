@@ -46,8 +46,9 @@ from node.upkeep.scrub import Scrub
 
 log = structlog.get_logger()
 
-DISK_WATCH_S = 1.0
-PLACE_WATCH_S = 0.5
+DISK_WATCH_S, SHORT_WATCH_S = 5.0, 1.0
+"""Intervals between looks at the free space: as a rule, and while it is short. Writes cause looks too."""
+PLACE_WATCH_S = 1.0
 """Interval between checks that the journal's files are still there; each transaction checks too."""
 
 
@@ -171,7 +172,7 @@ class Runtime:
             elif told and not short:
                 log.info("disk has space again")
             told = bool(short)
-            await asyncio.sleep(DISK_WATCH_S)
+            await asyncio.sleep(SHORT_WATCH_S if short else DISK_WATCH_S)
         log.error("disk failed", reason=self._disk.failed)
 
     async def _watch_place(self) -> None:

@@ -1,7 +1,8 @@
 """One smart HTTP request and its answer, in raw ASGI events.
 
 Raw, because Starlette's StreamingResponse calls ``receive()`` and would eat a request body that is still being read; a push
-is answered while its pack comes in. Every send is bounded in time: a client that stops reading does not hold a process.
+is answered while its pack comes in. Sending waits only for what was sent before, and for a limited time: a client that stops
+reading does not hold a process.
 An answer that begins before the request was read to its end is not finished before the rest is read away, within bounds,
 and closes the connection: a client that is still sending would otherwise see a reset instead of the answer.
 
@@ -80,18 +81,18 @@ class GitExchange:
             await self.end()
             return
         await self.start(status, content_type, (*headers, (b"content-length", b"%d" % len(body))))
-        await self._bounded({"type": "http.response.body", "body": body, "more_body": False})
+        await self._send({"type": "http.response.body", "body": body, "more_body": False})
 
     async def start(self, status: HTTPStatus, content_type: bytes, headers: Sequence[Header] = NO_CACHE) -> None:
         """Status and headers; without ``content-length`` the body is chunked."""
         sent = [(b"content-type", content_type), *headers]
-        sent += ((name.lower().encode(), value.encode()) for name, value in position_headers(self.position).items())
+        sent += [(name.lower().encode(), value.encode()) for name, value in position_headers(self.position).items()]
         if self.consistency is not None:
             sent.append((CONSISTENCY_HEADER.lower().encode(), self.consistency.value.encode()))
         if not self.body.ended:
             sent.append((b"connection", b"close"))
         self.started = True
-        await self._bounded({"type": "http.response.start", "status": int(status), "headers": sent})
+        await self._send({"type": "http.response.start", "status": int(status), "headers": sent})
 
     async def write(self, data: bytes | Stored) -> None:
         """Part of the body; returns when the connection takes more."""

@@ -14,6 +14,7 @@ import asyncio
 import re
 from contextlib import suppress
 from dataclasses import replace
+from functools import lru_cache
 from urllib.parse import parse_qs
 
 import structlog
@@ -240,6 +241,7 @@ def _check_media_type(exchange: GitExchange, service: str) -> None:
         raise git_problem("git-media-type", f"expected POST with Content-Type '{expected}'")
 
 
+@lru_cache(maxsize=16)
 def _service(query: bytes) -> str:
     try:
         fields = parse_qs(query.decode("ascii"), keep_blank_values=True, max_num_fields=QUERY_FIELDS_MAX)
@@ -262,6 +264,9 @@ def _protocol_version(exchange: GitExchange) -> int:
 
 def _freshness(exchange: GitExchange, config: Config) -> Freshness:
     """``GitExchange`` has joined headers that were given twice by a comma, which neither value may hold."""
-    values = (exchange.headers.get(name) for name in _FRESHNESS)
-    consistency, min_version = ([] if value is None else [value.decode("latin-1")] for value in values)
-    return freshness_of(consistency, min_version, config)
+    consistency, min_version = exchange.headers.get(_FRESHNESS[0]), exchange.headers.get(_FRESHNESS[1])
+    return freshness_of(
+        [] if consistency is None else [consistency.decode("latin-1")],
+        [] if min_version is None else [min_version.decode("latin-1")],
+        config,
+    )

@@ -413,7 +413,7 @@ class TransactionState(BaseModel):
             "quorum": 2,
             "votes": [{"node_id": "node-2", "vote": "yes", "reason": ""}],
             "rejections": [],
-            "phases_ms": {"prepare": 3.2, "apply": 1.1},
+            "phases_ms": {"queue": 1.1, "prepare": 3.2},
             "retry_of": None,
             "settled_at": TIME,
             "settled_by": "",

@@ -72,9 +72,13 @@ class Connections:
     def admits(self) -> bool:
         return len(self.served) <= self.limits.connections_max
 
+    @property
+    def crowded(self) -> bool:
+        return len(self.served) > self.limits.connections_max * self.limits.crowded_share
+
     def sweep(self, now: float) -> None:
-        """End the connections that are overdue; called a few times a second."""
-        crowded = len(self.served) > self.limits.connections_max * self.limits.crowded_share
+        """End the connections that are overdue; called at least once a second."""
+        crowded = self.crowded
         for connection in (*self.served, *self.leaving):
             connection.check(now, crowded)
 

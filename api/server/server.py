@@ -11,6 +11,7 @@ import signal
 import socket
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from email.utils import formatdate
 from typing import Any, cast
 
 import structlog
@@ -23,8 +24,9 @@ from node.config import Config
 from node.tls import ServerCertificate
 
 BACKLOG = 1024
-SWEEP_TICKS = 2
-"""uvicorn ticks ten times a second; overdue connections are looked for every second tick."""
+TICK_S, CROWDED_TICK_S = 1.0, 0.2
+"""How often overdue connections are looked for, and the ``Date`` of answers moves on. uvicorn itself would tick ten times a
+second."""
 
 log = structlog.get_logger(__name__)
 
@@ -78,6 +80,8 @@ class FrontServer(uvicorn.Server):
         self._connections = Connections(limits)
         self._certificate = certificate
         self._on_started = on_started
+        self._exits = asyncio.Event()
+        self._timer: asyncio.TimerHandle | None = None
         self.signalled = False
         super().__init__(
             uvicorn.Config(
@@ -101,12 +105,12 @@ class FrontServer(uvicorn.Server):
 
     async def stop_when(self, event: asyncio.Event) -> None:
         await event.wait()
-        self.should_exit = True
+        self._exit()
 
     async def cut_when(self, event: asyncio.Event) -> None:
         """As if the process had died; draining that is under way ends, too."""
         await event.wait()
-        self.should_exit = True
+        self._exit()
         while True:
             self._abort()
             await asyncio.sleep(0.05)  # tasks that are cancelled may still answer, and a connection be on its way in
@@ -122,26 +126,31 @@ class FrontServer(uvicorn.Server):
         self._connections.served = self.server_state.connections
         self._on_started()
 
-    async def on_tick(self, counter: int) -> bool:
-        if counter % SWEEP_TICKS == 0:
-            self._connections.sweep(asyncio.get_running_loop().time())
-        return await super().on_tick(counter)
+    async def main_loop(self) -> None:
+        self._tick()
+        await self._exits.wait()
+
+    def _tick(self) -> None:
+        """Goes on while the server drains: slow clients must not outlast that."""
+        loop, connections = asyncio.get_running_loop(), self._connections
+        self.server_state.default_headers = [(b"date", formatdate(usegmt=True).encode()), *self.config.encoded_headers]
+        pause_s = CROWDED_TICK_S if connections.crowded or connections.leaving or self.should_exit else TICK_S
+        self._timer = loop.call_later(min(pause_s, connections.limits.header_timeout_s / 4), self._tick)
+        connections.sweep(loop.time())
+
+    async def serve(self, sockets: list[socket.socket] | None = None) -> None:
+        try:
+            await super().serve(sockets=sockets)
+        finally:
+            if self._timer is not None:
+                self._timer.cancel()
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
         log.info("draining", connections=len(self.server_state.connections), requests=len(self.server_state.tasks))
-        sweeper = asyncio.create_task(self._sweep_on(), name="serve-sweep")
         try:
             await super().shutdown(sockets=sockets)
         finally:
-            sweeper.cancel()
-            await asyncio.gather(sweeper, return_exceptions=True)
             self._abort()
-
-    async def _sweep_on(self) -> None:
-        """uvicorn's ticks end when draining begins; slow clients must not outlast it."""
-        while True:
-            await asyncio.sleep(0.2)
-            self._connections.sweep(asyncio.get_running_loop().time())
 
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:
@@ -158,4 +167,9 @@ class FrontServer(uvicorn.Server):
                 loop.remove_signal_handler(number)
 
     def _ask_to_exit(self) -> None:
-        self.should_exit = self.signalled = True
+        self.signalled = True
+        self._exit()
+
+    def _exit(self) -> None:
+        self.should_exit = True
+        self._exits.set()

@@ -22,7 +22,7 @@ from dulwich.pack import PackData
 
 from node.ports.errors import DiskRefused, NoAnswer, NodeError, PackRefused, PeerUnreachable, RepositoryAbsent, TransportError
 from node.ports.lives import Origin, Origins
-from node.ports.objects import EMPTY_PACK, Finding, Spend, Suspicion
+from node.ports.objects import EMPTY_PACK, NEW_GROUND, Finding, Ground, Spend, Suspicion
 from node.ports.transport import Answers, Letter, Mailbox
 from node.protocol.change import Change, ChangeKind, PackRef, RefUpdate
 from node.protocol.ids import Digest, NodeId, Oid, RefName, TxnId
@@ -380,7 +380,9 @@ class FakeObjects:
         shallow: Sequence[Oid] = (),
         *,
         urgent: bool = False,
+        ground: Ground = NEW_GROUND,
     ) -> FakeQuarantine:
+        await ground.place()
         self.check("receive")
         content = head if rest is None else head + b"".join([chunk async for chunk in rest])
         return FakeQuarantine(self, str(repository), b"" if content == EMPTY_PACK else content)
@@ -411,6 +413,17 @@ class FakeObjects:
 
     def inline(self, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
         return tuple(self.small[pack.sha256] for pack in packs if pack.sha256 in self.small)
+
+    def at_hand(self, change: Change, along: Sequence[InlinePack] = ()) -> tuple[InlinePack, ...] | None:
+        """Failures that a test has planted, and wrong checksums, are met on the longer way."""
+        if self.failures or any(sha256(inline.pack).hexdigest() != inline.sha256 for inline in along):
+            return None
+        self.small |= {inline.sha256: inline for inline in along}
+        if len(held := self.inline(change.packs)) < len(change.packs):
+            return None
+        for pack in change.packs:
+            self.held.setdefault(pack.sha256, set()).add(change.position.digest)
+        return held
 
     async def read_small(self, name: str, packs: Sequence[PackRef]) -> tuple[InlinePack, ...]:
         self.check("read_small")
@@ -460,6 +473,12 @@ class FakeObjects:
         self._show(repository, after)
         for change in changes:
             self._release(change)
+
+    async def place_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+        self.check("apply")
+        if name not in self.repositories:
+            raise RepositoryAbsent(f"{name} is not on this node's disk")
+        self.repositories[name].packs |= {inline.sha256: inline for _, inline in packs}
 
     async def materialise(self, register: Register) -> None:
         self.check("materialise")

@@ -2,12 +2,13 @@
 
 It is written to be simple, not fast: values are computed with ``Register.applied``, and packs in use from their definition each
 time. It outlives its node: after a simulated crash, pass the same object to the next node. ``crash`` drops what the real
-journal may lose, namely notes for which no caller has waited.
+journal may lose, namely notes and commits for which no caller has waited.
 """
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from node.fakes.care import MemoryCare
 from node.fakes.lives import MemoryLives
@@ -23,6 +24,7 @@ from node.protocol.quorum import VoterSet
 from node.protocol.register import EMPTY, Register
 from node.protocol.set_aside import SetAside, harder
 from node.storage.journal.deferred import Deferred, Notes
+from node.storage.journal.group_commit import LINGER_S, RETRY_S
 from node.storage.journal.writes import check_step
 
 TRANSACTIONS_MAX = 100_000
@@ -39,6 +41,14 @@ class _Row:
     sequence: int = 0
     synced: int = 0
     aside: SetAside | None = None
+
+
+@dataclass(eq=False)
+class _Write:
+    work: Callable[[], tuple[WriteVerdict, AcceptorRecord]]
+    future: "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]"
+    repository: RepoId
+    later: bool
 
 
 class MemoryJournal:
@@ -63,6 +73,8 @@ class MemoryJournal:
         self._packs: dict[str, InlinePack] = {}
         self._transactions: dict[TxnId, TransactionRecord] = {}
         self._deferred = Deferred(WAITING_MAX)
+        self._queue: list[_Write] = []
+        self.linger_s = LINGER_S
 
     @property
     def sequence(self) -> int:
@@ -85,6 +97,7 @@ class MemoryJournal:
     def crash(self) -> None:
         """The process is killed: notes that no later write has included are gone. The next process counts its start."""
         self.lives.next_start()
+        self._queue.clear()
         self._deferred.take()
         self._deferred.written()
 
@@ -103,15 +116,51 @@ class MemoryJournal:
         self.lives.copy_to(other.lives)
         return other
 
-    async def write(
+    def write(
         self,
         op: Op,
         *,
         at_ms: int,
         certificate: Certificate | None = None,
         packs: Sequence[InlinePack] = (),
+        later: bool = False,
+    ) -> "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]":
+        write = _Write(partial(self._write, op, at_ms, certificate, packs), asyncio.Future(), op.repository, later)
+        self._queue.append(write)
+        asyncio.get_running_loop().call_later(self.linger_s if later else 0, self._work_off, write)
+        return write.future
+
+    def _work_off(self, last: _Write | None = None) -> None:
+        """Makes the writes up to ``last``, or all. A refused commit that may come later stays first (J2)."""
+        if last is not None and last not in self._queue:
+            return
+        count = len(self._queue) if last is None else self._queue.index(last) + 1
+        writes, self._queue = self._queue[:count], self._queue[count:]
+        if self.failure is not None and not self.failed:
+            self._queue[:0] = staying = [write for write in writes if write.later]
+            writes = [write for write in writes if not write.later]
+            if last in staying:
+                asyncio.get_running_loop().call_later(RETRY_S, self._work_off, last)
+        for write in writes:
+            try:
+                if self.failure is not None:
+                    raise self.failure
+                result = write.work()
+            except Exception as error:
+                if not write.future.done():
+                    write.future.set_exception(error)
+            else:
+                if not write.future.done():
+                    write.future.set_result(result)
+
+    def _read_history(self, repository: RepoId | None = None) -> None:
+        """J3."""
+        if any(write.later and repository in (None, write.repository) for write in self._queue):
+            self._work_off()
+
+    def _write(
+        self, op: Op, at_ms: int, certificate: Certificate | None, packs: Sequence[InlinePack]
     ) -> tuple[WriteVerdict, AcceptorRecord]:
-        await self._turn()
         row = self._rows.get(op.repository) or _Row()
         after, verdict = op.on(row.record)
         if isinstance(op, CommitOp) and verdict is WriteVerdict.REPEATED:
@@ -148,7 +197,7 @@ class MemoryJournal:
     async def mark_synced(self, repository: RepoId, version: int) -> None:
         self._deferred.note_synced(repository, version)
 
-    async def keep_transaction(self, record: TransactionRecord) -> None:
+    def keep_transaction(self, record: TransactionRecord) -> None:
         self._deferred.note_transaction(record)
 
     async def flush(self) -> None:
@@ -169,6 +218,8 @@ class MemoryJournal:
 
     async def load(self, repository: RepoId, members: VoterSet) -> Loaded:
         await asyncio.sleep(0)
+        if any(write.later and write.repository == repository for write in self._queue):
+            await self.flush()
         row = self._rows.get(repository) or _Row()
         register = row.register or Register(repository, members)
         version = register.position.version
@@ -176,29 +227,36 @@ class MemoryJournal:
         return Loaded(row.record, register, row.aside, synced)
 
     async def unsynced(self) -> Sequence[tuple[RepoId, int]]:
+        self._read_history()
         rows = sorted(self._rows.items())
         return [(name, row.synced) for name, row in rows if row.record.committed.version > row.synced]
 
     async def in_doubt(self) -> Sequence[RepoId]:
+        self._read_history()
         return [name for name, row in sorted(self._rows.items()) if row.record.in_doubt is not None]
 
     async def history(self, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
+        self._read_history(repository)
         row = self._rows.get(repository) or _Row()
         return tuple(row.history[since : since + limit])
 
     async def find(self, txn: TxnId) -> tuple[RepoId, HistoryEntry] | None:
+        self._read_history()
         entries = ((name, entry) for name, row in self._rows.items() for entry in row.history)
         return next(((name, entry) for name, entry in entries if txn in entry.change.txns), None)
 
     async def find_key(self, repository: RepoId, key: str) -> HistoryEntry | None:
+        self._read_history(repository)
         history = self._rows[repository].history if repository in self._rows else []
         return next((entry for entry in history if any(r.key == key for r in entry.change.requests)), None)
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
+        self._read_history()
         registers = [row.register for _, row in sorted(self._rows.items()) if row.register and row.register.exists]
         return [replace(register, refs=EMPTY) for register in registers if register.repository > after][:limit]
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
+        self._read_history()
         newer = sorted((row.sequence, name, row.record.committed) for name, row in self._rows.items() if row.sequence > since)
         page = newer[:limit]
         return page[-1][0] if page else self._sequence, [Summary(name, position) for _, name, position in page]
@@ -220,12 +278,14 @@ class MemoryJournal:
         self._rows.pop(repository, None)
 
     def _records(self) -> Iterator[tuple[RepoId, AcceptorRecord, VoterSet | None, bool]]:
+        self._read_history()
         for name, row in sorted(self._rows.items()):
             yield name, row.record, row.register.voters if row.register else None, bool(row.aside)
 
     async def _turn(self) -> None:
         """Lets other tasks run first, as a real write would."""
         await asyncio.sleep(0)
+        self._work_off()
         if self.failure is not None:
             raise self.failure
 

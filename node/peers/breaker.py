@@ -85,6 +85,7 @@ class Breakers:
     ) -> None:
         """``needed`` is the write quorum, this node included. ``suspected`` is the failure detector's opinion."""
         self._peers = {peer: _PeerCircuit() for peer in peers}
+        self._unclosed: set[NodeId] = set()
         self._needed = needed
         self._suspected = suspected
         self._on_change = on_change
@@ -96,6 +97,8 @@ class Breakers:
     def open(self) -> frozenset[NodeId]:
         """Peers that are not waited for. The slow ones are, from the moment that another peer is gone and a write quorum needs
         them."""
+        if not self._unclosed:
+            return frozenset()
         slow = self.late
         failing = frozenset(node for node, peer in self._peers.items() if peer.circuit is Circuit.OPEN) - slow
         return failing | slow if self._enough_without(failing | slow) else failing
@@ -103,9 +106,16 @@ class Breakers:
     @property
     def late(self) -> frozenset[NodeId]:
         """Peers whose circuit is open because they are slow. They may still be asked."""
+        if not self._unclosed:
+            return frozenset()
         return frozenset(
             node for node, peer in self._peers.items() if peer.circuit is Circuit.OPEN and peer.failures < FAILURES_MAX
         )
+
+    @property
+    def closed(self) -> bool:
+        """Whether all circuits are."""
+        return not self._unclosed
 
     def reason(self, node: NodeId) -> str:
         """Why ``node`` is not waited for, for people; empty if it is."""
@@ -201,11 +211,13 @@ class Breakers:
         peer.circuit, peer.reason, peer.open_until = Circuit.OPEN, reason, now + peer.pause_s
         peer.slow = 0
         peer.opened += 1
+        self._unclosed.add(node)
         log.warning("circuit open", peer=node, reason=reason, pause_s=peer.pause_s)
         self._on_change()
 
     def _close(self, node: NodeId, peer: _PeerCircuit) -> None:
         peer.circuit, peer.reason = Circuit.CLOSED, ""
         peer.failures = peer.slow = 0
+        self._unclosed.discard(node)
         log.info("circuit closed", peer=node)
         self._on_change()

@@ -2,6 +2,8 @@
 
 Each peer is asked over direct HTTP at every heartbeat. It is suspected if it does not answer, refuses the connection, has lost
 its broker or is not a member (new, rejoining). Its next good answer clears it. The quorum never shrinks.
+
+A cluster that is well and idle has a slow pulse. A change, a failed request or a look at ``/health`` ends that at once.
 """
 
 import asyncio
@@ -22,6 +24,11 @@ from node.protocol.incarnations import newest
 from node.protocol.lives import MemberState
 from node.protocol.messages import Ping, Pong
 from node.tasks import Lasting
+
+IDLE_BEATS = 20
+"""After so many heartbeats in which nothing happened, the node is idle."""
+IDLE_SLOWER = 10
+"""Then heartbeats are so many times rarer."""
 
 OVERDUE_S = 0.2
 """If a time limit is noticed this much too late, this process was suspended."""
@@ -61,7 +68,14 @@ class Heartbeats:
         on_change: Callable[[], None],
         on_pong: Callable[[NodeId, Pong], None],
         lasting: Lasting | None = None,
+        well: Callable[[], bool] = lambda: True,
     ) -> None:
+        """``well``: whether nothing else waits for heartbeats."""
+        self._well = well
+        self._stirred_at: float | None = None
+        self._sequence = journal.sequence
+        self._idle: set[NodeId] = set()
+        """Peers whose next heartbeat is far away."""
         self._lasting = lasting or Lasting(clock)
         self._journal = journal
         self._seen = seen
@@ -76,12 +90,12 @@ class Heartbeats:
 
     @property
     def suspected(self) -> frozenset[NodeId]:
-        return frozenset(node for node, peer in self._table.items() if peer.suspected)
+        return frozenset([node for node, peer in self._table.items() if peer.suspected])
 
     @property
     def unanswering(self) -> frozenset[NodeId]:
         """Peers that are not worth asking anything."""
-        return frozenset(node for node, peer in self._table.items() if not peer.answers)
+        return frozenset([node for node, peer in self._table.items() if not peer.answers])
 
     @property
     def alive(self) -> tuple[NodeId, ...]:
@@ -97,6 +111,7 @@ class Heartbeats:
 
     def states(self) -> tuple[PeerState, ...]:
         """For /health and ``status``."""
+        self.stir()
         now = self._clock.now()
         return tuple(
             PeerState(
@@ -117,8 +132,24 @@ class Heartbeats:
 
     def doubt(self, node: NodeId) -> None:
         """A request to ``node`` failed: ask it at once instead of at the next heartbeat."""
+        self.stir()
         if node in self._hurry:
             self._hurry[node].set()
+
+    def stir(self) -> None:
+        """Something happens: the node is not idle."""
+        self._stirred_at = self._clock.now()
+        while self._idle:
+            self._hurry[self._idle.pop()].set()
+
+    def _pause_s(self, node: NodeId) -> float:
+        if self._stirred_at is None or self._journal.sequence != self._sequence or self.suspected or not self._well():
+            self._sequence = self._journal.sequence
+            self.stir()
+        elif self._clock.now() - self._stirred_at >= IDLE_BEATS * self._heartbeat_s:
+            self._idle.add(node)
+            return IDLE_SLOWER * self._heartbeat_s
+        return self._heartbeat_s
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -134,9 +165,10 @@ class Heartbeats:
                 self._unheard(self._table[node], f"it could not be asked: {error!r}")
                 raise
             self._hurry[node].clear()
+            self._idle.discard(node)
             try:
                 # Not ``wait_for``: Python 3.11's loses a cancellation that arrives when the event has just been set.
-                async with asyncio.timeout(self._heartbeat_s):
+                async with asyncio.timeout(self._pause_s(node)):
                     await self._hurry[node].wait()
             except TimeoutError:
                 continue

@@ -29,7 +29,6 @@ from node.ports.transport import Letter, Transport
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.messages import (
     Abort,
-    Acknowledged,
     Claim,
     Commit,
     Prepare,
@@ -38,6 +37,7 @@ from node.protocol.messages import (
     TransportReply,
     TransportRequest,
     Vote,
+    refused,
 )
 
 WAITING_MAX = 4096
@@ -60,7 +60,7 @@ class Addressee(Protocol):
     """Who reads the mail: ``service/peers.py``."""
 
     def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
-        """``Mail.reply`` with the same number answers it, once the effects of the answer are durable."""
+        """``Mail.reply`` with the same number answers it, once the effects of the answer are durable. Not a commit."""
         ...
 
     def on_reply(self, sender: NodeId, message: TransportReply) -> None: ...
@@ -145,6 +145,18 @@ class Mail:
         self._watch()
         self._put(self._requests, to, letter)
 
+    def tell(self, to: NodeId, commit: Commit) -> None:
+        """Send a commit. It has no reply: a peer that misses it learns of it from the next prepare or heartbeat."""
+        if self._breakers.admits(to):
+            self._put(self._requests, to, Letter(self._lives.next_id(), commit))
+        else:
+            self.counters["refused"] += 1
+
+    def refuse(self, to: NodeId, number: str, request: TransportRequest, reason: str) -> None:
+        """A request cannot be handled."""
+        if not isinstance(request, Commit):
+            self.reply(to, number, refused(request, reason))
+
     def reply(self, to: NodeId, number: str, message: TransportReply) -> None:
         """M1: what the reply promises is durable."""
         if self._owed.pop((to, number), None) is not None:
@@ -154,6 +166,7 @@ class Mail:
 
     def _put(self, boxes: dict[NodeId, list[Letter]], to: NodeId, letter: Letter) -> None:
         if not (self._requests or self._replies):
+            self._heartbeats.stir()
             asyncio.get_running_loop().call_soon(self._empty)
         boxes.setdefault(to, []).append(letter)
 
@@ -180,10 +193,12 @@ class Mail:
 
     def _deliver(self, sender: NodeId, letter: Letter) -> None:
         match letter.message:
-            case Promise() | Vote() | Refused() | Acknowledged():
+            case Promise() | Vote() | Refused():
                 self._on_reply(sender, letter.id, letter.message)
-            case Claim() | Prepare() | Abort() | Commit():
+            case Claim() | Prepare() | Abort():
                 self._on_request(sender, letter.id, letter.message)
+            case Commit() if self._addressee is not None:
+                self._addressee.on_request(sender, letter.id, letter.message)
             case _:
                 self.counters["unexpected"] += 1
 

@@ -99,6 +99,7 @@ class Peers:
             on_change=self._changed,
             on_pong=lambda peer, pong: self.on_pong(peer, pong),
             lasting=lasting,
+            well=lambda: self._breakers.closed and transport.up,
         )
         self.mail = Mail(clock, transport, lives, self._breakers, budget, self.heartbeats)
 
@@ -138,6 +139,7 @@ class Peers:
 
     def _changed(self) -> None:
         log.info("suspected peers changed", suspected=sorted(self.suspected))
+        self.heartbeats.stir()
         self.on_change()
 
     async def watch_transport(self) -> None:
@@ -211,6 +213,7 @@ class Peers:
             yield
         except TransportError as error:
             breakers.failed(to, str(error), began_at, self._clock.now())
+            self.heartbeats.stir()
             raise
         else:
             now = self._clock.now()

@@ -1,5 +1,6 @@
 """The journal: what this node has promised, accepted and committed, durable when a call returns."""
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
@@ -63,7 +64,7 @@ class TransactionRecord:
     votes: tuple[VoterReport, ...] = ()
     rejections: tuple[tuple[RefName, str], ...] = ()
     phases_ms: Mapping[str, float] = field(default_factory=dict)
-    """How long each phase took: queued, claim, prepare, decide, apply …"""
+    """How long each phase took: queue, prepare, and decide or abort."""
     retry_of: TxnId | None = None
     """The aborted transaction that this one retries."""
     settled_at_ms: int | None = None
@@ -123,16 +124,21 @@ class Journal(Protocol):
         """Record and value; ``members`` are the voters of a register that was never created."""
         ...
 
-    async def write(
+    def write(
         self,
         op: Op,
         *,
         at_ms: int,
         certificate: Certificate | None = None,
         packs: Sequence[InlinePack] = (),
-    ) -> tuple[WriteVerdict, AcceptorRecord]:
+        later: bool = False,
+    ) -> "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]":
         """Run ``op`` on the current record, inside the transaction, and store the result with all that belongs to it: the small
-        packs of an accepted change; the history row, refs and certificate of a commit. Durable when it returns."""
+        packs of an accepted change; the history row, refs and certificate of a commit. Writes are made, and their futures done,
+        in the order of the calls. A write is durable when its future has a result.
+
+        ``later`` is for a commit that counts already. It waits for the next transaction (J1), outlasts a full disk (J2), and
+        is written before history is read (J3)."""
         ...
 
     async def set_aside(self, repository: RepoId, aside: SetAside) -> None:
@@ -194,7 +200,7 @@ class Journal(Protocol):
         """Return when all earlier writes are durable, also those that are not urgent."""
         ...
 
-    async def keep_transaction(self, record: TransactionRecord) -> None:
+    def keep_transaction(self, record: TransactionRecord) -> None:
         """Not urgent: no caller waits for it. Bounded in number; the oldest settled ones are dropped first."""
         ...
 

@@ -5,7 +5,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
-from typing import IO, Protocol
+from typing import IO, NamedTuple, Protocol
 
 from node.protocol.change import Change, PackRef, RefUpdate
 from node.protocol.ids import Oid, RefName, TxnId
@@ -15,6 +15,22 @@ from node.protocol.register import Register
 
 EMPTY_PACK = bytes.fromhex("5041434b0000000200000000029d08823bd8a8eab510ad6ac75c823cfd3ed31e")
 """What git sends with a push of objects that are here already; it stands for the pack of a push that only deletes, too."""
+
+
+async def _placed() -> None:
+    """Nothing waits."""
+
+
+class Ground(NamedTuple):
+    """What a push stands on."""
+
+    recent: Sequence[PackRef] = ()
+    """Packs of the repository's last changes, the newest first. None is from before a deletion."""
+    place: Callable[[], Awaitable[None]] = _placed
+    """F2: awaited before the repository's objects are read from its files."""
+
+
+NEW_GROUND = Ground()
 
 
 class Quarantine(Protocol):
@@ -118,6 +134,7 @@ class ObjectStore(Protocol):
         shallow: Sequence[Oid] = (),
         *,
         urgent: bool = False,
+        ground: Ground = NEW_GROUND,
     ) -> Quarantine:
         """Have git index and check the pack of a push. ``head`` is all of a small pack; ``rest`` is what follows it of a large
         one, and streams in with bounded memory. An exception of ``rest`` is passed on. ``urgent``: what is left of the disk may
@@ -150,6 +167,11 @@ class ObjectStore(Protocol):
         """Those of ``packs`` that are held in memory, for the journal and for messages."""
         ...
 
+    def at_hand(self, change: Change, along: Sequence[InlinePack] = ()) -> tuple[InlinePack, ...] | None:
+        """``stage_inline`` for ``along``, then ``missing``, in one step that does not wait: all packs of ``change``, if they
+        are in memory now. ``None``: the caller takes the longer way. Raises what ``stage_inline`` raises."""
+        ...
+
     async def read_small(self, name: str, packs: Sequence[PackRef]) -> tuple[InlinePack, ...]:
         """Those of these small packs that are in memory or in repository ``name``, in one read, for a peer that is behind."""
         ...
@@ -170,6 +192,10 @@ class ObjectStore(Protocol):
     async def apply(self, changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]) -> None:
         """V6, for consecutive changes together: write the objects of all, then refs and HEAD as they are ``after`` the last
         one. Idempotent. ``packs`` are the small ones from the journal. A deletion must come alone."""
+        ...
+
+    async def place_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+        """F2: write small packs of decided changes into the repository, ahead of ``apply``. Raises ``RepositoryAbsent``."""
         ...
 
     async def materialise(self, register: Register) -> None:

@@ -57,6 +57,17 @@ class AcceptorRecord:
             return None
         return self.accepted.change
 
+    def at(self, committed: Position) -> "AcceptorRecord":
+        """J1: this record after a commit, which may not be in the journal yet."""
+        return AcceptorRecord(self.promised, self.accepted, committed)
+
+    def updated(self, written: "AcceptorRecord") -> "AcceptorRecord":
+        """This record after a write that left ``written`` in the journal. A record only grows: results may arrive out of
+        order, and a commit may be known that the journal does not have yet (J1)."""
+        if written.promised < self.promised:
+            return self
+        return written.at(self.committed) if written.committed.version < self.committed.version else written
+
 
 class WriteVerdict(Enum):
     """The result of a conditional write."""

@@ -24,6 +24,8 @@ class Barrier:
 def fresh(answers: Mapping[NodeId, Status], known: Incarnations) -> dict[NodeId, Status]:
     """R4: the answers that count. ``known`` are the newest incarnations that this node has granted or was told of, by the
     envelopes of these answers too."""
+    if not known:
+        return dict(answers)
     dropped = older(((node, answer.incarnation) for node, answer in answers.items()), known)
     return {node: status for node, status in answers.items() if node not in dropped}
 

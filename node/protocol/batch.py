@@ -115,6 +115,9 @@ def _lay(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
     if not register.exists:
         batch.rejected.append((pending, "repository does not exist"))
         return None
+    if asked.after not in (None, register.deleted_at_version):
+        batch.rejected.append((pending, "the repository was deleted and created again meanwhile: push again"))
+        return None
     fitting, refused = _sift(draft, asked.request, asked.judged_head)
     if refused and (asked.atomic or not fitting):
         pending.rejections = tuple(refused)

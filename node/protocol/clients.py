@@ -185,19 +185,25 @@ class Clients:
 
     # ------------------------------------------------------------ time
 
-    def on_time(self, now: float, why_queued: str) -> list[Answer]:
+    def on_time(self, now: float, why_queued: Callable[[], str]) -> list[Answer]:
         """``why_queued``: what the requests in the queue wait for."""
-        return self._answer_decided(now) + self._refuse_late(now, why_queued) + self._admit_doubt(now)
+        answers = self._answer_decided(now) if self._pending_answers else []
+        if self._queue:
+            answers += self._refuse_late(now, why_queued)
+        return answers + self._admit_doubt(now) if self.doubt else answers
 
     @property
     def deadlines(self) -> list[float]:
         """When ``on_time`` has something to do."""
-        doubted = self.doubt.pendings if self.doubt else []
-        return [
-            *(answer.answer_at for answer in self._pending_answers),
-            *(pending.submitted.deadline_at for pending in self._queue),
-            *(pending.submitted.deadline_at + self._timing.abort_s for pending in doubted if not pending.answered),
-        ]
+        times = []
+        for answer in self._pending_answers:
+            times.append(answer.answer_at)
+        for pending in self._queue:
+            times.append(pending.submitted.deadline_at)
+        for pending in self.doubt.pendings if self.doubt else ():
+            if not pending.answered:
+                times.append(pending.submitted.deadline_at + self._timing.abort_s)
+        return times
 
     def _answer_decided(self, now: float) -> list[Answer]:
         due, self._pending_answers = _split(self._pending_answers, lambda answer: answer.due(self._reach, now))
@@ -207,9 +213,9 @@ class Clients:
             for pending in answer.pendings
         ]
 
-    def _refuse_late(self, now: float, why_queued: str) -> list[Answer]:
+    def _refuse_late(self, now: float, why_queued: Callable[[], str]) -> list[Answer]:
         late, self._queue = _split(self._queue, lambda pending: now >= pending.submitted.deadline_at)
-        return [self.refuse(pending, why_queued) for pending in late]
+        return [self.refuse(pending, why_queued()) for pending in late]
 
     def _admit_doubt(self, now: float) -> list[Answer]:
         """Answer ``unknown`` to clients whose change may still be committed, once the time for an abort is over, too."""
@@ -231,4 +237,7 @@ class Clients:
 
 def _split(things: list[T], holds: Callable[[T], bool]) -> tuple[list[T], list[T]]:
     """Those for which it holds, and the others."""
-    return [thing for thing in things if holds(thing)], [thing for thing in things if not holds(thing)]
+    parts: tuple[list[T], list[T]] = ([], [])
+    for thing in things:
+        parts[not holds(thing)].append(thing)
+    return parts

@@ -12,7 +12,7 @@ counted are dropped while the count is still open.
 
 from collections.abc import Iterable
 
-from node.protocol.acceptor import Accepted, AcceptOp, AcceptorRecord, CommitOp, PromiseOp, WriteVerdict
+from node.protocol.acceptor import Accepted, AcceptOp, AcceptorRecord, PromiseOp, WriteVerdict
 from node.protocol.batch import Pending
 from node.protocol.certificate import Certificate
 from node.protocol.change import Change
@@ -102,7 +102,7 @@ class Coordinator:
                 self._count(now)
             case _:
                 pass
-        if self.busy:
+        if self.busy and self.state is not State.DECIDING:  # the decision comes next
             self._on_time(now)
             self._work(now)
             self._wake(now)
@@ -248,11 +248,11 @@ class Coordinator:
                 self._on_vote(sender, vote, event.known, now)
             case Refused() as refused:
                 self._on_refused(sender, refused, now)
-            case _:
-                pass
 
     def _fresh(self, sender: NodeId, incarnation: int, known: Incarnations) -> bool:
         """R4: whether an answer of ``sender`` counts. What this node knows by now is learned first."""
+        if not known and not self._incarnations and incarnation == FIRST:
+            return True
         self._hear_of(merged(known, ((sender, incarnation),)))
         latest = newest(self._incarnations, sender)
         if incarnation < latest:
@@ -327,8 +327,7 @@ class Coordinator:
         self._out += self._clients.on_aborted(now)
 
     def _on_refused(self, sender: NodeId, refused: Refused, now: float) -> None:
-        if refused.ballot != self._ballot or self.state in (*_BETWEEN_CLAIMS, State.DECIDING):
-            # DECIDING: the quorum is counted (C4). Giving up now would leave the commit unsent.
+        if refused.ballot != self._ballot or self.state in _BETWEEN_CLAIMS:
             self._note(f"refusal of {sender} at {refused.ballot} is late")
         elif refused.promised > self._ballot and not refused.promised.owned_by_same(self._ballot):
             self._seen_round = max(self._seen_round, refused.promised.round)
@@ -344,17 +343,13 @@ class Coordinator:
     # ------------------------------------------------------------ what became durable
 
     def _on_written(self, event: Written, now: float) -> None:
-        older = event.record.promised < self.record.promised or event.record.committed.version < self.record.committed.version
-        if not older:
-            self.record = event.record
+        self.record = self.record.updated(event.record)
         if event.verdict is WriteVerdict.DIVERGENT:
             self._alarm(f"{event.op.repository}: one ballot or one version has two values")
         elif isinstance(event.op, PromiseOp) and event.op.ballot == self._ballot and self.state is State.CLAIMING:
             self._on_own_promise(event, now)
         elif isinstance(event.op, AcceptOp) and self._proposal is not None and event.op.ballot == self._proposal.ballot:
             self._on_own_acceptance(event, self._proposal, now)
-        elif isinstance(event.op, CommitOp) and event.verdict is WriteVerdict.REFUSED and self.state is State.DECIDING:
-            self._pause(now)  # the journal failed during a decision: the change stays in doubt until a journal can store it
         elif isinstance(event.op, PromiseOp | AcceptOp) and event.verdict is WriteVerdict.DONE:
             self._on_foreign(event.op.ballot, now)
 
@@ -427,8 +422,7 @@ class Coordinator:
     def _on_committed(self, event: Committed, now: float) -> None:
         self.register = event.register
         self._reach.voters = event.register.voters
-        if event.record.promised >= self.record.promised:
-            self.record = event.record
+        self.record = self.record.at(event.register.position)
         if self.record.in_doubt is None:
             self._settling = False
         counted, proposal = None, self._proposal
@@ -448,7 +442,7 @@ class Coordinator:
             self._pause(now)
 
     def _decided(self, proposal: Proposal, certificate: Certificate | None) -> None:
-        """C4, after the commit is durable: send it to the peers. The clients do not wait for them."""
+        """C4: send the commit to the peers. The clients wait neither for them nor for this node's journal (J1)."""
         self._move(Trigger.DECIDED)
         self._pauses = 0
         if certificate is not None:
@@ -459,7 +453,7 @@ class Coordinator:
     # ------------------------------------------------------------ time
 
     def _on_time(self, now: float) -> None:
-        self._out += self._clients.on_time(now, self._why_queued())
+        self._out += self._clients.on_time(now, self._why_queued)
         if self.state in (State.CLAIMING, State.LEARNING):
             grace_s = self._timing.prepare_s if self.state is State.LEARNING else 0.0
             if now >= self._claim_deadline_at + grace_s:

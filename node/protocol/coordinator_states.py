@@ -27,7 +27,7 @@ class State(Enum):
     ABORTING = "aborting"
     """Counting votes for "no change"."""
     DECIDING = "deciding"
-    """A quorum voted yes; the commit is being signed and written."""
+    """A quorum voted yes; the commit is being signed."""
     WAITING = "waiting"
     """Ownership lost, or a claim failed: pausing before the next claim."""
     SET_ASIDE = "set aside"

@@ -6,9 +6,10 @@ between any two; the simulator makes sure that it does.
 
 from dataclasses import dataclass
 
-from node.protocol.acceptor import Op
+from node.protocol.acceptor import CommitOp, Op
 from node.protocol.certificate import Certificate, SignedVote
 from node.protocol.change import Change
+from node.protocol.events import Decided
 from node.protocol.ids import Ballot, NodeId, Position, TxnId
 from node.protocol.messages import InlinePack, TransportReply, TransportRequest
 from node.protocol.outcome import Outcome
@@ -26,8 +27,16 @@ class Write:
 
 
 @dataclass(frozen=True, slots=True)
+class WriteLater:
+    """J1: queue a commit that counts already. No later write of the repository overtakes it, and no event reports it."""
+
+    op: CommitOp
+    certificate: Certificate | None
+
+
+@dataclass(frozen=True, slots=True)
 class Decide:
-    """C4: a quorum voted yes. Sign the decision and this node's vote, and persist the commit with its certificate."""
+    """C4: a quorum voted yes. Sign the decision and this node's vote. After the other effects, feed ``events.Decided``."""
 
     change: Change
     ballot: Ballot
@@ -158,7 +167,9 @@ class Note:
 
 Effect = (
     Write
+    | WriteLater
     | Decide
+    | Decided
     | Send
     | Reply
     | StageObjects
@@ -175,3 +186,4 @@ Effect = (
     | Broke
     | Note
 )
+"""``Decided`` goes from the voter to ``replica.py`` only."""

@@ -45,14 +45,21 @@ class Written:
 
 
 @dataclass(frozen=True, slots=True)
+class Decided:
+    """J1: a change that this node has accepted is decided. It counts from now on, and its commit is written later."""
+
+    change: Change
+    certificate: Certificate | None
+
+
+@dataclass(frozen=True, slots=True)
 class Committed:
-    """``change`` was committed, by whatever path. Sent once per version, in order. ``replica.py`` derives it from
-    ``Written``."""
+    """``change`` was committed, by whatever path. Sent once per version, in order. ``replica.py`` derives it from ``Decided``,
+    and from ``Written`` for history that was learned."""
 
     change: Change
     register: Register
     """The value after the change."""
-    record: AcceptorRecord
     certificate: Certificate | None
 
 
@@ -79,7 +86,8 @@ class Submitted:
     patient_until: float = 0.0
     """While other changes of the repository are decided, the deadline moves on, up to this time."""
     after: int | None = None
-    """A creation is rejected if the last deletion is of another version: what was set for that repository is still there."""
+    """The request is rejected if the last deletion is of another version. A creation would inherit what was set for the deleted
+    repository; a push would link to its objects."""
     judged_head: RefName | None = None
     """The default branch when the push was checked against its protection. If it is another by now, that one is refused."""
 
@@ -113,5 +121,16 @@ class Tick:
 
 
 Event = (
-    Requested | Received | Written | Committed | ObjectsStaged | Submitted | SettleNow | Enrolled | Suspected | SetAside | Tick
+    Requested
+    | Received
+    | Written
+    | Decided
+    | Committed
+    | ObjectsStaged
+    | Submitted
+    | SettleNow
+    | Enrolled
+    | Suspected
+    | SetAside
+    | Tick
 )

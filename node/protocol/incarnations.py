@@ -34,7 +34,7 @@ def merged(*tables: Incarnations) -> Incarnations:
 
 def newest(table: Incarnations, node: NodeId) -> int:
     """The newest incarnation of ``node`` that ``table`` knows."""
-    return next((incarnation for name, incarnation in table if name == node), FIRST)
+    return dict(table).get(node, FIRST)
 
 
 def older(answered: Iterable[tuple[NodeId, int]], table: Incarnations) -> frozenset[NodeId]:

@@ -165,14 +165,6 @@ class Commit:
 
 
 @dataclass(frozen=True, slots=True)
-class Acknowledged:
-    """The answer to a commit: where this voter's history stands now."""
-
-    repository: RepoId
-    committed: Position
-
-
-@dataclass(frozen=True, slots=True)
 class Stage:
     """O3: "download these objects before I prepare"; sent before the change exists, answered when they are durable."""
 
@@ -433,13 +425,12 @@ class Download:
 
 
 TransportRequest = Claim | Prepare | Abort | Commit
-TransportReply = Promise | Refused | Vote | Acknowledged
+TransportReply = Promise | Refused | Vote
 DirectRequest = Stage | Ping | Query | History | Summaries | TreeHashes | Transaction | Download | Enrol | AcceptorRecords
 DirectReply = Staged | Pong | Status | HistoryPage | SummaryPage | TreePage | TransactionReport | Enrolment | AcceptorPage
 Message = TransportRequest | TransportReply | DirectRequest | DirectReply
 
 
-def refused(request: TransportRequest, reason: str, promised: Ballot | None = None) -> Refused:
+def refused(request: Claim | Prepare | Abort, reason: str, promised: Ballot | None = None) -> Refused:
     """The refusal of a request, for a reason that is no higher promise unless ``promised`` says so."""
-    ballot = request.certificate.ballot if isinstance(request, Commit) else request.ballot
-    return Refused(request.repository, ballot, promised or ballot, reason)
+    return Refused(request.repository, request.ballot, promised or request.ballot, reason)

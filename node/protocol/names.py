@@ -9,7 +9,7 @@ References: git-check-ref-format(1); a repository's name becomes a path, so it i
 """
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache
 
 from node.protocol.ids import Digest, NodeId, Oid, OwnerId, RefName, RepoId, TxnId
@@ -52,6 +52,10 @@ class RepositoryName:
 
     owner: str
     name: str
+    key: RepoId = field(init=False, repr=False, compare=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "key", f"{self.owner}/{self.name}".lower())
 
     @classmethod
     @lru_cache(maxsize=1024)
@@ -75,10 +79,6 @@ class RepositoryName:
         for what, part in (("owner", found.owner), ("repository", found.name)):
             _check_last(what, part)
         return found
-
-    @property
-    def key(self) -> RepoId:
-        return RepoId(str(self).lower())
 
     @property
     def owner_id(self) -> OwnerId:

@@ -49,7 +49,7 @@ class VoterSet:
         return cls(tuple(sorted(set(nodes))))
 
     def others(self, me: NodeId) -> tuple[NodeId, ...]:
-        return tuple(node for node in self.nodes if node != me)
+        return _others(self.nodes, me)
 
     @property
     def digest(self) -> Digest:
@@ -76,6 +76,11 @@ class VoterSet:
 def _digest(nodes: tuple[NodeId, ...]) -> Digest:
     """Cached, because every message has it."""
     return digest_of("gitquorum-voters-v1", *nodes)
+
+
+@lru_cache(maxsize=256)
+def _others(nodes: tuple[NodeId, ...], me: NodeId) -> tuple[NodeId, ...]:
+    return tuple(node for node in nodes if node != me)
 
 
 def majority(voters: int) -> int:

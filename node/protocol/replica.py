@@ -1,8 +1,9 @@
 """One repository on one node, as a single machine: its voter, its coordinator, and the value that both stand on.
 
 The machine decides in which order its two halves get events. Each event goes to the half that it is for, or to both, the voter
-first. Three rules hold in nodes and in simulations:
+first. Four rules hold in nodes and in simulations:
 
+- A decided change that is accepted here counts at once (J1). History from other nodes counts when it is written.
 - New history comes first (``Committed``), then the result of the write.
 - An alarm of one half sets both aside before either does anything more.
 - If a half raises an exception, its effects are lost and its state cannot be trusted. The replica is set aside. If the half
@@ -16,10 +17,11 @@ from collections.abc import Callable
 from typing import Protocol
 
 from node.protocol.acceptor import AcceptorRecord, CommitOp, WriteVerdict
+from node.protocol.certificate import Certificate
 from node.protocol.change import Change
 from node.protocol.coordinator import Coordinator
-from node.protocol.effects import Alarm, Apply, Broke, Effect, KeepAside, Wake
-from node.protocol.events import Committed, Event, Received, Requested, SettleNow, Submitted, Tick, Written
+from node.protocol.effects import Alarm, Apply, Broke, CheckHistory, Effect, KeepAside, Wake, WriteLater
+from node.protocol.events import Committed, Decided, Event, Received, Requested, SettleNow, Submitted, Tick, Written
 from node.protocol.ids import NodeId
 from node.protocol.incarnations import FIRST, Incarnations
 from node.protocol.register import Register
@@ -51,6 +53,8 @@ class Replica:
         self._halves = (_Half(voter), _Half(coordinator))
         self._applied = applied
         self._out: list[Effect] = []
+        self._decisions: list[Decided] = []
+        """What the voter has found decided. It counts when both halves have had the event."""
         self._wakes_at = -math.inf
         """The last wake-up requested from the host. The first tick comes without a request."""
 
@@ -71,13 +75,15 @@ class Replica:
                         self._tell(half, event, now)
             case SetAside():
                 self._set_aside(event, now)
-            case Written(CommitOp(change=change), WriteVerdict.DONE):
-                self.register = self._applied(self.register, change)
-                self._out.append(Apply(change, self.register, event.certificate))
-                self._tell_both(Committed(change, self.register, event.record, event.certificate), now)
+            case Decided():
+                self._decided(event, now)
+            case Written(CommitOp(change=change), WriteVerdict.DONE) if change.base == self.register.position:
+                self._commit(change, event.certificate, now)
                 self._tell_both(event, now)
             case _:
                 self._tell_both(event, now)
+        while self._decisions:
+            self._decided(self._decisions.pop(0), now)
         wakes_at = min(voter.wakes_at, coordinator.wakes_at)
         if wakes_at != self._wakes_at and wakes_at != math.inf:
             self._wakes_at = wakes_at
@@ -88,6 +94,20 @@ class Replica:
     def hears(self, event: Requested | Submitted) -> bool:
         """Whether the half that the event is for still answers."""
         return not self._halves[isinstance(event, Submitted)].broken
+
+    def _decided(self, decided: Decided, now: float) -> None:
+        """J1: the commit is queued before anything that stands on it."""
+        change, certificate = decided.change, decided.certificate
+        if change.base == self.register.position:
+            self._out.append(WriteLater(CommitOp(change.repository, change), certificate))
+            self._commit(change, certificate, now)
+        elif certificate is not None:
+            self._out.append(CheckHistory(certificate))
+
+    def _commit(self, change: Change, certificate: Certificate | None, now: float) -> None:
+        self.register = self._applied(self.register, change)
+        self._out.append(Apply(change, self.register, certificate))
+        self._tell_both(Committed(change, self.register, certificate), now)
 
     def _tell_both(self, event: Event, now: float) -> None:
         for half in self._halves:
@@ -108,6 +128,8 @@ class Replica:
         for effect in effects:
             if isinstance(effect, Wake):
                 half.wakes_at = effect.at
+            elif isinstance(effect, Decided):
+                self._decisions.append(effect)
             elif isinstance(effect, Alarm) and effect.set_aside:
                 self._alarm(SetAside(Cause.HISTORY, effect.reason), now)
             else:

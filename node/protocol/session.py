@@ -24,15 +24,13 @@ class Phase(Enum):
     CATCHING_UP = "catching up"
     """V2, V3: history on this node ends before the request's base; waiting for it to grow."""
     INFERRING = "inferring"
-    """V2: the base proves that the change accepted here is committed; that is being written."""
+    """V2: the base proves that the change accepted here is committed; it is about to count."""
     STAGING = "staging"
     """V2: objects are being downloaded and checked."""
     ACCEPTING = "accepting"
     """V2, V4: the acceptance is being written."""
-    COMMITTING = "committing"
-    """V3: the commit is being written."""
     ANSWERED = "answered"
-    """The reply is sent."""
+    """The reply is sent. A commit has none."""
 
 
 class VoterTrigger(Enum):
@@ -44,7 +42,6 @@ class VoterTrigger(Enum):
     INFER = "base proves own change"
     STAGE = "objects not staged"
     ACCEPT = "everything checked"
-    COMMIT = "own accepted change is decided"
     LOOK_AGAIN = "something moved"
     ANSWER = "answered"
 
@@ -57,7 +54,6 @@ TRANSITIONS: Mapping[Phase, Mapping[VoterTrigger, Phase]] = {
         VoterTrigger.INFER: Phase.INFERRING,
         VoterTrigger.STAGE: Phase.STAGING,
         VoterTrigger.ACCEPT: Phase.ACCEPTING,
-        VoterTrigger.COMMIT: Phase.COMMITTING,
         VoterTrigger.ANSWER: Phase.ANSWERED,
     },
     Phase.HELD: {VoterTrigger.PROMISE: Phase.PROMISING, VoterTrigger.ANSWER: Phase.ANSWERED},
@@ -70,7 +66,6 @@ TRANSITIONS: Mapping[Phase, Mapping[VoterTrigger, Phase]] = {
         VoterTrigger.LAG: Phase.CATCHING_UP,
         VoterTrigger.ANSWER: Phase.ANSWERED,
     },
-    Phase.COMMITTING: {VoterTrigger.LOOK_AGAIN: Phase.ARRIVED, VoterTrigger.ANSWER: Phase.ANSWERED},
     Phase.ANSWERED: {},
 }
 

@@ -25,9 +25,9 @@ from node.protocol.effects import (
     Wake,
     Write,
 )
-from node.protocol.events import Committed, Event, ObjectsStaged, Requested, Suspected, Written
+from node.protocol.events import Committed, Decided, Event, ObjectsStaged, Requested, Suspected, Written
 from node.protocol.ids import Ballot, Digest, NodeId, Position
-from node.protocol.messages import Abort, Acknowledged, Claim, Commit, Prepare, Promise, Refused, TransportReply, Vote, VoteKind
+from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Refused, TransportReply, Vote, VoteKind
 from node.protocol.register import Register
 from node.protocol.session import Phase, VoterSession, VoterTrigger
 from node.protocol.set_aside import Cause, SetAside
@@ -217,10 +217,9 @@ class Voter:
         own = self.record.in_doubt
         if own is not None and own.base == self.register.position and own.position == base:
             session.move(VoterTrigger.INFER)
-            self._out.append(Write(CommitOp(own.repository, own)))
+            self._out.append(Decided(own, None))
         else:
-            session.move(VoterTrigger.LAG)
-            self._out.append(CatchUp(base.version, (session.sender,), known_committed=base))
+            self._lag(session, base)
 
     def _look_at_commit(self, session: VoterSession, commit: Commit) -> None:
         """V3. The ballots of the certificate and of this node's accepted record are not compared."""
@@ -231,25 +230,32 @@ class Voter:
                 self._diverged(session, f"{session.sender} committed {commit.position}, this node {position}")
                 return
             self._out.append(CheckHistory(commit.certificate))
-            self._acknowledge(session)
+            self._end(session)
         elif own is not None and own.base == position and own.position == commit.position:
-            session.move(VoterTrigger.COMMIT)
-            self._out.append(Write(CommitOp(own.repository, own), commit.certificate))
+            self._out.append(Decided(own, commit.certificate))
+            self._end(session)
         else:
-            session.move(VoterTrigger.LAG)
-            self._out.append(CatchUp(commit.position.version, (session.sender,), known_committed=commit.position))
+            self._lag(session, commit.position)
+
+    def _lag(self, session: VoterSession, committed: Position) -> None:
+        """The others decide without the slowest voter. If it is still accepting that very change, it needs no history."""
+        session.move(VoterTrigger.LAG)
+        for other in self._in_phase(Phase.ACCEPTING):
+            if isinstance(other.message, Prepare) and other.message.change.position == committed:
+                return
+        self._out.append(CatchUp(committed.version, (session.sender,), known_committed=committed))
 
     # ------------------------------------------------------------ results
 
     def _on_written(self, event: Written, now: float) -> None:
-        self._adopt(event.record)
+        self.record = self.record.updated(event.record)
         match event.op:
             case PromiseOp():
                 self._on_promise_written(event)
             case AcceptOp():
                 self._on_accept_written(event, event.op, now)
-            case CommitOp():
-                self._on_commit_written(event, now)
+            case CommitOp(change=change) if event.verdict is WriteVerdict.DIVERGENT:
+                self._alarm(f"version {change.position.version} has two digests")
 
     def _on_promise_written(self, event: Written) -> None:
         assert isinstance(event.op, PromiseOp)
@@ -266,6 +272,7 @@ class Voter:
             self._settle_at = self._next_settle(now)
             if op.change is None:
                 self._drop_stages(op.base, op.ballot)
+        lagging = self._in_phase(Phase.CATCHING_UP)
         for session in self._in_phase(Phase.ACCEPTING):
             if not isinstance(session.message, Prepare | Abort) or session.message.ballot != op.ballot:
                 continue
@@ -283,19 +290,11 @@ class Voter:
                 case WriteVerdict.MOVED:
                     # History grew, and the event that says so is about to arrive: wait for it instead of trying again at once.
                     session.move(VoterTrigger.LAG)
-
-    def _on_commit_written(self, event: Written, now: float) -> None:
-        assert isinstance(event.op, CommitOp)
-        if event.verdict is WriteVerdict.DIVERGENT:
-            self._alarm(f"version {event.op.change.position.version} has two digests")
-        for session in self._in_phase(Phase.COMMITTING, Phase.INFERRING):
-            if event.verdict is WriteVerdict.REFUSED:
-                self._too_late(session, JOURNAL_REFUSED)  # trying again at once would only spin
-            else:
-                self._again(session, now)
+        for session in lagging:
+            self._again(session, now)
 
     def _on_committed(self, event: Committed, now: float) -> None:
-        self._adopt(event.record)
+        self.record = self.record.at(event.register.position)
         self.register = event.register
         self._staged.pop(event.change.position.digest, None)
         own = self.record.accepted.change if self.record.accepted else None
@@ -304,7 +303,7 @@ class Voter:
         self._held.clear()
         self._drop_stages(event.change.base)
         self._release_held(now)
-        for session in self._in_phase(Phase.CATCHING_UP, Phase.COMMITTING, Phase.INFERRING):
+        for session in self._in_phase(Phase.CATCHING_UP, Phase.INFERRING):
             self._again(session, now)
 
     def _on_staged(self, event: ObjectsStaged, now: float) -> None:
@@ -338,10 +337,7 @@ class Voter:
             self._out.append(Wake(min(wishes)))
 
     def _too_late(self, session: VoterSession, reason: str) -> None:
-        if isinstance(session.message, Commit):
-            self._acknowledge(session)
-        else:
-            self._vote(session, VoteKind.LAGGING, reason)
+        self._vote(session, VoteKind.LAGGING, reason)
 
     # ------------------------------------------------------------ helpers
 
@@ -352,17 +348,11 @@ class Voter:
                 del self._staged[digest]
                 self._out.append(Discard(change))
 
-    def _adopt(self, record: AcceptorRecord) -> None:
-        """Results may arrive out of order; a record only grows."""
-        older = record.promised < self.record.promised or record.committed.version < self.record.committed.version
-        if not older:
-            self.record = record
-
     def _next_settle(self, now: float) -> float:
         return now + self._timing.of(self.record.in_doubt).prepare_s + self._spread * self._timing.doubt_jitter_s
 
     def _in_phase(self, *phases: Phase) -> list[VoterSession]:
-        return [session for session in self._sessions.values() if session.phase in phases]
+        return [session for session in self._sessions.values() if session.phase in phases] if self._sessions else []
 
     def _again(self, session: VoterSession, now: float) -> None:
         session.move(VoterTrigger.LOOK_AGAIN)
@@ -372,12 +362,12 @@ class Voter:
             self._look(session, now)
 
     def _answer(self, session: VoterSession, reply: TransportReply) -> None:
-        session.move(VoterTrigger.ANSWER)
-        del self._sessions[session.request]
+        self._end(session)
         self._out.append(Reply(session.request, reply))
 
-    def _acknowledge(self, session: VoterSession) -> None:
-        self._answer(session, Acknowledged(self.register.repository, self.register.position))
+    def _end(self, session: VoterSession) -> None:
+        session.move(VoterTrigger.ANSWER)
+        del self._sessions[session.request]
 
     def _promise(self, session: VoterSession, ballot: Ballot, record: AcceptorRecord) -> None:
         register = self.register
@@ -419,8 +409,10 @@ class Voter:
 
     def _refuse(self, session: VoterSession, reason: str = "", promised: Ballot | None = None) -> None:
         message = session.message
-        ballot = message.certificate.ballot if isinstance(message, Commit) else message.ballot
-        self._answer(session, Refused(message.repository, ballot, promised or self.record.promised, reason))
+        if isinstance(message, Commit):
+            self._end(session)  # V3: a commit has no answer
+        else:
+            self._answer(session, Refused(message.repository, message.ballot, promised or self.record.promised, reason))
 
     def _diverged(self, session: VoterSession, reason: str) -> None:
         self._alarm(reason)

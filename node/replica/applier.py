@@ -1,7 +1,11 @@
-"""V6: applies committed changes to the repository on disk, in order, and syncs them a moment later.
+"""V6: takes committed changes to the repository on disk, in order. A change is *applied*, then *placed*, then *synced*.
 
-The journal is the truth; the repository follows it. Reads wait for ``applied``. Small packs stay in the journal until ``sync``.
-Waiting changes are applied together: a node that catches up writes the objects of many changes, then the refs once.
+    applied    at once: reads get its refs, from memory
+    placed     its files are there. That takes a second, so that many changes are written together; less if git needs them (F2)
+    synced     its files are durable. Until then the journal keeps its small packs (F3)
+
+The journal is the truth; the repository follows it. Only objects are placed before their commit is in the journal (F1). While
+the disk refuses a change, reads get what is placed: git can serve that.
 
 A *gap* is what was committed before this object was created and may not be on stable storage: its objects were missing when the
 node replayed, its replica was reloaded half-way, or its last sync failed. The gap is closed first, by writing new files, and by
@@ -10,16 +14,17 @@ downloading packs if necessary. Nothing after it counts as applied until then.
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from itertools import islice
 from typing import Protocol
 
 import structlog
 
-from node.ports.errors import DiskFailed, DiskFull, NodeError
+from node.ports.errors import DiskFailed, DiskFull, NodeError, StorageError
 from node.ports.journal import Loaded
-from node.protocol.change import Change, ChangeKind
+from node.protocol.acceptor import AcceptorRecord, WriteVerdict
+from node.protocol.change import Change, ChangeKind, PackRef
 from node.protocol.ids import RepoId
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
@@ -31,15 +36,31 @@ from node.tasks import Tasks
 log = structlog.get_logger()
 
 RUN_MAX = 128
-"""The most changes that are applied together."""
+"""The most changes that are placed together."""
+
+RECENT_MAX = 128
+
+WAITING_REFS_MAX = 100_000
+"""Each change that waits keeps the ref table after it. Beyond this many refs in all, they are placed at once."""
 
 SYNC_DELAY_S, SYNC_PAUSE_S_MAX = 1.0, 60.0
-"""Applied changes are synced after this delay; until then the journal keeps their packs. It doubles while syncs fail."""
+"""Changes are placed and synced after this delay. It doubles while syncs fail."""
 
 APPLY_TRIES = 5
 APPLY_PAUSE_S, APPLY_PAUSE_S_MAX = 0.2, 5.0
 """A change that the disk refuses is tried again after this pause, which doubles each time. If the disk fails, the replica is
 set aside after ``APPLY_TRIES``. If it is full, or if no node in reach has a pack that this one lost, there is no limit."""
+
+
+Writing = asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]
+
+
+def unwritten(commit: Writing) -> str:
+    """Why the journal does not have a commit whose write has ended; or empty."""
+    if (error := commit.exception()) is not None:
+        return str(error) or type(error).__name__
+    verdict, _ = commit.result()
+    return "" if verdict in (WriteVerdict.DONE, WriteVerdict.REPEATED) else f"the journal says {verdict.value}"
 
 
 class NotHere(NodeError):
@@ -55,96 +76,200 @@ class Owner(Protocol):
 
 
 class Applier:
-    """One repository's applied state. It sets its replica aside if the disk keeps refusing a change."""
+    """One repository's files. It sets its replica aside if the disk keeps refusing a change."""
 
     def __init__(self, context: Context, replica: Owner, loaded: Loaded, packs: Packs, tasks: Tasks) -> None:
-        self.register = loaded.register
-        """The value that reads may get."""
+        self.register = self.placed_register = loaded.register
+        """The value that reads get, and that of the repository on disk."""
+        self.applied = self._placed = loaded.synced
+        """Their versions; less while there is a gap."""
         self._gap = loaded.synced < loaded.register.position.version and not loaded.aside
         """Whether part of the loaded value may not be on stable storage. A replica that is set aside is repaired instead."""
-        self.applied = loaded.synced
-        """Version of the repository on disk, objects and refs."""
         self.deleted_at_version = 0
         """Version of the last known deletion: packs of changes up to it are gone everywhere, and not needed."""
+        self.recent: deque[PackRef] = deque(maxlen=RECENT_MAX)
+        """Packs of the last changes, the newest first; none from before a deletion."""
         self._context = context
         self._repository = replica.repository
         self._packs = packs
         self._tasks = tasks
         self._replica = replica
         self._set_aside = bool(loaded.aside)
-        self._to_apply: deque[tuple[Change, Register]] = deque()
-        """Each with the value after it."""
-        self._changed = asyncio.Event()
+        self._waiting: deque[tuple[Change, Register]] = deque()
+        """Changes that are not placed, each with the value after it."""
+        self._wanted = 0
+        """The version up to which they are placed now."""
+        self._objects = 0
+        """The version up to which their packs are placed already."""
+        self._unwritten: deque[tuple[int, Writing]] = deque()
+        """Those of them that counted before their commit was written (J1), by version."""
+        self._changed: asyncio.Event | None = None
         self._disk = asyncio.Lock()
-        """Held while the repository on disk is changed, or compared with ``register``."""
-        self._applying = False
+        """Held while the repository on disk is changed, or compared with ``placed_register``."""
+        self._placing = False
+        self._refusals = 0
+        """How often in a row the disk has refused."""
         self._gave_up = False
         self._loaded = loaded.register
         self._syncing = False
         self._place_first = False
         """Whether the last sync failed: its changes are then written again, into new files, before the next one."""
-        self._synced = self.applied
+        self._synced = self._placed
         """Version that is known to be on stable storage."""
-        if self._gap:
-            self._applying = True
-            tasks.spawn(self._apply())
+        self._want(0)
 
     @property
     def busy(self) -> bool:
-        return not self._gave_up and (self._gap or bool(self._to_apply))
+        return not self._gave_up and (self._gap or bool(self._waiting))
+
+    def unwritten(self, version: int, commit: Writing) -> None:
+        """The change that is added next is not in the journal yet."""
+        self._unwritten.append((version, commit))
 
     def add(self, change: Change, after: Register) -> None:
-        """Apply ``change``, which is committed and leads to ``after``. Called in order."""
-        self._to_apply.append((change, after))
-        if not self._applying:
-            self._applying = True
-            self._tasks.spawn(self._apply())
+        """``change`` is committed and leads to ``after``. Called in order. It waits for company, unless it is history from
+        another node, a deletion, or has a large pack: these take much room."""
+        self._waiting.append((change, after))
+        if change.kind is not ChangeKind.UPDATE:
+            self.recent.clear()
+        self.recent.extendleft(change.packs)
+        version = after.position.version
+        accepted_here = self._unwritten and self._unwritten[-1][0] == version
+        small = change.kind is not ChangeKind.DELETE and len(self._context.store.inline(change.packs)) == len(change.packs)
+        room = len(self._waiting) < RUN_MAX and len(self._waiting) * len(after.refs) <= WAITING_REFS_MAX
+        if not (accepted_here and small and room) or self._gap or self._refusals:
+            self._want(version)
+        self._show()
+        self._sync_soon()
 
     @asynccontextmanager
     async def still(self) -> AsyncIterator[Register | None]:
-        """The applied value. Nothing is applied within the context: new changes wait. ``None`` while there is a gap."""
+        """The placed value. Nothing is placed within the context: new changes wait. ``None`` while there is a gap."""
         async with self._disk:
-            yield None if self._gap else self.register
+            yield None if self._gap else self.placed_register
 
     def set_aside(self) -> None:
-        """The replica is set aside: end all waits for it."""
+        """The replica is set aside: reads wait for it no more."""
         self._set_aside = True
-        self._wake()
+        self._show()
+
+    def close(self) -> None:
+        """The tasks have ended."""
+        self._gave_up = True
+        self.set_aside()
 
     async def wait(self, version: int, timeout_s: float) -> bool:
         """Whether ``version`` is applied within ``timeout_s``. Returns at once if the replica is set aside."""
-        if self.applied >= version:
-            return True
-        try:
-            async with asyncio.timeout(timeout_s):
-                while self.applied < version:
-                    if self._set_aside:
-                        return False
-                    await self._changed.wait()
-        except TimeoutError:
-            return False
+        if self.applied < version:
+            await self._until(lambda: self.applied >= version or self._set_aside, timeout_s)
+        return self.applied >= version
+
+    async def place(self, version: int, timeout_s: float, *, patient: bool = False) -> bool:
+        """F2: places the changes up to ``version`` now. Returns whether that took less than ``timeout_s``. Only a ``patient``
+        caller goes on waiting after the disk has refused."""
+        if self._placed < version:
+            self._want(version)
+            await self._until(
+                lambda: self._placed >= version or not self.busy or (self._refusals > 0 and not patient), timeout_s
+            )
+        return self._placed >= version
+
+    async def place_objects(self, timeout_s: float) -> None:
+        """F2: places the objects of all changes that wait. They are decided, so that needs no commit in the journal (F1). If it
+        fails, git will miss objects, and say so."""
+        if not self._waiting or self._objects >= (version := self._waiting[-1][1].position.version):
+            return
+        if not (self._gap or self._refusals):
+            try:
+                async with asyncio.timeout(timeout_s if self._disk.locked() else None):
+                    if await self._place_small():
+                        return
+            except TimeoutError:
+                return
+            except NodeError as error:
+                log.info("objects not placed", repository=self._repository, error=str(error))
+        await self.place(version, timeout_s)
+
+    async def _place_small(self) -> bool:
+        """False if more than small packs in memory are needed."""
+        store = self._context.store
+        async with self._disk:
+            changes = [change for change, after in self._waiting if after.position.version > self._objects]
+            packs = [pack for change in changes for pack in change.packs]
+            inline = store.inline(packs)
+            if len(inline) < len(packs) or {change.kind for change in changes} - {ChangeKind.UPDATE}:
+                return False
+            if packs:
+                await store.place_small(self.placed_register.name, list(zip(packs, inline, strict=True)))
+            if changes:
+                self._objects = changes[-1].position.version
         return True
 
-    async def _apply(self) -> None:
+    async def _until(self, holds: Callable[[], bool], timeout_s: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while not holds():
+                    self._changed = self._changed or asyncio.Event()
+                    await self._changed.wait()
+
+    def _show(self) -> None:
+        """Sets what reads get, and wakes all who wait."""
+        if self._waiting and not (self._gap or self._refusals):
+            self.register = self._waiting[-1][1]
+            self.applied = self.register.position.version
+        else:
+            self.register, self.applied = self.placed_register, self._placed
+        if self._changed is not None:
+            changed, self._changed = self._changed, None
+            changed.set()
+
+    def _want(self, version: int) -> None:
+        self._wanted = max(self._wanted, version)
+        if self._due and not (self._placing or self._gave_up):
+            self._placing = True
+            self._tasks.spawn(self._place())
+
+    @property
+    def _due(self) -> bool:
+        return self._gap or (bool(self._waiting) and self._waiting[0][1].position.version <= self._wanted)
+
+    async def _place(self) -> None:
         """V6, in order. After a failure, changes are tried again one at a time. If the disk keeps refusing, the replica is set
         aside until the node restarts and replays: the disk is wrong, not the journal."""
-        tries = 0
         try:
-            while self._gap or self._to_apply:
+            while self._due:
                 try:
-                    if tries and not self._gap:
-                        await self._stage_again()
+                    if not self._gap:
+                        await self._written()
+                        if self._refusals:
+                            await self._stage_again()
                     async with self._disk:
-                        await (self._close_gap() if self._gap else self._some(self._next_run(1 if tries else RUN_MAX)))
-                    tries = 0
+                        await (self._close_gap() if self._gap else self._some(self._next_run()))
+                    self._refusals = 0
+                    self._show()
                     self._sync_soon()
                 except Exception as error:
-                    tries += 1
-                    if await self._refused(error, tries):
+                    self._refusals += 1
+                    self._show()
+                    if await self._refused(error, self._refusals):
                         self._gave_up = True
+                        self._show()
                         break
         finally:
-            self._applying = False
+            self._placing = False
+
+    async def _written(self) -> None:
+        """F1: returns when the journal has the commit of the next change, and if possible those of all that are wanted.
+
+        Raises:
+            StorageError: it does not have it.
+        """
+        if any(version <= self._wanted and not commit.done() for version, commit in self._unwritten):
+            await self._context.journal.flush()
+        while self._unwritten and self._unwritten[0][1].done() and not unwritten(self._unwritten[0][1]):
+            self._unwritten.popleft()
+        if not self._next_run():
+            raise StorageError(f"its commit is not in the journal: {unwritten(self._unwritten[0][1])}")
 
     def _sync_soon(self) -> None:
         """Also while more changes wait: a long catch-up must not delay the sync until its end."""
@@ -152,10 +277,12 @@ class Applier:
             self._syncing = True
             self._tasks.spawn(self._sync())
 
-    def _next_run(self, count_max: int) -> list[tuple[Change, Register]]:
-        """The next changes that can be applied together. A deletion, and what it removed, is applied separately."""
+    def _next_run(self) -> list[tuple[Change, Register]]:
+        """The next changes that can be placed together. A deletion, and what it removed, is placed separately."""
         run: list[tuple[Change, Register]] = []
-        for change, after in islice(self._to_apply, count_max):
+        for change, after in islice(self._waiting, 1 if self._refusals else RUN_MAX):
+            if self._unwritten and after.position.version >= self._unwritten[0][0]:
+                break
             if run and (ChangeKind.DELETE in (change.kind, run[-1][0].kind) or self._gone(after) != self._gone(run[-1][1])):
                 break
             run.append((change, after))
@@ -167,13 +294,15 @@ class Applier:
 
     async def _refused(self, error: Exception, tries: int) -> bool:
         """Whether to give up."""
-        version, ours = self.applied + 1, not isinstance(error, NodeError | OSError)
+        version, ours = self._placed + 1, not isinstance(error, NodeError | OSError)
         said = repr(error) if ours else str(error)
         log.error("change not applied", repository=self._repository, version=version, tries=tries, error=said, exc_info=ours)
+        if self._context.journal.failed and self._unwritten:
+            return True  # the next start replays
         if isinstance(error, DiskFull | NotHere):
             pass  # space or a peer is missing; nothing is wrong with the replica
         elif tries < APPLY_TRIES:
-            self._context.damage_signs.tell(self.register, f"version {version} cannot be applied: {said}")
+            self._context.damage_signs.tell(self.placed_register, f"version {version} cannot be applied: {said}")
         else:
             self._set_aside = True
             self._replica.set_aside(SetAside(Cause.NOT_APPLIED, f"version {version} cannot be applied: {said}"))
@@ -188,13 +317,13 @@ class Applier:
             NotHere: no reachable node has them; the caller tries again.
         """
         self._look_for_deletion()
-        change, after = self._to_apply[0]
+        change, after = self._waiting[0]
         if not self._gone(after) and (problem := await self._packs.stage_change(change, ())):
             raise NotHere(problem)
 
     def _look_for_deletion(self) -> bool:
         """Whether a deletion waits to be applied. It makes the objects of all changes before it unnecessary."""
-        deletions = [after.position.version for change, after in self._to_apply if change.kind is ChangeKind.DELETE]
+        deletions = [after.position.version for change, after in self._waiting if change.kind is ChangeKind.DELETE]
         self.deleted_at_version = max(self.deleted_at_version, *deletions[-1:], 0)
         return bool(deletions)
 
@@ -211,7 +340,7 @@ class Applier:
         downloaded = 0
         while True:
             try:
-                await place(context.journal, context.store, loaded, self.applied)
+                await place(context.journal, context.store, loaded, self._placed)
                 break
             except ObjectsMissing as error:
                 if error.version <= downloaded:
@@ -219,7 +348,7 @@ class Applier:
                 await self._download(error.version)
                 downloaded = error.version
         self._gap = False
-        self._reached(loaded)
+        self.placed_register, self._placed = loaded, loaded.position.version
 
     async def _download(self, version: int) -> None:
         """Download the packs of a committed change, from any node that has them."""
@@ -234,21 +363,12 @@ class Applier:
         if wanted:
             packs = [pack for change in wanted for pack in (await self._packs.small(change)).values()]
             await context.store.apply(wanted, after, packs)
-        for change in changes:
-            self._to_apply.popleft()
-            context.transactions.mark("apply", change.txns)
-        self._reached(after)
-
-    def _reached(self, after: Register) -> None:
-        self.register, self.applied = after, after.position.version
-        self._wake()
-
-    def _wake(self) -> None:
-        changed, self._changed = self._changed, asyncio.Event()
-        changed.set()
+        for _ in changes:
+            self._waiting.popleft()
+        self.placed_register, self._placed = after, after.position.version
 
     async def _sync(self) -> None:
-        """Sync what is applied, then let the journal drop its copies of small packs.
+        """Place what waits, sync it, then let the journal drop its copies of small packs.
 
         A failed fsync is never just repeated: the next one would succeed and prove nothing. If the disk fails, this node stops
         voting until it is restarted and replays. If the disk was full, everything since the last sync is written again.
@@ -262,18 +382,22 @@ class Applier:
         pause_s = SYNC_DELAY_S
         while True:
             await asyncio.sleep(pause_s)
+            if self._waiting:
+                await self.place(self._waiting[-1][1].position.version, SYNC_DELAY_S)
             if self._context.journal.failed:
                 return  # nothing can be recorded any more; the next start replays
+            if self._placed == self._synced and not self._place_first:
+                return  # this begins again when something is placed
             try:
                 if self._place_first and not await self._place_anew():
                     continue
-                version, name = self.applied, self.register.name
-                if self.register.exists and (said := await self._context.store.sync(name)):
-                    self._context.damage_signs.tell(self.register, said)
+                version, register = self._placed, self.placed_register
+                if register.exists and (said := await self._context.store.sync(register.name)):
+                    self._context.damage_signs.tell(register, said)
                 await self._context.journal.mark_synced(self._repository, version)
             except DiskFailed as error:
                 log.error("sync failed", repository=self._repository, error=str(error))
-                self._context.journal.fail(f"{self.register.name} could not be made durable: {error}")
+                self._context.journal.fail(f"{self.placed_register.name} could not be made durable: {error}")
                 return
             except ObjectsMissing as error:
                 log.error("sync failed", repository=self._repository, error=str(error))
@@ -285,28 +409,25 @@ class Applier:
                 pause_s, self._place_first = min(pause_s * 2, SYNC_PAUSE_S_MAX), True
                 continue
             pause_s, self._place_first, self._synced = SYNC_DELAY_S, False, version
-            if self.applied == version:
+            if self._placed == version and not self._waiting:
                 return
 
     async def _place_anew(self) -> bool:
-        """Write what was applied since the last sync again, into new files. False if changes are being applied now."""
-        if self._applying:
+        """Write what was placed since the last sync again, into new files. False if changes are being placed now."""
+        if self._placing:
             return False
-        self._applying = True
+        self._placing = True
         try:
             async with self._disk:
-                since = max(self._synced, self.register.deleted_at_version)
-                await place(self._context.journal, self._context.store, self.register, since)
+                since = max(self._synced, self.placed_register.deleted_at_version)
+                await place(self._context.journal, self._context.store, self.placed_register, since)
         finally:
-            self._applying = False
-            if self._to_apply:
-                self._applying = True
-                self._tasks.spawn(self._apply())
+            self._placing = False
+            self._want(0)
         return True
 
     def _reopen(self) -> None:
-        """Applied objects are lost, and nowhere on this disk: treat them as a gap again, and download them."""
-        self._gap, self._loaded, self.applied, self._place_first = True, self.register, self._synced, False
-        if not self._applying:
-            self._applying = True
-            self._tasks.spawn(self._apply())
+        """Placed objects are lost, and nowhere on this disk: treat them as a gap again, and download them."""
+        self._gap, self._loaded, self._placed, self._place_first = True, self.placed_register, self._synced, False
+        self._show()
+        self._want(0)

@@ -39,7 +39,7 @@ LEARN_BYTES_MAX = 64 * 1024**2
 """Total size of the packs that are staged before their changes are committed. A larger page is learned in several parts."""
 
 APPLY_BEHIND_MAX = 256
-"""Changes that are committed and not yet applied. Each is kept in memory, with the whole ref table after it."""
+"""Changes that are committed and not yet placed. Each is kept in memory, with the whole ref table after it."""
 
 APPLY_WAIT_S = 60.0
 
@@ -127,7 +127,7 @@ class CatchingUp:
             while self._here < self._target and self._replica.aside is None:
                 here = self._here
                 await self._once()
-                await self._applier.wait(self._here - APPLY_BEHIND_MAX, APPLY_WAIT_S)
+                await self._applier.place(self._here - APPLY_BEHIND_MAX, APPLY_WAIT_S, patient=True)
                 failures = 0 if self._here > here else failures + 1
                 if failures:
                     await asyncio.sleep(min(0.2 * failures, CATCH_UP_PAUSE_S_MAX))

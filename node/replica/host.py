@@ -1,12 +1,16 @@
 """One repository on this node: feeds events to its machine (``protocol/replica.py``) and performs the effects.
 
-Everything runs on the event loop. Writes, staging and catch-up are tasks; their results are events again. A caller that needs a
-version waits for ``applied``. ``letters.py`` has the requests and replies of voters, ``waiting_clients.py`` the clients.
+Everything runs on the event loop. The results of writes, staging and catch-up are events again; a small push needs no task. A
+caller that needs a version waits until it is applied, git until it is placed (``applier.py``).
+``letters.py`` has the requests and replies of voters, ``waiting_clients.py`` the clients.
 """
 
 import asyncio
+import math
+from collections import deque
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 
 import structlog
 
@@ -17,7 +21,7 @@ from node.ports.journal import Loaded
 from node.protocol.acceptor import AcceptOp, CommitOp, Op, WriteVerdict
 from node.protocol.catch_up import Step
 from node.protocol.certificate import Certificate
-from node.protocol.change import Change
+from node.protocol.change import Change, PackRef
 from node.protocol.effects import (
     Aborted,
     Alarm,
@@ -37,8 +41,10 @@ from node.protocol.effects import (
     StageObjects,
     Wake,
     Write,
+    WriteLater,
 )
 from node.protocol.events import (
+    Decided,
     Enrolled,
     Event,
     ObjectsStaged,
@@ -56,7 +62,7 @@ from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
 from node.protocol.replica import Replica, machines
 from node.protocol.set_aside import Cause, SetAside
-from node.replica.applier import Applier
+from node.replica.applier import Applier, Writing, unwritten
 from node.replica.catch_up import CatchingUp
 from node.replica.context import Context
 from node.replica.letters import Letters
@@ -65,6 +71,9 @@ from node.replica.waiting_clients import WaitingClients
 from node.tasks import Tasks
 
 REASON_SHOWN_MAX = 500
+
+PLACE_S = 2.0
+"""How long to wait for files, where the work can go on without them."""
 
 log = structlog.get_logger()
 
@@ -94,18 +103,22 @@ class ReplicaHost:
         )
         self._machine = Replica(self.voter, self.coordinator, loaded.register, loaded.aside)
         self._timer: asyncio.TimerHandle | None = None
+        self._timer_at = math.inf
+        self._next: deque[Event] = deque()
+        """Results that were there at once. The machine gets them after the effects that are being performed."""
+        self._writing = 0
         self._tasks = Tasks(repository=repository)
         self._alarms = Tasks(repository=repository)
         """Writes of alarms to the journal. Closing this object waits for them instead of cancelling them."""
         self._closed: SetAside | None = None
         self._settling = False
         self._certified: Position | None = None
-        """The last commit that was written with its certificate: history need not be read to check it."""
+        """The last commit that came with its certificate: history need not be read to check it."""
         self._staging: dict[Digest, asyncio.Lock] = {}
         self.packs = Packs(context, repository)
         self._letters = Letters(context, repository, self.packs, self._tasks)
         self._applier = Applier(context, self, loaded, self.packs, self._tasks)
-        self._answers = WaitingClients(context, self._applier)
+        self._answers = WaitingClients(context, self._applier, self._tasks)
         self._catching_up = CatchingUp(context, self, self.packs, self._applier, self._tasks)
         self.suspect(context.peers.suspected)
         self._feed(Tick())
@@ -125,8 +138,8 @@ class ReplicaHost:
     @property
     def busy(self) -> bool:
         """Whether this object must stay in memory. An alarm, for example, may not be in the journal yet."""
-        waiting = bool(self._letters.owed or self._answers or self._tasks or self._applier.busy or self.readers or self.aside)
-        return waiting or self.coordinator.busy or self.voter.record.in_doubt is not None
+        waiting = self._letters.owed or self._answers or self._writing or self._tasks or self.readers or self.aside
+        return bool(waiting) or self._applier.busy or self.coordinator.busy or self.voter.record.in_doubt is not None
 
     @property
     def in_doubt(self) -> bool:
@@ -155,18 +168,18 @@ class ReplicaHost:
     def request(self, sender: NodeId, number: str, message: TransportRequest, obstacle: str = "") -> None:
         """Handle a peer's verified claim, prepare, abort or commit. The reply is sent once its effects are durable."""
         if self._closed:
-            self._context.peers.mail.reply(sender, number, refused(message, str(self.aside)))
+            self._context.peers.mail.refuse(sender, number, message, str(self.aside))
+            return
+        verify = self._context.signer.verify_history
+        if isinstance(message, Commit) and (flaw := message.certificate.flaw(self.register.voters, verify)):
+            self.alarm(f"a commit of {sender} carries a worthless certificate: {flaw}", set_aside=False)
             return
         request = self._letters.receive(sender, number, message)
-        voters, verify = self.register.voters, self._context.signer.verify_history
-        if isinstance(message, Commit) and (flaw := message.certificate.flaw(voters, verify)):
-            self.alarm(f"a commit of {sender} carries a worthless certificate: {flaw}", set_aside=False)
-            self._letters.reply(request, refused(message, flaw, self.voter.record.promised))
-            return
         try:
             self._feed(Requested(request, sender, message, obstacle))
         except NodeError as error:
-            self._letters.reply(request, refused(message, str(error)))
+            if not isinstance(message, Commit):
+                self._letters.reply(request, refused(message, str(error)))
 
     def reply(self, sender: NodeId, message: TransportReply) -> None:
         """Handle a peer's verified reply."""
@@ -186,12 +199,12 @@ class ReplicaHost:
         txn = submitted.request.txn
         answer = self._answers.expect(txn)
         try:
-            await self._context.transactions.begin(self.repository, submitted.kind, submitted.request)
+            self._context.transactions.begin(self.repository, submitted.kind, submitted.request)
             self._feed(submitted)
         except BaseException:
             self._answers.forget(txn)
             raise
-        return await asyncio.shield(answer)
+        return await answer
 
     def set_aside(self, aside: SetAside) -> None:
         """End votes and reads from this object. Nothing is written: the caller does that, or the next start replays."""
@@ -219,7 +232,7 @@ class ReplicaHost:
         self._context.alarms.tell(self.repository, reason)
 
     def still(self) -> AbstractAsyncContextManager[Register | None]:
-        """``Applier.still``: the applied value, and nothing is applied to the repository on disk within the context."""
+        """``Applier.still``: the placed value, and nothing is placed within the context."""
         return self._applier.still()
 
     def suspect(self, nodes: frozenset[NodeId]) -> None:
@@ -241,7 +254,7 @@ class ReplicaHost:
 
     @property
     def applied(self) -> int:
-        """Version of the repository on disk, objects and refs."""
+        """The version that reads get."""
         return self._applier.applied
 
     @property
@@ -253,6 +266,26 @@ class ReplicaHost:
         """Whether ``version`` is applied within ``timeout_s``. Returns at once if the replica is set aside."""
         return await self._applier.wait(version, timeout_s)
 
+    @property
+    def placed_register(self) -> Register:
+        """The value of the repository on disk."""
+        return self._applier.placed_register
+
+    @property
+    def recent_packs(self) -> Sequence[PackRef]:
+        """``Applier.recent``, for a plain pack (G4)."""
+        return self._applier.recent
+
+    async def place(self, version: int | None = None, timeout_s: float = PLACE_S, *, patient: bool = False) -> bool:
+        """``Applier.place``, for git (F2). Without a version: all that is committed."""
+        return await self._applier.place(
+            self.register.position.version if version is None else version, timeout_s, patient=patient
+        )
+
+    async def place_objects(self) -> None:
+        """``Applier.place_objects``, for the git that judges a push (F2)."""
+        await self._applier.place_objects(PLACE_S)
+
     async def close(self, reason: str = STOPPING) -> None:
         """End every task and timer. Waiting peers are refused; waiting clients get ``unknown``."""
         self._closed = SetAside(Cause.CLOSED, reason)  # a read that still holds this object must not be answered from it
@@ -262,7 +295,7 @@ class ReplicaHost:
         await self._tasks.end()
         await self._alarms.finished()
         self._answers.close(reason, self.register.voters)
-        self._applier.set_aside()
+        self._applier.close()
 
     def __repr__(self) -> str:
         return f"<Replica {self.repository} {self.register.position} applied {self.applied} {self.coordinator.state.name}>"
@@ -282,6 +315,8 @@ class ReplicaHost:
         for effect in self._machine.handle(event, self._context.clock.now()):
             self._perform(effect)
         self._letters.sent()
+        while self._next:
+            self._feed(self._next.popleft())
 
     def _broke(self, error: Exception) -> None:
         """The machine's effects are lost, so the waiting requests are answered here. Peers are refused, as by any replica that
@@ -294,16 +329,17 @@ class ReplicaHost:
     def _perform(self, effect: Effect) -> None:
         match effect:
             case Write(op, certificate):
-                self._tasks.spawn(self._write(op, certificate))
+                self._write(op, certificate)
+            case WriteLater(op, certificate):
+                self._write_later(op, certificate)
             case Decide():
-                self._context.transactions.mark("prepare", effect.change.txns)
-                self._tasks.spawn(self._decide(effect))
+                self._decide(effect)
             case Send(to, message):
                 self._letters.send(to, message)
             case Reply(number, message):
                 self._letters.reply(number, message)
             case StageObjects(change, holders, packs):
-                self._tasks.spawn(self._stage(change, holders, packs))
+                self._stage(change, holders, packs)
             case CatchUp(version, holders, known_committed):
                 self.catch_up(version, holders, known_committed)
             case Apply(change, register, certificate):
@@ -315,7 +351,7 @@ class ReplicaHost:
             case Aborted(change, reason):
                 self._tasks.spawn(self._context.transactions.settle(change, OutcomeKind.ABORTED, reason))
             case Answer(submitted, outcome):
-                self._tasks.spawn(self._answers.tell(submitted, outcome))
+                self._answers.tell(submitted, outcome)
             case Settle():
                 self._settle()
             case Wake(at):
@@ -330,57 +366,104 @@ class ReplicaHost:
                 log.debug("nothing done", repository=self.repository, reason=reason)
 
     def _wake(self, at: float) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        delay_s = max(0.0, at - self._context.clock.now())
-        self._timer = asyncio.get_running_loop().call_later(delay_s, self._feed, Tick())
+        """A timer that rings earlier stays: the machine then asks again."""
+        if at < self._timer_at:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer_at = at
+            self._timer = asyncio.get_running_loop().call_later(max(0.0, at - self._context.clock.now()), self._ring)
+
+    def _ring(self) -> None:
+        self._timer, self._timer_at = None, math.inf
+        self._feed(Tick())
 
     # ------------------------------------------------------------ the journal
 
-    async def _write(self, op: Op, certificate: Certificate | None, packs: tuple[InlinePack, ...] = ()) -> None:
-        """One conditional write, whose result is an event. ``packs`` are those that the journal must store with it, and does
-        not have from an acceptance."""
-        context = self._context
+    def _write(self, op: Op, certificate: Certificate | None) -> None:
+        """One conditional write, whose result is an event. An acceptance is written with its small packs."""
+        change = op.change if isinstance(op, AcceptOp) else None
+        if change is None or not change.packs:
+            self._write_with(op, certificate, ())
+        elif (packs := self._context.store.at_hand(change)) is not None:
+            self._write_with(op, certificate, packs)
+        else:
+            self._tasks.spawn(self._accept_large(op, change))
+
+    async def _accept_large(self, op: Op, change: Change) -> None:
+        store = self._context.store
         try:
-            if isinstance(op, AcceptOp) and op.change is not None and op.change.packs:
-                if missing := await context.store.missing(op.change):
-                    raise DiskRefused(f"objects are missing: {missing[0].name}")
-                packs = context.store.inline(op.change.packs)
-            verdict, record = await context.journal.write(
-                op, at_ms=context.clock.wall_ms(), certificate=certificate, packs=packs
-            )
-        except StorageError as error:
-            # This node will never say that it promised anything here: for the machine this is a refusal.
-            log.error("journal refused a write", repository=self.repository, op=type(op).__name__, error=str(error))
-            self._feed(Written(op, WriteVerdict.REFUSED, self.voter.record))
-            return
+            if missing := await store.missing(change):
+                raise DiskRefused(f"objects are missing: {missing[0].name}")
         except Exception as error:
-            # The write may or may not have happened, and the machine waits for a result: assume the worst.
+            self._not_written(op, error)
+        else:
+            self._write_with(op, None, store.inline(change.packs))
+
+    def _write_with(self, op: Op, certificate: Certificate | None, packs: tuple[InlinePack, ...]) -> Writing:
+        context = self._context
+        writing = context.journal.write(op, at_ms=context.clock.wall_ms(), certificate=certificate, packs=packs)
+        writing.add_done_callback(partial(self._written, op, certificate))
+        self._writing += 1
+        return writing
+
+    def _written(self, op: Op, certificate: Certificate | None, writing: Writing) -> None:
+        self._writing -= 1
+        if (error := writing.exception()) is not None:
+            self._not_written(op, error)
+            return
+        verdict, record = writing.result()
+        if isinstance(op, AcceptOp) and verdict is WriteVerdict.DONE:
+            self._context.faults.hit(FaultPoint.AFTER_ACCEPT)
+        self._feed(Written(op, verdict, record, certificate))
+
+    def _not_written(self, op: Op, error: BaseException) -> None:
+        """This node will never say that it promised anything here: for the machine this is a refusal."""
+        ours = not isinstance(error, StorageError)
+        said = repr(error) if ours else str(error)
+        log.error(
+            "journal refused a write", repository=self.repository, op=type(op).__name__, error=said, exc_info=ours and error
+        )
+        if ours and not self._closed:  # the write may or may not have happened: assume the worst
             aside = SetAside(Cause.INTERNAL_ERROR, f"the journal was being written: {error!r}")
             self._feed(aside)
             self._keep_aside(aside)
-            self._feed(Written(op, WriteVerdict.REFUSED, self.voter.record))
-            raise
-        if isinstance(op, AcceptOp) and verdict is WriteVerdict.DONE:
-            context.faults.hit(FaultPoint.AFTER_ACCEPT)
-        if certificate is not None and verdict is WriteVerdict.DONE:
-            self._certified = certificate.position
-        self._feed(Written(op, verdict, record, certificate))
+        self._feed(Written(op, WriteVerdict.REFUSED, self.voter.record))
 
-    async def _decide(self, decision: Decide) -> None:
-        """C4: persist the commit with its certificate."""
-        self._context.faults.hit(FaultPoint.BEFORE_DECISION)
-        certificate = self._letters.certificate(decision, self.register.voters.digest)
-        await self._write(CommitOp(self.repository, decision.change), certificate)
+    def _write_later(self, op: CommitOp, certificate: Certificate | None) -> None:
+        """J1. Its packs are in the journal since the acceptance. J3: this object is busy until it is written."""
+        context = self._context
+        writing = context.journal.write(op, at_ms=context.clock.wall_ms(), certificate=certificate, later=True)
+        writing.add_done_callback(partial(self._written_later, op.change.position))
+        self._writing += 1
+        self._applier.unwritten(op.change.position.version, writing)
+
+    def _written_later(self, position: Position, writing: Writing) -> None:
+        """J2: if it failed, memory is ahead of the journal, and must not stay in use. A failed journal ends all votes."""
+        self._writing -= 1
+        if problem := unwritten(writing):
+            log.error("journal refused a write", repository=self.repository, op="CommitOp", error=problem)
+            if not (self._closed or self._context.journal.failed):
+                self.set_aside(SetAside(Cause.NOT_APPLIED, f"version {position.version} cannot be written: {problem}"))
+
+    def _decide(self, decision: Decide) -> None:
+        """C4: make the certificate."""
+        context = self._context
+        context.transactions.mark("prepare", decision.change.requests)
+        context.faults.hit(FaultPoint.BEFORE_DECISION)
+        self._next.append(Decided(decision.change, self._letters.certificate(decision, self.register.voters.digest)))
 
     def _apply(self, change: Change, register: Register, certificate: Certificate | None) -> None:
-        context = self._context
-        context.transactions.mark("decide", change.txns)
-        if certificate is not None and certificate.ballot.node == context.config.me:
-            context.faults.hit(FaultPoint.BEFORE_COMMIT_SENT)
+        context, me = self._context, self._context.config.me
+        context.transactions.mark("decide", change.requests)
+        if certificate is not None:
+            self._certified = certificate.position
+            if certificate.ballot.node == me:
+                context.faults.hit(FaultPoint.BEFORE_COMMIT_SENT)
         self._applier.add(change, register)
-        if any(request.node == context.config.me and request.txn not in self._answers for request in change.requests):
-            self._tasks.spawn(self._settle_records(change, certificate))
+        for request in change.requests:
+            if request.node == me and request.txn not in self._answers:
+                self._tasks.spawn(self._settle_records(change, certificate))
+                break
 
     async def _settle_records(self, change: Change, certificate: Certificate | None) -> None:
         entry = HistoryEntry(change, certificate, self._context.clock.wall_ms())
@@ -402,7 +485,18 @@ class ReplicaHost:
 
     # ------------------------------------------------------------ objects
 
-    async def _stage(self, change: Change, holders: tuple[NodeId, ...], packs: tuple[InlinePack, ...]) -> None:
+    def _stage(self, change: Change, holders: tuple[NodeId, ...], packs: tuple[InlinePack, ...]) -> None:
+        try:
+            here = bool(packs) and self._context.store.at_hand(change, packs) is not None
+        except NodeError as error:
+            self._next.append(ObjectsStaged(change.position.digest, str(error)))
+            return
+        if here:
+            self._next.append(ObjectsStaged(change.position.digest))
+        else:
+            self._tasks.spawn(self._stage_slowly(change, holders, packs))
+
+    async def _stage_slowly(self, change: Change, holders: tuple[NodeId, ...], packs: tuple[InlinePack, ...]) -> None:
         digest = change.position.digest
         lock = self._staging.setdefault(digest, asyncio.Lock())
         problem = "staging broke off"
@@ -451,4 +545,5 @@ class ReplicaHost:
                 raise DiskRefused(f"objects are missing: {missing[0].name}")
             packs = store.inline(step.change.packs) if step.needs_objects else ()
             writes.append((CommitOp(self.repository, step.change), step.certificate, packs))
-        await asyncio.gather(*(self._write(op, certificate, packs) for op, certificate, packs in writes))
+        if writes:
+            await asyncio.wait([self._write_with(op, certificate, packs) for op, certificate, packs in writes])

@@ -15,7 +15,18 @@ from node.protocol.certificate import Certificate, SignedVote, Statement, Statem
 from node.protocol.change import Change
 from node.protocol.effects import Decide
 from node.protocol.ids import Ballot, Digest, NodeId, RepoId
-from node.protocol.messages import Commit, Prepare, Promise, TransportReply, TransportRequest, Vote, VoteKind, refused
+from node.protocol.messages import (
+    Abort,
+    Claim,
+    Commit,
+    Prepare,
+    Promise,
+    TransportReply,
+    TransportRequest,
+    Vote,
+    VoteKind,
+    refused,
+)
 from node.replica.context import Context
 from node.replica.packs import Packs
 from node.tasks import Tasks
@@ -29,7 +40,7 @@ class _PeerRequest:
 
     sender: NodeId
     number: str
-    message: TransportRequest
+    message: Claim | Prepare | Abort
 
 
 class Letters:
@@ -54,13 +65,15 @@ class Letters:
     # ------------------------------------------------------------ requests of this node
 
     def send(self, to: NodeId, message: TransportRequest) -> None:
-        """If the reply does not come, the machine sends the request again."""
+        """If the reply does not come, the machine sends the request again. A commit has none."""
         context = self._context
+        if isinstance(message, Commit):
+            context.peers.mail.tell(to, message)
+            return
         if self._repeats(to, message) and not context.peers.may_repeat():
             log.debug("not sent again, the retry budget is spent", peer=to, repository=self._repository)
             return
-        wait_s = context.config.prepare_timeout_s if isinstance(message, Commit) else message.deadline_s
-        context.peers.mail.send(to, self._complete(message) if isinstance(message, Prepare) else message, wait_s)
+        context.peers.mail.send(to, self._complete(message) if isinstance(message, Prepare) else message, message.deadline_s)
 
     def genuine(self, sender: NodeId, reply: TransportReply) -> bool:
         """A yes has its sender's signature; an unsigned one never counts."""
@@ -73,7 +86,7 @@ class Letters:
         once."""
         if self._prepare[0] is not prepare:
             context = self._context
-            context.transactions.mark("queue", prepare.change.txns)
+            context.transactions.mark("queue", prepare.change.requests)
             packs, holders = context.store.inline(prepare.change.packs), (context.config.me, *prepare.holders)
             self._prepare = (prepare, replace(prepare, packs=packs, holders=holders))
         assert self._prepare[1] is not None
@@ -83,10 +96,8 @@ class Letters:
         """Every letter of one event is sent. The packs of a prepare may be large, so it is not kept."""
         self._prepare = (None, None)
 
-    def _repeats(self, to: NodeId, message: TransportRequest) -> bool:
+    def _repeats(self, to: NodeId, message: Claim | Prepare | Abort) -> bool:
         """Whether this is the same request as the last one of its kind to this peer, sent again for lack of an answer."""
-        if isinstance(message, Commit):
-            return False
         again = self._last_sent.get((to, type(message))) == message.ballot
         self._last_sent[to, type(message)] = message.ballot
         return again
@@ -96,7 +107,8 @@ class Letters:
     def receive(self, sender: NodeId, number: str, message: TransportRequest) -> int:
         """The number under which ``reply`` answers it."""
         self._request_count += 1
-        self._requests[self._request_count] = _PeerRequest(sender, number, message)
+        if not isinstance(message, Commit):
+            self._requests[self._request_count] = _PeerRequest(sender, number, message)
         return self._request_count
 
     def reply(self, request: int, message: TransportReply) -> None:

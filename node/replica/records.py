@@ -57,7 +57,7 @@ class Records:
         best = replace(best, phases_ms=best.phases_ms or own.phases_ms, votes=best.votes or own.votes)
         if self._trace.running(first_try(txn)) is None:
             with suppress(StorageError):
-                await self._journal.keep_transaction(best)
+                self._journal.keep_transaction(best)
         return best
 
     async def _own(self, txn: TxnId) -> TransactionRecord | None:

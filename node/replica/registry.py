@@ -140,6 +140,7 @@ class Registry:
         for loading in list(self._loading.values()):
             loading.cancel()
         await asyncio.gather(*self._loading.values(), *self._closing, return_exceptions=True)
+        await asyncio.gather(*(replica.place() for replica in self._replicas.values() if replica.busy))  # for stock git
         for replica in list(self._replicas.values()):
             await replica.close()
 
@@ -161,6 +162,7 @@ class Registry:
             await asyncio.gather(loading, return_exceptions=True)
             old = self._replicas.pop(repository, None) or old
         if old is not None:
+            await old.place()
             await old.close(reason)
         await self._journal.flush()  # its last writes are done
         return await self._load(repository)

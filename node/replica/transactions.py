@@ -4,8 +4,8 @@ A record is in memory while its transaction runs, and in the journal afterwards.
 every node. These records have the others too, but only on the node that received the request.
 """
 
-from collections.abc import Iterable
-from dataclasses import replace
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
 
 import structlog
 
@@ -22,49 +22,61 @@ RUNNING_MAX = 100_000
 log = structlog.get_logger()
 
 
+@dataclass(slots=True)
+class _Running:
+    record: TransactionRecord
+    marked_at: float
+    phases_ms: dict[str, float] = field(default_factory=dict)
+
+    def mark(self, phase: str, now: float) -> None:
+        self.phases_ms[phase] = round(self.phases_ms.get(phase, 0.0) + (now - self.marked_at) * 1000, 3)
+        self.marked_at = now
+
+
 class Transactions:
     """Records of the transactions that this node received."""
 
     def __init__(self, journal: Journal, clock: Clock) -> None:
         self._journal = journal
         self._clock = clock
-        self._running: dict[TxnId, TransactionRecord] = {}
-        self._marked_at: dict[TxnId, float] = {}
+        self._running: dict[TxnId, _Running] = {}
 
     def running(self, txn: TxnId) -> TransactionRecord | None:
-        return self._running.get(txn)
+        running = self._running.get(txn)
+        return replace(running.record, phases_ms=dict(running.phases_ms)) if running else None
 
-    async def begin(self, repository: RepoId, kind: ChangeKind, request: Request) -> None:
+    def begin(self, repository: RepoId, kind: ChangeKind, request: Request) -> None:
         """A client's request is about to be submitted."""
         record = _record(repository, kind, request)
+        self._journal.keep_transaction(record)
         if len(self._running) < RUNNING_MAX:
-            self._running[request.txn] = record
-            self._marked_at[request.txn] = self._clock.now()
-        try:
-            await self._journal.keep_transaction(record)
-        except BaseException:
-            self._running.pop(request.txn, None)
-            self._marked_at.pop(request.txn, None)
-            raise
+            self._running[request.txn] = _Running(record, self._clock.now())
 
-    def mark(self, phase: str, txns: Iterable[TxnId]) -> None:
-        """``phase`` of these transactions ends now."""
-        now = self._clock.now()
-        for tried in txns:
-            txn = first_try(tried)
-            record = self._running.get(txn)
-            if record is not None:
-                spent_ms = round((now - self._marked_at[txn]) * 1000, 3)
-                phases = {**record.phases_ms, phase: round(record.phases_ms.get(phase, 0.0) + spent_ms, 3)}
-                self._running[txn] = replace(record, phases_ms=phases)
-                self._marked_at[txn] = now
-
-    async def end(self, submitted: TxnId, outcome: Outcome) -> None:
-        """The client gets ``outcome``. If that is unknown, this is called again when it is settled."""
-        record = self._running.pop(submitted, None) or await self._journal.transaction(submitted)
-        self._marked_at.pop(submitted, None)
-        if record is None:
+    def mark(self, phase: str, requests: Iterable[Request]) -> None:
+        """``phase`` of these requests ends now."""
+        if not self._running:
             return
+        now = self._clock.now()
+        for request in requests:
+            if (running := self._running.get(first_try(request.txn))) is not None:
+                running.mark(phase, now)
+
+    def end(self, submitted: TxnId, outcome: Outcome) -> bool:
+        """The client gets ``outcome``. False if the transaction is not running any more: then call ``end_again``."""
+        running = self._running.pop(submitted, None)
+        if running is not None:
+            if outcome.sent and outcome.kind is not OutcomeKind.COMMITTED:
+                running.mark("abort", self._clock.now())
+            self._end(running.record, running.phases_ms, outcome)
+        return running is not None
+
+    async def end_again(self, submitted: TxnId, outcome: Outcome) -> None:
+        """The client got ``unknown``, and now the outcome is settled."""
+        if (record := await self._journal.transaction(submitted)) is not None:
+            self._end(record, record.phases_ms, outcome)
+
+    def _end(self, record: TransactionRecord, phases_ms: Mapping[str, float], outcome: Outcome) -> None:
+        submitted = record.txn
         was_unknown = record.outcome is OutcomeKind.UNKNOWN
         record = replace(
             record,
@@ -75,13 +87,14 @@ class Transactions:
             quorum=outcome.quorum,
             votes=outcome.votes,
             rejections=outcome.rejections,
+            phases_ms=phases_ms,
             settled_at_ms=self._clock.wall_ms() if was_unknown and outcome.settled else record.settled_at_ms,
             settled_by="its coordinator" if was_unknown and outcome.settled else record.settled_by,
         )
         if outcome.txn != submitted:
-            await self._keep(replace(record, txn=outcome.txn, retry_of=submitted))
+            self._keep(replace(record, txn=outcome.txn, retry_of=submitted))
             record = replace(record, reason=f"{record.reason or outcome.kind.value}; tried again as {outcome.txn}")
-        await self._keep(record)
+        self._keep(record)
 
     async def settle(self, change: Change, kind: OutcomeKind, by: str, entry: HistoryEntry | None = None) -> None:
         """Record the outcome of transactions whose clients no longer wait, from history or from a settled doubt.
@@ -102,15 +115,15 @@ class Transactions:
             if record is None or certain(record):
                 continue
             told = self._told(record, change, kind, by, entry)
-            await self._keep(told)
+            self._keep(told)
             if submitted != request.txn and first is not None and not certain(first):
                 reason = f"{kind.value}; tried again as {request.txn}"
-                await self._keep(replace(told, txn=submitted, retry_of=None, reason=reason))
+                self._keep(replace(told, txn=submitted, retry_of=None, reason=reason))
 
-    async def _keep(self, record: TransactionRecord) -> None:
+    def _keep(self, record: TransactionRecord) -> None:
         """For people only: the client has its outcome, even if the disk refuses this."""
         try:
-            await self._journal.keep_transaction(record)
+            self._journal.keep_transaction(record)
         except StorageError as error:
             log.warning("outcome of a transaction not recorded", txn=record.txn, error=str(error))
 

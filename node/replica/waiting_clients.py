@@ -11,13 +11,15 @@ from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.quorum import VoterSet
 from node.replica.applier import Applier
 from node.replica.context import Context
+from node.tasks import Tasks
 
 
 class WaitingClients:
     """One replica's clients."""
 
-    def __init__(self, context: Context, applier: Applier) -> None:
+    def __init__(self, context: Context, applier: Applier, tasks: Tasks) -> None:
         self._context = context
+        self._tasks = tasks
         self._applier = applier
         self._waiting: dict[TxnId, asyncio.Future[Outcome]] = {}
 
@@ -35,18 +37,24 @@ class WaitingClients:
         """Nothing was submitted."""
         self._waiting.pop(txn, None)
 
-    async def tell(self, txn: TxnId, outcome: Outcome) -> None:
-        """A committed change is applied before its client gets the answer. The wait for that is limited, because a slow disk
-        must not delay a decision."""
-        context = self._context
-        if outcome.kind is OutcomeKind.COMMITTED and outcome.position is not None:
-            await self._applier.wait(outcome.position.version, context.config.abort_timeout_s)
-        elif outcome.sent:
-            context.transactions.mark("abort", (txn,))
+    def tell(self, txn: TxnId, outcome: Outcome) -> None:
+        """Reads have a committed change before its client gets the answer. The wait for that is limited, because a disk in
+        trouble must not delay a decision."""
+        if outcome.position is not None and self._applier.applied < outcome.position.version:
+            self._tasks.spawn(self._tell_later(txn, outcome, outcome.position.version))
+        else:
+            self._answer(txn, outcome)
+
+    async def _tell_later(self, txn: TxnId, outcome: Outcome, version: int) -> None:
+        await self._applier.wait(version, self._context.config.abort_timeout_s)
+        self._answer(txn, outcome)
+
+    def _answer(self, txn: TxnId, outcome: Outcome) -> None:
         answer = self._waiting.pop(txn, None)
         if answer is not None and not answer.done():
             answer.set_result(outcome)
-        await context.transactions.end(txn, outcome)
+        if not self._context.transactions.end(txn, outcome):
+            self._tasks.spawn(self._context.transactions.end_again(txn, outcome))
 
     async def give_up(self, reason: str, voters: VoterSet) -> None:
         """The machine may have lost the answers for those who wait now. When none can come any more, they get ``unknown``."""
@@ -54,7 +62,7 @@ class WaitingClients:
         await asyncio.sleep(config.prepare_timeout_s + config.abort_timeout_s)
         for txn in txns:
             if txn in self._waiting:
-                await self.tell(txn, self._unknown(txn, reason, voters))
+                self.tell(txn, self._unknown(txn, reason, voters))
 
     def close(self, reason: str, voters: VoterSet) -> None:
         for txn, answer in self._waiting.items():

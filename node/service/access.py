@@ -34,8 +34,11 @@ ASK_S = 1.0
 """How long a client waits for the others' word."""
 PAUSE_S = 0.1
 """Between two questions."""
-FOLLOW_S = 2.0
-"""A majority is asked again after this time without a question: this node may have missed a change."""
+FOLLOW_SHARE = 0.4
+"""A majority is asked again after this share of ``access_max_age_s``: this node may have missed a change. If that fails, there
+is time for more tries."""
+
+TODAY_S = 0.05
 
 RECORDS_INLINE_MAX = 1000
 """More are read in a thread, as at the start."""
@@ -59,6 +62,7 @@ class Access:
         self.open = context.config.access == "open"
         self._tasks = Tasks()
         self._issuers = Issuers(context.config.issuers, context.clock, self._tasks)
+        self._today = float("-inf"), date.min
         self._version = 0
         self._unread: frozenset[RefName] = frozenset()
         self._known_at = float("-inf")
@@ -122,7 +126,11 @@ class Access:
 
     @property
     def today(self) -> date:
-        return datetime.fromtimestamp(self._wall_ms / 1000, UTC).date()
+        """Looked up once in ``TODAY_S``: a push needs it seven times."""
+        now = self._context.clock.now()
+        if now >= self._today[0]:
+            self._today = now + TODAY_S, datetime.fromtimestamp(self._wall_ms / 1000, UTC).date()
+        return self._today[1]
 
     @property
     def _wall_ms(self) -> int:
@@ -135,9 +143,9 @@ class Access:
         """Follow the register until cancelled."""
         clock = self._context.clock
         while not self.open:
-            await self.ask()
+            pause_s = FOLLOW_SHARE * self._context.config.access_max_age_s / (1 if await self.ask() else 4)
             tried_at = clock.now()
-            while (left_s := max(tried_at, self._known_at) + FOLLOW_S - clock.now()) > 0:
+            while (left_s := max(tried_at, self._known_at) + pause_s - clock.now()) > 0:
                 try:
                     replica = await self._registry.get(REGISTER.key)
                     refuse_if_set_aside(replica)  # one that is does not wait
@@ -193,6 +201,7 @@ class Access:
             changed = _changed(self.refs, refs) | self._unread
             if changed:
                 wanted = {refs[ref].oid for ref in changed if ref in refs}
+                await (await self._registry.get(REGISTER.key)).place_objects()
                 blobs = await self._context.store.read_blobs(str(REGISTER), wanted) if wanted else {}
                 read = {ref: blobs.get(refs[ref].oid, b"") if ref in refs else None for ref in changed}
                 many = len(changed) > RECORDS_INLINE_MAX

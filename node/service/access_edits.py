@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from datetime import timedelta
+from functools import partial
 from weakref import WeakValueDictionary
 
 import structlog
@@ -96,8 +97,14 @@ class AccessEdits:
     async def create(self, name: RepositoryName, *, by: Credential, head: RefName | None, key: str | None) -> Outcome:
         """See ``ports.Service``. A new repository inherits nothing from an earlier one of its name."""
         await self._access.require(by, Right.ADMIN, name.owner_id)
-        after = None if self._access.open else await self._forget(by, name)
-        return await self._writes.create(name, by=by, head=head, key=key, after=after)
+        create = partial(self._writes.create, name, by=by, head=head, key=key)
+        if self._access.open:
+            return await create()
+        if not await self._writes.deleted_at(name):  # most names are new, and the coordinator checks that: no need to ask first
+            outcome = await create(after=0)
+            if outcome.kind is not OutcomeKind.REJECTED or not await self._writes.deleted_at(name):
+                return outcome
+        return await create(after=await self._forget(by, name))
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
         """See ``ports.Service``. Its tokens and grants go afterwards; if that fails, ``create`` removes them."""

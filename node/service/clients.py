@@ -5,7 +5,7 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing, suppress
 
-from node.ports.errors import FetchBroke, RepositoryAbsent, TransportError
+from node.ports.errors import FetchBroke, ReadUnavailable, RepositoryAbsent, TransportError
 from node.ports.journal import TransactionRecord
 from node.ports.objects import Stored
 from node.ports.service import ReplicaView, Waiting, Wanted
@@ -26,7 +26,7 @@ from node.service.read import Reads
 from node.service.shared_fetches import Fetches
 from node.service.status import NodeStatus
 from node.service.write import Writes
-from node.upkeep.healing import Healing
+from node.upkeep.healing import HEAL_S, Healing
 
 RUNS_MAX = 8
 """How often git runs for one fetch. Damage comes in series: an ``rm -r`` is still at work when the first repair has ended."""
@@ -139,6 +139,9 @@ class ClientService:
 
     async def _pieces(self, register: Register, wanted: Wanted) -> AsyncGenerator[bytes, None]:
         """git's answer. If damage is found before anything has left, git runs again after the repair."""
+        replica = await self._registry.get(register.repository)
+        if not await replica.place(register.position.version, HEAL_S, patient=True):
+            raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
         await self._healing.whole(register)
         for run in range(1, RUNS_MAX + 1):
             if await self._deleted_at(register.repository) > register.position.version:
@@ -166,4 +169,5 @@ class ClientService:
                     raise
 
     async def size_bytes(self, name: RepositoryName) -> int:
+        await (await self._registry.get(name.key)).place()
         return await self._context.store.size_bytes(str(name))

@@ -40,7 +40,6 @@ from node.protocol.messages import (
     TransportReply,
     TransportRequest,
     TreeHashes,
-    refused,
 )
 from node.protocol.register import Register
 from node.replica.context import Context
@@ -98,7 +97,7 @@ class PeerService:
         except Exception as error:
             ours = not isinstance(error, NodeError)
             log.error("request failed", sender=sender, kind=type(message).__name__, error=str(error), exc_info=ours)
-            self._peers.mail.reply(sender, number, refused(message, str(error) or type(error).__name__))
+            self._peers.mail.refuse(sender, number, message, str(error) or type(error).__name__)
         else:
             replica.request(sender, number, message, self._obstacle(message))
 

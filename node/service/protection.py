@@ -113,6 +113,7 @@ class Protector:
         if not await self._here(name) and not (await look.moved() and await self._here(name)):
             return f"repository does not exist{look.excuse}"
         assert self._program is not None
+        await (await self._registry.get(name.key)).place()  # F2: the program reads refs
         account = who.name if who.holder == CLUSTER else who.holder
         environment = {"GITQUORUM_ACCOUNT": account, "GITQUORUM_REPOSITORY": str(name)}
         async with self._judged.turn(name.key, client_of(who.name)):

@@ -20,16 +20,16 @@ from functools import partial
 from node.access.records import REGISTER
 from node.access.rules import Credential, Decision, Right, Ruling, Who
 from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused
-from node.ports.objects import Quarantine
+from node.ports.objects import Ground, Quarantine
 from node.ports.service import Command
 from node.protocol.change import ChangeKind, RefUpdate, Request
 from node.protocol.ids import Oid, RefName, TxnId
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.distribute import Distributor
+from node.replica.host import ReplicaHost
 from node.replica.registry import Registry
 from node.service.access import Access
 from node.service.bad_refs import select
@@ -127,7 +127,8 @@ class Pushes:
         if not updates or (atomic and refusals):
             return _rejected(txn, refusals)
 
-        look = SecondLook(self._reads, self._healing, name, await self._admit(name))
+        replica = await self._admit(name)
+        look = SecondLook(self._reads, self._healing, name, replica.applied_register)
         try:
             quarantine = await self._receive(name, txn, pack, shallow, look)
         except PackRefused:
@@ -147,37 +148,49 @@ class Pushes:
 
             config, at_ms = self._context.config, self._context.clock.wall_ms()
             request = Request(txn, actor, config.me, at_ms, tuple(updates), packs=quarantine.packs)
-            outcome = await self._submit(name, request, quarantine, atomic, admit, head, progress)
+            outcome = await self._submit(name, request, quarantine, atomic, admit, head, look.judged_after, progress)
         return replace(outcome, rejections=(*refusals.items(), *outcome.rejections)) if refusals else outcome
 
-    async def _admit(self, name: RepositoryName) -> Register:
-        """The repository as this node knows it. Refuses a push that this node cannot take now, before its pack is read."""
+    async def _admit(self, name: RepositoryName) -> ReplicaHost:
+        """Refuses a push that this node cannot take now, before its pack is read."""
         self._writes.check(name)
-        register = (await self._registry.get(name.key)).applied_register
+        replica = await self._registry.get(name.key)
         if self._disk.failed:
             raise DiskFailed(self._disk.failed)
         if self._disk.refuses(name.key, ChangeKind.UPDATE):
             raise DiskRefused("disk full: this node accepts no pushes until there is free space")
-        if register.exists:
-            await self._healing.whole(register, lately=True)
-        return register
+        return replica
+
+    async def _place(self, name: RepositoryName, look: SecondLook) -> None:
+        """F2: git is about to read the repository's objects."""
+        replica = await self._registry.get(name.key)
+        await replica.place_objects()
+        look.judged_after = min(look.judged_after, replica.placed_register.deleted_at_version)
+        if replica.placed_register.exists:
+            await self._healing.whole(replica.placed_register, lately=True)
 
     async def _receive(
         self, name: RepositoryName, txn: TxnId, pack: AsyncIterator[bytes], shallow: Sequence[Oid], look: SecondLook
     ) -> Quarantine:
         """Keeps a small pack, so that git can check it again. A large one cannot be kept, so this node catches up first."""
-        receive = partial(self._context.store.receive, urgent=name == REGISTER)
+
+        async def receive(rest: AsyncIterator[bytes] | None) -> Quarantine:
+            replica = await self._registry.get(name.key)
+            look.judged_after = replica.register.deleted_at_version
+            ground = Ground(replica.recent_packs, partial(self._place, name, look))
+            return await self._context.store.receive(name, txn, head, rest, shallow, urgent=name == REGISTER, ground=ground)
+
         head, small = await _beginning(pack)
         if not small:
             await look.moved()
         try:
-            return await receive(name, txn, head, None if small else pack, shallow)
+            return await receive(None if small else pack)
         except PackRefused as error:
             if not await look.helped(str(error)):
                 raise PackRefused(f"{error}{look.excuse}") from error
             if not small:
                 raise PackRefused(f"{error} (this node lacked something that it has by now: push again)") from error
-        return await receive(name, txn, head, None, shallow)
+        return await receive(None)
 
     async def _examine(
         self, quarantine: Quarantine, updates: Sequence[RefUpdate], look: SecondLook
@@ -194,7 +207,8 @@ class Pushes:
         quarantine: Quarantine,
         atomic: bool,
         admit: Admit,
-        judged_head: RefName | None,
+        head: RefName | None,
+        after: int,
         progress: Callable[[str], None],
     ) -> Outcome:
         small = {pack.sha256: pack for pack in quarantine.inline}
@@ -210,7 +224,14 @@ class Pushes:
             if not problem:
                 size = sum(len(pack.pack) + len(pack.index) for pack in small.values())
                 return await self._writes.submit(
-                    ChangeKind.UPDATE, name, request, admit, atomic=atomic, inline_bytes=size, judged_head=judged_head
+                    ChangeKind.UPDATE,
+                    name,
+                    request,
+                    admit,
+                    atomic=atomic,
+                    inline_bytes=size,
+                    after=after,
+                    judged_head=head,
                 )
         except (Busy, AccessRefused):
             raise

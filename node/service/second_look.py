@@ -30,6 +30,8 @@ class SecondLook:
         """``register``: what this node knew when the push began."""
         self.excuse = ""
         """Why this node may still be behind, for the refusal. Empty if it could compare itself with the others."""
+        self.judged_after = 0
+        """The repository's last deletion when the pack was judged. What the pack links to is gone after another one."""
         self._reads = reads
         self._healing = healing
         self._name = name

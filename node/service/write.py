@@ -22,6 +22,7 @@ from node.service.access import Access
 from node.service.disk import Disk
 from node.service.gates import Gate
 from node.service.read import Reads
+from node.service.waves import Waves
 from node.upkeep.healing import Healing
 
 Admit = Callable[[], Awaitable[object]]
@@ -51,6 +52,7 @@ class Writes:
         self._records = records
         self._disk = disk
         self._healing = healing
+        self._waves = Waves()
         config = context.config
         self.gate = Gate(
             "writes",
@@ -80,6 +82,10 @@ class Writes:
         """See ``ports.Service``."""
         admit = partial(self._access.require, by, Right.ADMIN, name.key)
         return await self._alone(ChangeKind.UPDATE, name, (await admit()).name, admit, head=head)
+
+    async def deleted_at(self, name: RepositoryName) -> int:
+        """The version of the last deletion that this node knows; 0 if it knows none."""
+        return (await self._registry.get(name.key)).register.deleted_at_version
 
     async def make(self, name: RepositoryName, actor: str, admit: Admit) -> Outcome:
         """Create a repository of the program itself."""
@@ -164,15 +170,19 @@ class Writes:
             return Outcome(OutcomeKind.ABORTED, request.txn, config.write_quorum, reason=problem, sent=False)
         created = str(name) if kind is ChangeKind.CREATE else ""
         async with self.gate.turn(name.key, client_of(request.actor)):
-            await admit()
-            # The deadline starts here: a request that waits for its turn has not been sent to any voter.
-            deadline_at = self._context.clock.now() + config.timing.of(request).prepare_s
-            # Not for longer: meanwhile it keeps a place that others wait for, and what it may do was asked before.
-            patient_until = deadline_at + config.prepare_timeout_s
-            replica = await self._registry.get(name.key)  # again: it may have been closed while the request waited
-            return await replica.submit(
-                Submitted(kind, request, deadline_at, atomic, created, inline_bytes, patient_until, after, judged_head)
-            )
+            wave = await self._waves.join()
+            try:
+                await admit()
+                # The deadline starts here: a request that waits for its turn has not been sent to any voter.
+                deadline_at = self._context.clock.now() + config.timing.of(request).prepare_s
+                # Not for longer: meanwhile it keeps a place that others wait for, and what it may do was asked before.
+                patient_until = deadline_at + config.prepare_timeout_s
+                replica = await self._registry.get(name.key)  # again: it may have been closed while the request waited
+                return await replica.submit(
+                    Submitted(kind, request, deadline_at, atomic, created, inline_bytes, patient_until, after, judged_head)
+                )
+            finally:
+                self._waves.ended(wave)
 
     async def stale(self, name: RepositoryName, request: Request, atomic: bool) -> Outcome | None:
         """The outcome of a large push that cannot succeed on what is committed already; else ``None``. Its pack is then not
@@ -191,6 +201,6 @@ class Writes:
             return None
         (_, reason), *_ = batch.rejected
         outcome = refusal(OutcomeKind.REJECTED, pending, reason, register.voters, context.config.write_quorum)
-        await context.transactions.begin(name.key, ChangeKind.UPDATE, request)
-        await context.transactions.end(request.txn, outcome)
+        context.transactions.begin(name.key, ChangeKind.UPDATE, request)
+        context.transactions.end(request.txn, outcome)
         return outcome

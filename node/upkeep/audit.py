@@ -109,7 +109,7 @@ class Examiner:
 
     @asynccontextmanager
     async def still(self, repository: RepoId) -> AsyncIterator[Register]:
-        """Yields the applied value. Meanwhile no change is applied to the repository on disk. Raises ``NotLooked``."""
+        """Yields the placed value. Meanwhile no change is placed. Raises ``NotLooked``."""
         for _ in range(QUIET_TRIES):
             async with (await self._registry.get(repository)).still() as register:
                 if register is not None:
@@ -119,7 +119,7 @@ class Examiner:
         raise NotLooked(f"what is committed of {repository} is not all on this disk yet")
 
     async def _refs(self, repository: RepoId) -> tuple[Register, Sequence[Finding]]:
-        """The applied value and the refs that differ from it, at one moment. A replica that is not in memory has no changes
+        """The placed value and the refs that differ from it, at one moment. A replica that is not in memory has no changes
         applied to it, so it is not loaded: a pass over all repositories would evict those that clients use."""
         if self._registry.peek(repository) is None:
             loaded = await self._context.journal.load(repository, self._context.config.voters)
@@ -127,13 +127,14 @@ class Examiner:
                 found = await self._context.store.verify_refs(loaded.register)
                 if self._registry.peek(repository) is None:
                     return loaded.register, found
+        await (await self._registry.get(repository)).place()
         async with self.still(repository) as register:
             return register, await self._context.store.verify_refs(register)
 
     async def _register(self, repository: RepoId) -> Register:
         replica = self._registry.peek(repository)
         if replica is not None:
-            return replica.applied_register
+            return replica.placed_register
         return (await self._context.journal.load(repository, self._context.config.voters)).register
 
     async def _broken(

@@ -64,12 +64,16 @@ class Follower:
                 page = await self._peers.ask(peer, Summaries(seen.sequence), timeout_s=ASK_TIMEOUT_S)
                 if page.journal != seen.life[0] or page.sequence <= seen.sequence:
                     return
-                await asyncio.gather(*(self._catch_up(peer, seen, summary) for summary in page.summaries))
+                await asyncio.gather(*(self._catch_up(peer, seen, each) for each in page.summaries if not self._has(each)))
                 seen.sequence = page.sequence
         except NodeError as error:
             log.debug("asked again at the next heartbeat, from the same place", peer=peer, error=str(error))
         finally:
             seen.following = False
+
+    def _has(self, summary: Summary) -> bool:
+        replica = self._registry.peek(summary.repository)
+        return replica is not None and replica.applied >= summary.position.version
 
     async def _catch_up(self, peer: NodeId, seen: _Seen, summary: Summary) -> None:
         """Returns when the repository has caught up, or after a timeout while catch-up continues: after a long absence,

@@ -40,11 +40,10 @@ HEAL_S = 5.0
 DOUBT_S = 1.0
 """How long a client that repeats a request, or asks for an absent object, waits for the check that this causes."""
 
-QUICK_FILES = 50
+LATELY_S = 1.0
 FILES_PER_S = 2000.0
-"""For a push, a repository with more than ``QUICK_FILES`` files is compared again only after (files / ``FILES_PER_S``) seconds:
-each comparison would cost more than the push, and ``index-pack`` checks what it reads. ``upload-pack`` does not, so every fetch
-waits for a comparison."""
+"""For a push, a repository is compared again only after ``LATELY_S``, or after (files / ``FILES_PER_S``) seconds: a comparison
+may cost more than the push, and ``index-pack`` checks what it reads. ``upload-pack`` does not, so every fetch waits for one."""
 
 GROWTH = 2
 DISK_PAUSE_S, DISK_PAUSE_S_MAX = 10.0, 600.0
@@ -121,7 +120,7 @@ class Healing:
         self._disk = Pauses(context.clock, DISK_PAUSE_S, DISK_PAUSE_S_MAX)
         self._client = Pauses(context.clock, CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX)
         self._fresh_to = Latest[RepoId, float](REPOSITORIES_MAX)
-        """For repositories with many files: until when the last comparison is valid."""
+        """Until when the last comparison will do for a push."""
 
     async def run(self) -> None:
         """Follows up the signs of damage that other parts leave. Runs until cancelled."""
@@ -138,13 +137,15 @@ class Healing:
 
     async def whole(self, register: Register, *, lately: bool = False) -> None:
         """Called before git reads the repository. Normally returns at once, otherwise when the repository is repaired.
-        ``lately``: a recent comparison will do (``QUICK_FILES``).
+        ``lately``: a recent comparison will do (``LATELY_S``).
 
         Raises:
             ReadUnavailable: the repair takes longer than ``HEAL_S``, or is not possible now.
         """
-        async with _patience(register.repository):
-            await self._whole(register, self._fresh_to.get(register.repository, 0.0) if lately else 0.0)
+        fresh_to = self._fresh_to.get(register.repository, 0.0) if lately else 0.0
+        if self._context.clock.now() >= fresh_to or self._scrub.repairing(register.repository):
+            async with _patience(register.repository):
+                await self._whole(register, fresh_to)
 
     async def failed(self, register: Register, said: str, repairs: int | None = None) -> bool:
         """Called when a git process, or a read by this node, failed or found an object absent. ``said`` is the error text,
@@ -210,8 +211,7 @@ class Healing:
             before = self.repair_number(repository)
             suspicion = await self._compared(register)
             if not suspicion:
-                if suspicion.looked > QUICK_FILES:
-                    self._fresh_to[repository] = self._context.clock.now() + suspicion.looked / FILES_PER_S
+                self._fresh_to[repository] = self._context.clock.now() + max(LATELY_S, suspicion.looked / FILES_PER_S)
                 return
             if self.repair_number(repository) != before:
                 continue  # these files may be the ones that were repaired meanwhile

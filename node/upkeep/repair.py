@@ -94,6 +94,9 @@ class Repair:
                 for running in under_way:
                     await running.ended.wait()
 
+    def running(self, repository: RepoId) -> bool:
+        return repository in self._under_way
+
     async def ended(self, repository: RepoId) -> bool:
         """Waits for the running repair of this repository. Returns whether there was one."""
         running = self._under_way.get(repository)

@@ -88,7 +88,7 @@ class FileRepair:
 
     async def _download_packs(self, repository: RepoId, packs: Sequence[PackRef], actions: list[str]) -> None:
         """Downloads a few packs at a time. The first that no peer has ends it."""
-        register = (await self._registry.get(repository)).applied_register
+        register = (await self._registry.get(repository)).placed_register
         small = {pack.sha256: pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= INLINE_PACK_BYTES_MAX}
         if len(small) > DOWNLOADS_MAX:
             missing = dict(small)

@@ -115,6 +115,9 @@ class Scrub:
         self._note(repository, report)
         return report
 
+    def repairing(self, repository: RepoId) -> bool:
+        return self._repair.running(repository)
+
     async def repaired(self, repository: RepoId) -> bool:
         """Waits for the running repair of this repository. Returns whether there was one."""
         return await self._repair.ended(repository)

@@ -488,6 +488,13 @@ class Cluster:
     # ------------------------------------------------------------ the disk
 
     def bare(self, node: int, name: str) -> Path:
+        """The folder follows a push within a second (F2). A running node is made to write it now: it tells its size."""
+        with suppress(NodeSilent):
+            request(self.url(node), "GET", f"/repos/{name}", headers=LOCAL, timeout_s=2)
+        return self.folder_of(node, name)
+
+    def folder_of(self, node: int, name: str) -> Path:
+        """The same folder, and nothing is asked of the node."""
         return self.home / f"node-{node}" / "data" / f"{name}.git"
 
     def disk_refs(self, node: int, name: str) -> dict[str, str]:

@@ -16,6 +16,7 @@ import pytest_asyncio
 from broker.asyncapi import REPLY_WORDS, REQUEST_WORDS, document
 from broker.kinds import BY_MESSAGE, TRANSPORT_REPLIES, TRANSPORT_REQUESTS
 from broker.topology import DEAD_QUEUE, INSPECT_QUEUE
+from node.protocol.messages import Commit
 from tests.cluster.brokers import ONE, TWO, Broker
 from tests.cluster.harness import Cluster, Work
 from tests.cluster.test_inspect import Management
@@ -56,12 +57,13 @@ async def cluster(request: pytest.FixtureRequest, broker: Broker) -> AsyncIterat
 
 async def test_a_message_of_every_kind_through_a_real_broker_is_as_described(cluster: AmqpCluster) -> None:
     answers = cycle(SAMPLES[kind] for kind in TRANSPORT_REPLIES)
-    one, _ = await cluster.start(ONE), await cluster.start(TWO, lambda sender, message: next(answers))
+    one = await cluster.start(ONE)
+    await cluster.start(TWO, lambda sender, message: None if isinstance(message, Commit) else next(answers))
     requests: list[Any] = [SAMPLES[kind] for kind in TRANSPORT_REQUESTS]
     for message in requests:
-        await one.ask(TWO, message)
-    await asyncio.gather(*one.post(TWO, *requests))
-    messages = 2 * len(requests) + 2
+        await asyncio.wait(one.post(TWO, message), timeout=0.5 if isinstance(message, Commit) else 5)
+    await asyncio.wait(one.post(TWO, *requests), timeout=5, return_when=asyncio.FIRST_COMPLETED)
+    messages = len(REQUEST_WORDS + REPLY_WORDS)
     for _ in range(2):
         looked = await seen(cluster.broker, INSPECT_QUEUE, lambda looked: len(looked) >= messages)
         assert checked(looked) == dict.fromkeys(REQUEST_WORDS + REPLY_WORDS, 1)
@@ -98,4 +100,4 @@ def test_what_a_living_cluster_says_is_as_described(own_rabbitmq: Cluster, work:
     about = [each for each in messages if each["properties"]["headers"].get("repository") == name]
     found = checked(messages)
     print(f"\n{len(messages)} messages, {len(about)} of them of this test: {dict(found)}")  # noqa: T201
-    assert {"claim", "promise", "prepare", "vote", "commit", "acknowledged", "abort"} <= set(checked(about))
+    assert {"claim", "promise", "prepare", "vote", "commit", "abort"} <= set(checked(about))

@@ -426,8 +426,8 @@ def test_a_push_that_was_not_synced_is_replayed_from_the_journal(direct: Cluster
     time.sleep(1.6)  # synced by now (replica.SYNC_DELAY_S)
     second = work.commit()
     work.git("push", direct.url(1, name), "HEAD:main", "HEAD:refs/heads/new")
-    direct.kill(1)
     bare = direct.bare(1, name)
+    direct.kill(1)
     assert direct.disk_refs(1, name) == {"refs/heads/main": second, "refs/heads/new": second}
     packs = sorted((bare / "objects" / "pack").iterdir(), key=lambda path: path.stat().st_mtime)
     newest = packs[-1].stem

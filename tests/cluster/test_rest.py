@@ -274,7 +274,7 @@ def test_a_transaction_is_told_by_every_node(rabbitmq: Cluster, work: Work) -> N
             assert (body["transaction_id"], body["repo_id"], body["kind"]) == (txn, name, kind)
             assert (body["outcome"], body["node_id"], body["version"], body["quorum"]) == ("committed", taker, version, 2)
             assert len([vote for vote in body["votes"] if vote["vote"] == "yes"]) >= 2
-            assert {"prepare", "decide", "apply"} <= body["phases_ms"].keys()
+            assert {"prepare", "decide"} <= body["phases_ms"].keys()
     problem(get(rabbitmq, 2, "/transactions/20200101-00000000000000000000"), 404, "transaction-absent")
 
 

@@ -227,20 +227,10 @@ class Cuts:
         node = Subject(self.data, (A,), lambda kind, **facts: None, None, [], f"life {self.life}")
         await node.start()
         await node.settle()
-        problems = await checks.leftovers(node) + await checks.visible(node, [])
+        problems = await checks.leftovers(node) + await checks.visible(node, []) + await node.settle_doubts()
         found: dict[str, Any] = {}
         for name in REPOSITORIES:
-            # A doubt of the last life is settled by the first change of this one: a branch that nobody looks at.
-            replica = await node.replica(name.key)
-            if replica.in_doubt:
-                replica.settle(replica.register.position.version)
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(10):
-                        while replica.in_doubt:  # noqa: ASYNC110
-                            await asyncio.sleep(0.01)
-                if replica.in_doubt:
-                    problems.append(f"{name} stays in doubt")
-            register = replica.register
+            register = (await node.replica(name.key)).register
             entries = []
             while page := await node.journal.history(name.key, len(entries), 256):
                 entries += page

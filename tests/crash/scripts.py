@@ -10,7 +10,7 @@ from pathlib import Path
 
 from node.protocol.change import Change
 from node.protocol.ids import Ballot, NodeId, RefName
-from node.protocol.messages import Abort, Acknowledged, Claim, Commit, Prepare, Promise, Vote, VoteKind
+from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Vote, VoteKind
 from node.protocol.names import RepositoryName
 from tests.crash.subject import Subject
 from tests.crash.values import NAME, A, B, C, Chain, Packed, packed
@@ -131,12 +131,12 @@ async def _prepared(script: Script, node: Subject, change: Change, round_: int) 
 
 async def _committed(script: Script, node: Subject, change: Change) -> bool:
     history = script.history
-    reply = await node.request(Commit(NAME.key, history.voters.digest, change.position, history.certificate(change)))
-    if isinstance(reply, Acknowledged) and reply.committed.version >= change.position.version:
+    node.commit(Commit(NAME.key, history.voters.digest, change.position, history.certificate(change)))
+    replica = await node.replica()
+    if await replica.wait_applied(change.position.version, PATIENCE_S) and await replica.place(patient=True):
         node.tell("committed", version=change.position.version, digest=change.position.digest)
-        replica = await node.replica()
-        return await replica.wait_applied(change.position.version, PATIENCE_S)
-    node.tell("no", reason=f"{type(reply).__name__}: {getattr(reply, 'reason', '')}")
+        return True
+    node.tell("no", reason="the commit is not placed")
     return False
 
 

@@ -128,7 +128,7 @@ class Place:
         node = self.subject(lambda kind, **facts: again.append({"kind": kind, **facts}), "check")
         await node.start()
         await node.settle()
-        problems = await checks.leftovers(node)
+        problems = await checks.leftovers(node) + await checks.visible(node, told) + await node.settle_doubts()
         problems += await checks.promises(node, told) + await checks.visible(node, told)
         if not await self.script.operation(self.script, node):
             problems.append(f"cannot be done again: {again[-1:]}")
@@ -141,9 +141,10 @@ class Place:
     async def _check_promises(self, tell: Any, told: list[dict[str, Any]]) -> None:
         node = self.subject(lambda kind, **facts: None, "check")
         await node.start()
-        problems = [] if node.journal.lives.member_record.state is MemberState.REJOINING else await checks.promises(node, told)
-        if node.journal.lives.member_record.state is MemberState.REJOINING and any(one["kind"] in PROMISES for one in told):
-            problems.append("promised, and its journal is lost")
+        if node.journal.lives.member_record.state is not MemberState.REJOINING:
+            problems = await node.settle_doubts() + await checks.promises(node, told)
+        else:
+            problems = ["promised, and its journal is lost"] if any(one["kind"] in PROMISES for one in told) else []
         await node.stop()
         tell("checked", problems=problems)
 

@@ -17,6 +17,7 @@ from node.ports.service import Command
 from node.protocol.ids import ZERO_OID, NodeId, RefName, RepoId
 from node.protocol.lives import MemberState
 from node.protocol.messages import (
+    Commit,
     DirectReply,
     DirectRequest,
     Download,
@@ -125,11 +126,29 @@ class Subject:
         """Until everything that is applied is on stable storage, and noted so; not for ever, if the disk will not have it."""
         try:
             async with asyncio.timeout(3):
+                if not self.journal.failed:
+                    await self.journal.flush()
                 while not self.journal.failed and await self.journal.unsynced():  # noqa: ASYNC110 - nothing tells of it
                     await asyncio.sleep(0.005)
                 await self.journal.flush()
         except (NodeError, TimeoutError) as error:
             self.tell("unsettled", reason=str(error) or "still unsynced")
+
+    async def settle_doubts(self) -> list[str]:
+        """A node that is its own majority finishes what it had accepted, as for a reader: an acknowledged push may be one (J1).
+        Returns what stays in doubt."""
+        stay = []
+        for repository in await self.journal.in_doubt() if len(self._nodes) == 1 else ():
+            replica = await self.replica(repository)
+            replica.settle(replica.register.position.version)
+            try:
+                async with asyncio.timeout(10):
+                    while replica.in_doubt:  # noqa: ASYNC110 - nothing tells of it
+                        await asyncio.sleep(0.005)
+            except TimeoutError:
+                stay.append(f"{repository} stays in doubt")
+        await self.settle()
+        return stay
 
     async def replica(self, repository: RepoId = NAME.key) -> ReplicaHost:
         return await registry(self.runtime).get(repository)
@@ -162,6 +181,9 @@ class Subject:
 
     async def request(self, message: TransportRequest) -> TransportReply:
         return await reply_to(self.runtime, B, message)
+
+    def commit(self, commit: Commit) -> None:
+        self.runtime.serving.on_request(B, "by-hand", commit)
 
     def tell_state(self) -> None:
         state = self.runtime.service.state()

@@ -152,6 +152,7 @@ async def test_a_full_disk_refuses_writes_serves_reads_and_goes_on_when_there_is
     try:
         assert await node.create()
         assert await node.push(MAIN, packs[0])
+        await node.settle()
         filler = Filler(disk)
         filler.fill()
         refused = 0

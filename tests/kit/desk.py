@@ -8,12 +8,11 @@ from node.protocol.change import Change
 from node.protocol.coordinator import Coordinator
 from node.protocol.coordinator_states import State
 from node.protocol.effects import Decide, Effect, Reply, Send, Wake, Write
-from node.protocol.events import Committed, Event, Received, Requested, Tick, Written
+from node.protocol.events import Committed, Decided, Event, Received, Requested, Tick, Written
 from node.protocol.ids import NodeId, Position, RefName
 from node.protocol.incarnations import Incarnations
 from node.protocol.messages import (
     Abort,
-    Acknowledged,
     Claim,
     Commit,
     Prepare,
@@ -48,11 +47,10 @@ class Desk:
         for effect in self.machine.handle(event, self.now):
             if isinstance(effect, Write):
                 self.waiting.append(effect.op)
-            elif isinstance(effect, Decide):
-                self.waiting.append(CommitOp(REPOSITORY, effect.change))
-                out.append(effect)
             else:
                 out.append(effect)
+        for decided in [effect for effect in out if isinstance(effect, Decide | Decided)]:
+            out += self.learn(decided.change)
         return out if self.slow else out + self.write()
 
     def write(self) -> list[Effect]:
@@ -66,14 +64,14 @@ class Desk:
         return out
 
     def learn(self, change: Change) -> list[Effect]:
-        """Catch-up brought ``change``."""
+        """``change`` is decided, or catch-up brought it."""
         self.record, _ = CommitOp(REPOSITORY, change).on(self.record)
         return self._grow(change)
 
     def _grow(self, change: Change) -> list[Effect]:
         self.register = self.register.applied(change)
         certificate: Certificate = founding_certificate(change, VOTERS)
-        return self.feed(Committed(change, self.register, self.record, certificate))
+        return self.feed(Committed(change, self.register, certificate))
 
     def foreign(self, op: Op) -> list[Effect]:
         """The own voter's write, of which the coordinator hears, too."""
@@ -160,4 +158,4 @@ def wishes(effects: list[Effect]) -> list[float]:
     return [effect.at for effect in effects if isinstance(effect, Wake)]
 
 
-__all__ = ["AcceptOp", "Acknowledged", "Desk"]
+__all__ = ["AcceptOp", "Desk"]

@@ -12,7 +12,7 @@ from node.config import Config
 from node.ports.service import AccessControl, Command, Consistency, Waiting, Wanted
 from node.protocol.ids import ZERO_OID, Oid, Position, RefName
 from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
+from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
 from tests.kit.insides import transactions
 from tests.kit.runtime import A, Cluster, stream
@@ -54,6 +54,7 @@ class GitNode:
         """A new repository; returns where git finds it."""
         operator = Credential(operator=A)
         await self.cluster[A].service.create(RepositoryName.parse(name), by=operator, head=RefName(head), key=None)
+        await self.place(name)
         return self.bare(name)
 
     async def position(self, name: str) -> Position:
@@ -67,6 +68,21 @@ class GitNode:
         pack = git("pack-objects", "--quiet", "--all", "--revs", "--stdout", cwd=client)
         outcome = await self.cluster[A].service.push(RepositoryName.parse(name), commands, stream(pack), by=Credential())
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
+        await self.place(name)
+
+    async def place(self, name: str) -> None:
+        """Tests look at the files as soon as a push is answered."""
+        await (await self.cluster[A].replica(RepositoryName.parse(name))).place()
+
+    async def push(self, name: RepositoryName, *args: Any, **kwargs: Any) -> Outcome:
+        outcome: Outcome = await self.__getattr__("push")(name, *args, **kwargs)
+        await self.place(str(name))
+        return outcome
+
+    async def set_head(self, name: RepositoryName, *args: Any, **kwargs: Any) -> Outcome:
+        outcome: Outcome = await self.__getattr__("set_head")(name, *args, **kwargs)
+        await self.place(str(name))
+        return outcome
 
     def bare(self, name: str) -> Path:
         path: Path = self.cluster[A].store.path(name)

@@ -191,7 +191,7 @@ class Damages:
         self._kinds = self._kinds or self.chance.sample(self._all_kinds, len(self._all_kinds))
         kind, name = self._kinds.pop(), self.chance.choice(self.names)
         if "multi-pack-index" in kind:
-            git("multi-pack-index", "write", cwd=self.cluster.bare(VICTIM, name), ok=False)
+            git("multi-pack-index", "write", cwd=self.cluster.folder_of(VICTIM, name), ok=False)
             time.sleep(0.5)  # noticed, looked at, and found right
         before = len(self.reports())
         path = self._damage(kind, name)
@@ -230,7 +230,7 @@ class Damages:
         return self._reports
 
     def _damage(self, kind: str, name: str) -> Path:
-        bare = self.cluster.bare(VICTIM, name)
+        bare = self.cluster.folder_of(VICTIM, name)
         if kind.startswith("folder"):
             path = bare / FOLDERS[kind.split()[2]]
             if kind.endswith("unreadable"):
@@ -286,7 +286,7 @@ class Damages:
             )
         for name in self.names:
             self.cluster.agree(name, timeout_s=30)
-            said = git("fsck", "--strict", "--full", "--no-dangling", cwd=self.cluster.bare(VICTIM, name), ok=False)
+            said = git("fsck", "--strict", "--full", "--no-dangling", cwd=self.cluster.folder_of(VICTIM, name), ok=False)
             if said.code:
                 wrong.append(f"{name}: {said.err[-300:]}")
         return wrong

@@ -101,7 +101,7 @@ class Flips:
             cluster.agree(name)
         time.sleep(1.5)  # until everything is synced: then the journal holds no packs any more
         for node in NODES:
-            folder_ = cluster.bare(node, self.names[0])
+            folder_ = cluster.folder_of(node, self.names[0])
             git("multi-pack-index", "write", cwd=folder_)
 
     def start(self, node: int) -> bool:
@@ -136,7 +136,7 @@ class Flips:
             "loose ref": "refs/**/*",
             "multi-pack-index": "objects/pack/multi-pack-index",
         }
-        bares = [self.cluster.bare(node, name) for name in self.names]
+        bares = [self.cluster.folder_of(node, name) for name in self.names]
         files = sorted(path for bare in bares for path in bare.glob(patterns.get(kind, kind)) if path.is_file())
         return (kind, self.chance.choice(files)) if files else None
 
@@ -278,7 +278,7 @@ class Flips:
         """What stock git reads of every repository: refs, HEAD, and whether all of it is sound."""
         seen: dict[str, Any] = {}
         for name in self.names:
-            bare = self.cluster.bare(node, name)
+            bare = self.cluster.folder_of(node, name)
             refs = git("for-each-ref", "--format=%(refname) %(objectname) %(*objectname)", cwd=bare, ok=False)
             fsck = git("fsck", "--strict", "--full", "--no-dangling", cwd=bare, ok=False)
             head = git("symbolic-ref", "HEAD", cwd=bare, ok=False)

@@ -33,8 +33,20 @@ from node.protocol.effects import (
     StageObjects,
     Wake,
     Write,
+    WriteLater,
 )
-from node.protocol.events import Event, ObjectsStaged, Received, Requested, SettleNow, Submitted, Suspected, Tick, Written
+from node.protocol.events import (
+    Decided,
+    Event,
+    ObjectsStaged,
+    Received,
+    Requested,
+    SettleNow,
+    Submitted,
+    Suspected,
+    Tick,
+    Written,
+)
 from node.protocol.ids import NodeId, Position, RefName, TxnId
 from node.protocol.messages import (
     Abort,
@@ -43,7 +55,6 @@ from node.protocol.messages import (
     HistoryEntry,
     Prepare,
     Promise,
-    Refused,
     Status,
     TransportReply,
     TransportRequest,
@@ -89,7 +100,7 @@ class Node:
         self.rate, self.skew_s, self.wall_skew_s = 1.0, 0.0, 0.0
         self.paused_until = 0.0
         self.moved_at: list[float] = []
-        """When each version became durable here."""
+        """When each version began to count here."""
 
     # ------------------------------------------------------------ life
 
@@ -127,6 +138,9 @@ class Node:
         self._boxes: dict[NodeId, list[Message]] = {}
         self._ticks: Counter[int] = Counter()
         self._written_at = self._synced_at = world.now
+        self.queued: list[WriteLater] = []
+        """J1: commits that count, and are not in the log yet."""
+        self._decided: Decided | None = None
         self._settling = False
         self._prepare: tuple[Prepare, Prepare] | None = None
         self.deleted_at_version = 0
@@ -200,10 +214,10 @@ class Node:
         if isinstance(message, Commit) and (flaw := self.world.flaw(message.certificate, self.register.voters)):
             if not self.world.forgers:
                 raise Broken(f"a commit of {sender} carries a worthless certificate: {flaw}")
-            self._transmit(sender, Refused(REPOSITORY, message.certificate.ballot, self.voter.record.promised, flaw))
             return
         self.requests += 1
-        self._senders[self.requests] = sender
+        if not isinstance(message, Commit):
+            self._senders[self.requests] = sender
         self.feed(Requested(self.requests, sender, message))
 
     def status(self) -> Status:
@@ -242,9 +256,16 @@ class Node:
             if self.life != life:
                 return
             PERFORM[type(effect)](self, effect, event)
+        if (decided := self._decided) is not None:
+            self._decided = None
+            self.feed(decided)
 
     def _perform_write(self, effect: Write, *_: object) -> None:
         self.write(effect.op, effect.certificate)
+
+    def _perform_write_later(self, effect: WriteLater, *_: object) -> None:
+        self.queued.append(effect)
+        self.after(self.world.conditions.linger(), self._flush, effect)
 
     def _perform_send(self, effect: Send, *_: object) -> None:
         message = effect.message
@@ -336,32 +357,38 @@ class Node:
 
     # ------------------------------------------------------------ the journal
 
-    def write(self, op: Op, certificate: Certificate | None, then: Then = None) -> None:
-        """Writes reach the log, are fsynced, and return their results one after another."""
+    def _flush(self, commit: WriteLater) -> None:
+        """No write has taken this commit along. If the disk is full, it is tried again (J2)."""
+        if commit in self.queued and not self.disk.failed:
+            self.write(None, None)
+            self.after(1.0, self._flush, commit)
+
+    def write(self, op: Op | None, certificate: Certificate | None, then: Then = None) -> None:
+        """Writes reach the log, are fsynced, and return their results one after another. Each takes along the commits that
+        were queued before it (J1). ``None``: only those."""
         written_s, synced_s = self.world.conditions.journal_delays(self.name)
         now = self.world.now
         self._written_at = max(self._written_at, now + written_s)
         self._synced_at = max(self._synced_at, self._written_at + synced_s)
-        self.after(self._written_at - now, self._write_now, op, certificate, self._synced_at, then)
+        self.after(self._written_at - now, self._write_now, tuple(self.queued), op, certificate, self._synced_at, then)
 
-    def _write_now(self, op: Op, certificate: Certificate | None, synced_at: float, then: Then) -> None:
+    def _write_now(
+        self, commits: tuple[WriteLater, ...], op: Op | None, certificate: Certificate | None, synced_at: float, then: Then
+    ) -> None:
         disk, world = self.disk, self.world
         fault = world.conditions.disk_fault(self.name)
         pending: Pending | None = None
-        if disk.failed or fault is Fault.REFUSED:
-            verdict, record = WriteVerdict.REFUSED, self.voter.record
-        else:
-            before, register = disk.latest
-            record, verdict = op.on(before)
-            if verdict is WriteVerdict.DONE:
-                pending = self._pending(op, record, register, certificate)
-                disk.tail.append(pending)
-                world.laws.written(self.name, before, record)
-            if world.say is not None:
-                world.tell(self.name, f"wrote {describe_op(op)}: {verdict.value}")
+        verdict, record = WriteVerdict.REFUSED, self.voter.record
+        if not disk.failed and fault is not Fault.REFUSED:
+            logged = len(disk.tail)
+            for commit in commits:
+                self._log_commit(commit)
+            if op is not None:
+                verdict, record = self._log(op, certificate)
             if fault is Fault.FAILED:
-                disk.failed, pending = True, None
-                verdict, record = WriteVerdict.REFUSED, self.voter.record
+                disk.failed, verdict, record = True, WriteVerdict.REFUSED, self.voter.record
+            elif len(disk.tail) > logged:
+                pending = disk.tail[-1]
         # When a pause ends, the results of earlier writes come first.
         if synced_at <= world.now != self.paused_until:
             self._synced(op, certificate, verdict, record, pending, then)
@@ -371,6 +398,26 @@ class Node:
             if world.conditions.crashes(world, self.name, pending) and self.life == life:
                 self.crash()
         self.after(max(0.0, synced_at - world.now), self._synced, op, certificate, verdict, record, pending, then)
+
+    def _log_commit(self, commit: WriteLater) -> None:
+        if commit in self.queued:  # else an earlier write has taken it along
+            self.queued.remove(commit)
+            verdict, _ = self._log(commit.op, commit.certificate)
+            if verdict not in (WriteVerdict.DONE, WriteVerdict.REPEATED):
+                raise Broken(f"{self.name} counts {names(commit.op.change)} as committed, and its journal says {verdict.value}")
+
+    def _log(self, op: Op, certificate: Certificate | None) -> tuple[WriteVerdict, AcceptorRecord]:
+        disk, world = self.disk, self.world
+        before, register = disk.latest
+        record, verdict = op.on(before)
+        if verdict is WriteVerdict.DONE:
+            disk.tail.append(self._pending(op, record, register, certificate))
+            world.laws.written(self.name, before, record)
+        if isinstance(op, AcceptOp) and op.base.version > before.committed.version:
+            raise Broken(f"{self.name} accepts on {op.base}, and the commit of that is not in its journal")
+        if world.say is not None:
+            world.tell(self.name, f"wrote {describe_op(op)}: {verdict.value}")
+        return verdict, record
 
     def _pending(self, op: Op, record: AcceptorRecord, register: Register, certificate: Certificate | None) -> Pending:
         if isinstance(op, AcceptOp) and op.change is not None:
@@ -390,7 +437,7 @@ class Node:
 
     def _synced(
         self,
-        op: Op,
+        op: Op | None,
         certificate: Certificate | None,
         verdict: WriteVerdict,
         record: AcceptorRecord,
@@ -399,12 +446,12 @@ class Node:
     ) -> None:
         if pending is not None:
             self._durable(self.disk.fsync(pending))
-        self._hear(op, certificate, verdict, record, then)
+        if op is not None:
+            self._hear(op, certificate, verdict, record, then)
 
     def _durable(self, settled: list[Pending]) -> None:
         for done in settled:
             if done.entry is not None:
-                self.moved_at.append(self.world.now)
                 self.world.laws.committed(done.entry.change)
 
     def _hear(self, op: Op, certificate: Certificate | None, verdict: WriteVerdict, record: AcceptorRecord, then: Then) -> None:
@@ -419,6 +466,8 @@ class Node:
             then()
 
     def _perform_apply(self, effect: Apply, *_: object) -> None:
+        self.world.laws.committed(effect.change)
+        self.moved_at.append(self.world.now)
         delay_s = self.world.conditions.apply_delay()
         if delay_s > 0:
             self.after(delay_s, self._apply, effect.register)
@@ -426,10 +475,10 @@ class Node:
             self._apply(effect.register)
 
     def _apply(self, register: Register) -> None:
-        """V6: the refs on the disk follow the journal. The fsync of the version before has ended by now."""
+        """V6: reads get this value. The refs on the disk follow the journal, and their last fsync has ended by now."""
         if register.position.version <= self.applied.position.version:
             return
-        self.disk.marked, self.disk.applied = self.disk.applied, register.position.version
+        self.disk.marked, self.disk.applied = self.disk.applied, min(register.position.version, len(self.disk.history))
         self.applied = register
         self.reader.applied()
 
@@ -444,7 +493,7 @@ class Node:
         self.world.laws.decided(effect.change, effect.quorum)
         if self.world.say is not None:
             self.world.tell(self.name, f"decided {names(effect.change)} at {effect.ballot}")
-        self.write(CommitOp(REPOSITORY, effect.change), certificate)
+        self._decided = Decided(effect.change, certificate)
 
     def _signed(self, kind: StatementKind, effect: Decide) -> SignedVote:
         digest, position = self.register.voters.digest, effect.change.position
@@ -455,6 +504,8 @@ class Node:
     def _check_history(self, certificate: Certificate) -> None:
         history, version = self.disk.history, certificate.position.version
         if version > len(history):
+            if not self.disk.failed:
+                self.after(0.3, self._check_history, certificate)  # J3: when its commit is written
             return
         entry = history[version - 1]
         if entry.change.position != certificate.position:
@@ -571,6 +622,7 @@ class Node:
 
 PERFORM: dict[type[Effect], Callable[..., None]] = {
     Write: Node._perform_write,
+    WriteLater: Node._perform_write_later,
     Decide: Node._decide,
     Send: Node._perform_send,
     Reply: Node._perform_reply,

@@ -61,6 +61,10 @@ class Conditions:
         """The time until a write is in the log, and from then until it is fsynced and its machine is told."""
         return self.journal_s, 0.0
 
+    def linger(self) -> float:
+        """J1: how long a commit waits for another write to take it along."""
+        return 0.02
+
     def disk_fault(self, node: NodeId) -> Fault:
         return Fault.NONE
 

@@ -5,7 +5,6 @@ from node.protocol.change import Change
 from node.protocol.ids import TxnId
 from node.protocol.messages import (
     Abort,
-    Acknowledged,
     Claim,
     Commit,
     Prepare,
@@ -55,8 +54,6 @@ def describe(message: TransportRequest | TransportReply) -> str:
             what = "no change" if message.none else f"version {message.position.version}"
             reason = f" ({message.reason})" if message.reason else ""
             return f"vote {message.kind.value} for {what} at {message.ballot}{reason}"
-        case Acknowledged():
-            return f"acknowledged, at version {message.committed.version}"
 
 
 def describe_answer(submitted: TxnId, outcome: Outcome) -> str:

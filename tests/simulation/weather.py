@@ -292,6 +292,9 @@ class Weather(Conditions):
             return self._write_s * rng.random(), 0.5 * rng.random()
         return self._write_s * rng.random(), self._sync_s * rng.random()
 
+    def linger(self) -> float:
+        return 0.3 * self.rng.random()
+
     def apply_delay(self) -> float:
         return self._apply_s * self.rng.random()
 

@@ -58,6 +58,7 @@ _SKELETON = {
     "config": b"[core]\n\trepositoryformatversion = 0\n\tbare = true\n",
 }
 
+HOME_PARTS = ("refs", "objects", *_SKELETON)
 
 _SETTINGS = {
     # Each thread holds a file, what it is a delta of, and the delta: two would need twice the memory for two large files.
@@ -72,9 +73,10 @@ _SETTINGS = {
 
 @dataclass(frozen=True, slots=True)
 class Indexed:
-    """A pack that git has found good, in ``folder``."""
+    """A pack that is good."""
 
-    folder: str
+    folder: str | None
+    """Where git has put it. A plain pack is in memory only."""
     ref: PackRef
     inline: InlinePack | None
     """Its content, if it is small."""
@@ -87,8 +89,7 @@ class IndexPack:
 
     def __init__(self, git: Git, folder: str) -> None:
         self.folder = folder
-        self.called_off = False
-        """Another thread sets it to end ``index``."""
+        self._called_off = False
         self.timeout_s = git.limits.cpu_s_max * 2.0
         self._git = git
         self._spawned: Spawned | None = None
@@ -131,7 +132,7 @@ class IndexPack:
         pipes, output, give_up_at = select.poll(), b"", time.monotonic() + self.timeout_s
         pipes.register(stdin, select.POLLOUT)
         pipes.register(stdout, select.POLLIN)
-        while not self.called_off and time.monotonic() < give_up_at:
+        while not self._called_off and time.monotonic() < give_up_at:
             for pipe, _ in pipes.poll(LOOK_MS):
                 if pipe == stdout.fileno():
                     if not (piece := os.read(pipe, OUTPUT_BYTES_MAX)):
@@ -141,6 +142,10 @@ class IndexPack:
                     pipes.unregister(pipe)
                     stdin.close()
         raise self.too_slow()
+
+    def call_off(self) -> None:
+        """Ends ``index``, from another thread."""
+        self._called_off = True
 
     def too_slow(self) -> PackRefused:
         return PackRefused(f"index-pack took more than {self.timeout_s:.0f} s")

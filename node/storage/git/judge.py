@@ -18,7 +18,6 @@ from node.protocol.ids import TxnId
 from node.storage.git.index_pack import Indexed, IndexPack
 from node.storage.git.packfile import scan
 from node.storage.git.process import Git
-from node.storage.threads import outlast, refusal
 from node.tasks import Tasks
 
 PREPARE_AFTER_S = 0.02
@@ -65,15 +64,12 @@ class Judge:
 
     async def _by(self, process: IndexPack, pack: bytes, repository: Path) -> Indexed | None:
         threads, indexed = self._git.threads, None
-        job = asyncio.wrap_future(threads.submit(self._job, process, pack, repository))
+        job = threads.finish(self._job, process, pack, repository)
+        job.hurry = process.call_off
         try:
-            indexed = await asyncio.shield(job)
-        except OSError as error:
-            raise refusal(error) from error
+            indexed = await job
         finally:
             if indexed is None:
-                process.called_off = True
-                await outlast(job)
                 await threads.finish(process.discard)
         return indexed
 

@@ -1,8 +1,9 @@
 """Receiving one push: git judges the pack in an isolated folder; then it is promoted, or gone.
 
-A small pack comes whole (``judge.py``) and ends up in memory, to ride in messages and in the journal. A larger one is fed to
-git while it streams, with the loop's back-pressure, bounded in size and by free disk; ``promote`` makes it durable in the
-stage. Small and large packs take turns (``pushes_max``) apart from each other: large ones keep a pace while others wait.
+A small pack comes whole (``judge.py``) and ends up in memory, to ride in messages and in the journal; a plain one needs no git
+(``plain.py``). A larger one is fed to git while it streams, with the loop's back-pressure, bounded in size and by free disk;
+``promote`` makes it durable in the stage. Small and large packs take turns (``pushes_max``) apart from each other: large ones
+keep a pace while others wait.
 """
 
 import asyncio
@@ -13,7 +14,7 @@ from pathlib import Path
 from types import TracebackType
 
 from node.ports.errors import Busy, DiskFull, PackRefused
-from node.ports.objects import EMPTY_PACK
+from node.ports.objects import EMPTY_PACK, Ground
 from node.protocol.change import PackRef, RefUpdate
 from node.protocol.ids import Oid, RefName, TxnId
 from node.protocol.messages import InlinePack
@@ -21,6 +22,7 @@ from node.storage.git.ancestry import descends, leads_to
 from node.storage.git.hook import judge
 from node.storage.git.index_pack import OUTPUT_BYTES_MAX, Indexed, IndexPack, remove
 from node.storage.git.judge import Judge
+from node.storage.git.plain import PlainPacks
 from node.storage.git.process import Git, GitProcess
 from node.storage.git.ref_targets import ObjectLookup
 from node.storage.git.refs import storable
@@ -46,6 +48,7 @@ class IntakeTurns:
         self.judge = Judge(quarantine, git)
         self.stage = stage
         self.limits = limits = git.limits
+        self.plain = PlainPacks(limits.pack_bytes_max if limits.plain else 0)
         self.threads = git.threads
         self.spare_bytes = spare_bytes
         self._small = asyncio.Semaphore(limits.pushes_max)
@@ -78,39 +81,56 @@ class IntakeTurns:
 class Intake:
     """Receives one pack for the repository at ``repository``, which need not exist."""
 
-    def __init__(
-        self, shared: IntakeTurns, repository: Path, txn: TxnId, shallow: Sequence[Oid], *, urgent: bool = False
-    ) -> None:
-        self._urgent = urgent
-        self._shared = shared
-        self._repository = repository
+    def __init__(self, shared: IntakeTurns, repository: Path, txn: TxnId, shallow: Sequence[Oid], ground: Ground) -> None:
+        self.shared = shared
+        self.repository = repository
+        self.ground = ground
         self._txn = txn
         self._shallow = tuple(shallow)
 
-    async def receive(self, head: bytes, rest: AsyncIterator[bytes] | None) -> "ReceivedObjects":
+    async def receive(self, head: bytes, rest: AsyncIterator[bytes] | None, *, urgent: bool) -> "ReceivedObjects":
         """See ``ports.ObjectStore``."""
-        if not self._urgent and self._shared.spare_bytes() <= 0:
+        plain = self.shared.plain
+        if not urgent and self.shared.spare_bytes() <= 0:
             raise DiskFull("disk full")
         if rest is None and head == EMPTY_PACK:
-            return ReceivedObjects(self._shared, self._repository, None)
+            return ReceivedObjects(self, None)
+        if rest is None and (indexed := plain.accept(head, self.ground.recent)):
+            return ReceivedObjects(self, await self.again_by_git(indexed) if plain.check_due else indexed)
+        indexed = await self._by_git(head, rest)
+        if indexed.inline is not None:
+            plain.remember(indexed.inline)
+        return ReceivedObjects(self, indexed)
+
+    async def again_by_git(self, plain: Indexed) -> Indexed:
+        """G4: git has the last word on a plain pack, and puts it into a folder."""
+        assert plain.inline is not None
         try:
-            async with self._shared.turn(small=rest is None):
+            indexed = await self._by_git(plain.inline.pack, None)
+        except PackRefused as refused:
+            self.shared.plain.compare(plain, str(refused))
+            raise
+        self.shared.plain.compare(plain, indexed)
+        return indexed
+
+    async def _by_git(self, head: bytes, rest: AsyncIterator[bytes] | None) -> Indexed:
+        await self.ground.place()
+        try:
+            async with self.shared.turn(small=rest is None):
                 if rest is None:
-                    indexed = await self._shared.judge.judge(head, self._repository, self._txn)
-                else:
-                    indexed = await self._streamed(head, rest)
+                    return await self.shared.judge.judge(head, self.repository, self._txn)
+                return await self._streamed(head, rest)
         except PackRefused as refused:
             lacks = self._shallow and "did not receive expected object" in str(refused)
-            if lacks and not await self._shared.threads.run(self._has_all, self._shallow):
+            if lacks and not await self.shared.threads.run(self._has_all, self._shallow):
                 raise PackRefused("shallow update not allowed") from refused
             raise
-        return ReceivedObjects(self._shared, self._repository, indexed)
 
     async def _streamed(self, head: bytes, rest: AsyncIterator[bytes]) -> Indexed:
-        shared = self._shared
+        shared = self.shared
         index_pack = IndexPack(shared.git, f"{shared.quarantine}/{self._txn}")
         try:
-            async with await shared.git.start(index_pack.start, self._repository) as process:
+            async with await shared.git.start(index_pack.start, self.repository) as process:
                 await self._feed(process, head, rest)
                 output = await _output(process, index_pack)
                 process.release()
@@ -125,40 +145,53 @@ class Intake:
         going = await process.feed(head)
         async for chunk in rest:
             fed += len(chunk)
-            if fed > self._shared.limits.pack_bytes_max:
-                raise PackRefused(f"pack exceeds maximum allowed size ({self._shared.limits.pack_bytes_max} bytes)")
+            if fed > self.shared.limits.pack_bytes_max:
+                raise PackRefused(f"pack exceeds maximum allowed size ({self.shared.limits.pack_bytes_max} bytes)")
             spent_s = time.monotonic() - began_at
-            if self._shared.crowded and spent_s > PACE_GRACE_S and fed < spent_s * PACE_BYTES_PER_S:
+            if self.shared.crowded and spent_s > PACE_GRACE_S and fed < spent_s * PACE_BYTES_PER_S:
                 raise PackRefused("too slow while other pushes wait for their turn; try again later")
             if fed - looked > DISK_LOOK_BYTES:
                 looked = fed
-                if self._shared.spare_bytes() <= 0:
+                if self.shared.spare_bytes() <= 0:
                     raise DiskFull("disk full")
             if not going or not (going := await process.feed(chunk)):
                 break
         process.end_input()
 
     def _has_all(self, oids: Sequence[Oid]) -> bool:
-        with ObjectLookup([self._repository / "objects" / "pack"]) as here:
+        with ObjectLookup([self.repository / "objects" / "pack"]) as here:
             return all(here.kind(oid) is not None for oid in oids)
 
 
 class ReceivedObjects:
-    """Objects of one push that git has found good; see ``ports.Quarantine``."""
+    """Objects of one push that are good; see ``ports.Quarantine``."""
 
-    def __init__(self, shared: IntakeTurns, repository: Path, indexed: Indexed | None) -> None:
+    def __init__(self, intake: Intake, indexed: Indexed | None) -> None:
         """``indexed`` is ``None`` for a push without objects."""
-        self._shared = shared
-        self._repository = repository
+        self._intake = intake
+        self._shared = intake.shared
+        self._repository = intake.repository
+        self._staged = False
+        self._take(indexed)
+
+    def _take(self, indexed: Indexed | None) -> None:
+        self._plain = indexed if indexed and indexed.folder is None else None
         self._folder = indexed.folder if indexed else None
         self._parents = indexed.parents if indexed else {}
-        self._staged = False
         self.packs: tuple[PackRef, ...] = (indexed.ref,) if indexed else ()
         self.inline: tuple[InlinePack, ...] = (indexed.inline,) if indexed and indexed.inline else ()
+
+    async def _on_disk(self) -> None:
+        """F2: before anything reads the objects of the push or of the repository from files."""
+        if self._plain is not None:
+            self._take(await self._intake.again_by_git(self._plain))
+        else:
+            await self._intake.ground.place()
 
     async def examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
         if all(update.new in self._parents and update.peeled is None and storable(update.ref) for update in updates):
             return tuple(updates), {}  # any ref may point at a commit
+        await self._on_disk()
         return await self._shared.threads.run(self._examine, updates)
 
     def _examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
@@ -170,12 +203,14 @@ class ReceivedObjects:
     async def descends(self, old: Oid, new: Oid) -> bool | None:
         if leads_to(self._parents, old, new):
             return True
+        await self._on_disk()
         async with self._shared.turn(small=True):
             return await descends(self._shared.git, self._repository, self._folder, old, new)
 
     async def judge(
         self, program: Path, updates: Sequence[RefUpdate], environment: Mapping[str, str], say: Callable[[str], None]
     ) -> str:
+        await self._on_disk()
         return await judge(self._shared.git, program, self._repository, self._folder, updates, environment, say)
 
     async def promote(self) -> None:

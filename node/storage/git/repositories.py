@@ -90,6 +90,8 @@ class Repositories:
         self._loose: dict[str, int] = {}
         self._spelling: dict[RepoId, str] = {}
         self._packs: dict[str, int] = {}
+        self._early: dict[str, set[Digest]] = {}
+        """Packs that ``place_small`` has written, and ``apply`` need not write again."""
         self._imprints = Imprints()
         self.newest_pack: dict[str, str] = {}
         """By repository: the ``pack_base`` of the last pack that was applied."""
@@ -144,9 +146,13 @@ class Repositories:
             folder = self._ensure(after.name, after.head)
             touched = self._touched_of(after.name)
             packs = [pack for change in changes for pack in change.packs]
+            early = self._early.pop(after.name, set())
             for pack in packs:
-                _add_pack(folder, pack, sources, touched)
+                _add_pack(folder, pack, sources, touched, written=pack.sha256 in early)
+                early.discard(pack.sha256)
                 self.newest_pack[after.name] = pack_base(folder, pack)
+            if early:
+                self._early[after.name] = early
             self._packs[after.name] = self._packs.get(after.name, 0) + len(packs)
             requests = (request for change in changes for request in change.requests)
             changed = {update.ref: after.refs.get(update.ref) for request in requests for update in request.updates}
@@ -156,6 +162,19 @@ class Repositories:
                 files.replace(after.refs)
                 self._loose[after.name] = 0
             files.point_head(after.head)
+
+    def place_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+        """F2: writes packs before ``apply`` comes to their changes. Until then ``sync`` leaves them out."""
+        with self._writing(name):
+            folder = self.need(name)
+            for pack, inline in packs:
+                base = pack_base(folder, pack)
+                if holds(base, pack):
+                    continue  # an earlier change has brought it, and it may be synced: a new file would not be
+                _write_small(base, inline)
+                self._touched_of(name).written |= {f"{base}.pack", f"{base}.idx"}
+                self._early.setdefault(name, set()).add(pack.sha256)
+                self.newest_pack[name] = base
 
     def materialise(self, register: Register) -> None:
         """Makes refs and HEAD equal to ``register``, whatever exists now."""
@@ -279,6 +298,7 @@ class Repositories:
             self._to_trash(found)
         self._loose.pop(name, None)
         self._packs.pop(name, None)
+        self._early.pop(name, None)
         self.newest_pack.pop(name, None)
         self._spelling.pop(RepositoryName.parse(name).key, None)
         self._imprints.forget(name)
@@ -317,6 +337,7 @@ class Repositories:
             except OSError:
                 with self._lock(name):
                     self._touched_of(name).paths |= touched.paths
+                    self._early.pop(name, None)  # a repair may have had them synced, too
                 raise
 
     def packs_came(self, name: str, many: int) -> bool:
@@ -505,16 +526,22 @@ def _size(base: str | Path, suffix: str) -> int:
     return found.st_size if found.st_mode & stat.S_IRUSR else -1
 
 
-def _add_pack(folder: Path, pack: PackRef, sources: Sources, touched: Touched) -> None:
-    base, here = pack_base(folder, pack), False
+def _add_pack(folder: Path, pack: PackRef, sources: Sources, touched: Touched, *, written: bool = False) -> None:
+    """``written``: this process has written it a moment ago."""
+    base = pack_base(folder, pack)
     small = sources.small.get(pack.sha256)
-    if small is not None:
-        for suffix, content in ((".pack", small.pack), (".idx", small.index)):
-            write_anew(base + suffix, f"{folder}/objects/pack/tmp_{os.urandom(8).hex()}", content, 0o444)
-    elif not (here := holds(base, pack)):
+    here = (written or small is None) and holds(base, pack)
+    if not here and small is not None:
+        _write_small(base, small)
+    elif not here:
         _link_staged(base, pack, sources.stage)
     for suffix in (".pack", ".idx"):
         touched.file(base + suffix, written=not here)
+
+
+def _write_small(base: str, pack: InlinePack) -> None:
+    for suffix, content in ((".pack", pack.pack), (".idx", pack.index)):
+        write_anew(base + suffix, f"{base.rpartition('/')[0]}/tmp_{os.urandom(8).hex()}", content, 0o444)
 
 
 def _link_staged(base: str, pack: PackRef, stage: Path) -> None:

@@ -24,6 +24,8 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+import structlog
+
 from node.ports.errors import Busy, DiskFull, PackRefused
 from node.protocol.change import Change, PackRef
 from node.protocol.ids import Digest
@@ -34,8 +36,8 @@ from node.storage.git.repositories import holds
 from node.storage.threads import Threads, outlast
 
 MEMORY_BYTES_MAX = 64 * 1024**2
-HASHED_HERE_BYTES_MAX = 8 * 1024
-"""Hashing this much costs the loop less than handing it to a thread."""
+HASHED_HERE_BYTES_MAX = 64 * 1024
+"""G3. Hashing this much costs the loop about as much as handing it to a thread."""
 PENDING_S = 120.0
 """A small pack that is unclaimed for this long is in the journal, or was never needed. It may make room for others."""
 
@@ -48,6 +50,8 @@ WRITE_BYTES = 1024**2
 """Downloads are written in pieces of this size, each with one call to a thread."""
 
 Read = Callable[[bool, int], AsyncIterator[bytes]]
+
+log = structlog.get_logger()
 
 
 @dataclass(slots=True)
@@ -159,7 +163,7 @@ class DiskStage:
     def release(self, *changes: Change) -> None:
         """These changes are applied, or can never be."""
         at = time.monotonic() + CONDEMNED_S
-        for change, pack in ((each, pack) for each in changes for pack in each.packs):
+        for change, pack in [(each, pack) for each in changes for pack in each.packs]:
             if self._strike(change, pack.sha256):
                 self._condemned[pack.sha256] = min(at, self._condemned.get(pack.sha256, at))
                 self.small.release(pack.sha256)
@@ -192,10 +196,13 @@ class DiskStage:
     def _reap(self) -> None:
         self._reaper = None
         if due := self._due():
-            loop = asyncio.get_running_loop()
-            removing = self._threads.submit(self._unlink, due)
-            removing.add_done_callback(lambda _: loop.call_soon_threadsafe(self._dying.difference_update, due))
+            self._threads.finish(self._unlink, due).add_done_callback(partial(self._reaped, due))
         self._schedule()
+
+    def _reaped(self, due: list[Digest], removal: "asyncio.Future[None]") -> None:
+        self._dying.difference_update(due)
+        if error := removal.exception():  # the next start sweeps what is left
+            log.debug("staged packs not removed", error=str(error))
 
     def _unlink(self, sha256s: Iterable[str]) -> None:
         for sha256 in sha256s:
@@ -207,12 +214,24 @@ class DiskStage:
 
     async def add_small(self, packs: list[tuple[PackRef, InlinePack]]) -> None:
         """Raises ``PackRefused`` if a checksum is wrong, ``Busy`` if there is no room."""
-        if sum(len(inline.pack) + len(inline.index) for _, inline in packs) > HASHED_HERE_BYTES_MAX:
+        if not self.add_tiny(packs):
             await self._threads.run(_verify_all, packs)
-        else:
-            _verify_all(packs)
-        self.small.add(inline for _, inline in packs)
-        for pack, _ in packs:
+            self._add(packs)
+
+    def add_tiny(self, packs: list[tuple[PackRef, InlinePack]]) -> bool:
+        """``add_small`` at once. False if they are too large for that (G3)."""
+        size = 0
+        for _, inline in packs:
+            size += len(inline.pack) + len(inline.index)
+        if size > HASHED_HERE_BYTES_MAX:
+            return False
+        _verify_all(packs)
+        self._add(packs)
+        return True
+
+    def _add(self, packs: list[tuple[PackRef, InlinePack]]) -> None:
+        for pack, inline in packs:
+            self.small.add((inline,))
             self._condemned.pop(pack.sha256, None)
 
     # ------------------------------------------------------------ large packs

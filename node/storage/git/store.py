@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import IO
 
 from node.ports.errors import DiskFailed, DiskRefused, StorageError
-from node.ports.objects import Finding, Spend, Suspicion
+from node.ports.objects import NEW_GROUND, Finding, Ground, Spend, Suspicion
 from node.protocol.change import Change, ChangeKind, PackRef
 from node.protocol.ids import Oid, TxnId
 from node.protocol.messages import InlinePack
@@ -28,7 +28,7 @@ from node.protocol.names import RepositoryName
 from node.protocol.register import Register
 from node.storage.git import verify
 from node.storage.git.blobs import read_blobs
-from node.storage.git.index_pack import make_home
+from node.storage.git.index_pack import HOME_PARTS, make_home
 from node.storage.git.multi_pack_index import NEW_PACKS
 from node.storage.git.process import Git, GitLimits
 from node.storage.git.quarantine import Intake, IntakeTurns, ReceivedObjects
@@ -52,6 +52,8 @@ class DiskObjects:
         self._limits = limits
         self._data_dir.mkdir(parents=True, exist_ok=True)
         self._make_folders()
+        own = (QUARANTINE, STAGE, TRASH, *(f"{HOME}/{part}" for part in HOME_PARTS))
+        self._own = [f"{self._data_dir}/{name}" for name in own]
         self._closed = False
         self._free, self._free_at = shutil.disk_usage(self._data_dir).free, time.monotonic()
         self._threads = Threads(limits.pushes_max + limits.fetches_max + THREADS_SPARE)
@@ -74,8 +76,9 @@ class DiskObjects:
         shallow: Sequence[Oid] = (),
         *,
         urgent: bool = False,
+        ground: Ground = NEW_GROUND,
     ) -> ReceivedObjects:
-        return await Intake(self._shared, self.path(str(repository)), txn, shallow, urgent=urgent).receive(head, rest)
+        return await Intake(self._shared, self.path(str(repository)), txn, shallow, ground).receive(head, rest, urgent=urgent)
 
     async def missing(self, change: Change) -> tuple[PackRef, ...]:
         """Returns the packs that are absent. The others count as needed by ``change`` until it is applied or discarded."""
@@ -103,8 +106,19 @@ class DiskObjects:
         await self._stage.add_small(list(packs))
 
     def inline(self, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
-        held = (self._stage.small.get(pack.sha256) for pack in packs)
-        return tuple(inline for inline in held if inline is not None)
+        return tuple([inline for pack in packs if (inline := self._stage.small.get(pack.sha256)) is not None])
+
+    def at_hand(self, change: Change, along: Sequence[InlinePack] = ()) -> tuple[InlinePack, ...] | None:
+        packs = change.packs
+        if along:
+            if [inline.sha256 for inline in along] != [pack.sha256 for pack in packs]:
+                return None
+            if not self._stage.add_tiny(list(zip(packs, along, strict=True))):
+                return None
+        if len(held := self.inline(packs)) < len(packs):
+            return None
+        self._stage.hold(change, packs)
+        return held
 
     async def read_small(self, name: str, packs: Sequence[PackRef]) -> tuple[InlinePack, ...]:
         held = self.inline(packs)
@@ -132,6 +146,9 @@ class DiskObjects:
         self._stage.release(*changes)
         if changes[-1].kind is ChangeKind.DELETE:
             self._threads.submit(self._repositories.empty_trash)
+
+    async def place_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+        await self._threads.finish(self._repositories.place_small, name, packs)
 
     async def materialise(self, register: Register) -> None:
         await self._threads.finish(self._repositories.materialise, register)
@@ -240,7 +257,8 @@ class DiskObjects:
 
     def _look_at_room(self) -> None:
         self._free = shutil.disk_usage(self._data_dir).free
-        self._make_folders()
+        if not all(map(os.path.exists, self._own)):
+            self._make_folders()
 
     def _make_folders(self) -> None:
         """Creates the folders that only this program uses. Also called while the node runs: removing a large data directory

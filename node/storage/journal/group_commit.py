@@ -20,6 +20,9 @@ has few statements (no savepoints unless one fails), and the process that opens 
 later ones afterwards. Such work ends when the node stops or when it takes too long, and does not begin while the node is
 stopping. Any error in it ends all writes, like an I/O error.
 
+A write that may come ``later`` (J1) does not wake the thread. It goes with the next transaction, in its place in the order. If
+the disk is full it stays first in the queue, so nothing is written before it (J2).
+
 A cancelled caller stops waiting; its write is still made. Callers are woken once per transaction, by one
 ``call_soon_threadsafe``, not once per write.
 """
@@ -30,7 +33,8 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from threading import Condition, Thread
+from queue import Empty, SimpleQueue
+from threading import Lock, Thread
 from typing import Any, TypeVar
 
 from node.ports.errors import DiskRefused, StorageError
@@ -42,8 +46,8 @@ Work = Callable[[sqlite3.Connection], T]
 
 WAITING_MAX = 10_000
 WAITING_BYTES_MAX = 256 * 1024**2
-LINGER_S = 0.05
-"""How long notes wait for a transaction to travel with before they get one of their own."""
+LINGER_S = 0.25
+"""How long notes and later writes wait at most for a transaction to travel with. Then they get one of their own."""
 RETRY_S = 1.0
 """… and after a transaction that carried them has failed."""
 ALONE_S_MAX = 900.0
@@ -55,9 +59,9 @@ PROGRESS_OPS = 20_000
 class _Write:
     work: Work[Any]
     size_bytes: int
-    loop: asyncio.AbstractEventLoop
     future: "asyncio.Future[Any]"
-    alone: bool = False
+    alone: bool
+    later: bool
 
 
 Result = tuple[_Write, Any, Exception | None]
@@ -99,45 +103,45 @@ class GroupCommit:
         self._waiting_max = waiting_max
         self._waiting_bytes_max = waiting_bytes_max
         self._linger_s = linger_s
-        self._wake = Condition()
+        self._patience_s = linger_s
+        self._lock = Lock()
+        self._wake: SimpleQueue[None] = SimpleQueue()
+        """Has one item while ``_due``."""
+        self._due = False
         self._writes: deque[_Write] = deque()
         self._waiting_bytes = 0
-        self._flush_at: float | None = None
         self._closing = self._closed = False
         self._thread = Thread(target=self._serve, name="journal-writer", daemon=True)
         self._thread.start()
 
-    def submit(self, work: Work[T], size_bytes: int = 0) -> "asyncio.Future[T]":
-        """Queues a write. The future is done when the write is durable or has failed.
+    def submit(self, work: Work[T], size_bytes: int = 0, *, later: bool = False) -> "asyncio.Future[T]":
+        """Queues a write. The future is done when the write is durable or has failed. A ``later`` one always has room.
 
         Raises:
             DiskRefused: the queue is full, or the journal has failed before; nothing was written.
         """
-        return self._queue(work, size_bytes, alone=False)
+        return self._queue(_Write(work, 0 if later else size_bytes, asyncio.Future(), alone=False, later=later))
 
     def alone(self, work: Work[T]) -> "asyncio.Future[T]":
         """Like ``submit``, but outside of any transaction; ``work`` may begin its own. If it fails, the journal has failed."""
-        return self._queue(work, 0, alone=True)
+        return self._queue(_Write(work, 0, asyncio.Future(), alone=True, later=False))
 
-    def _queue(self, work: Work[T], size_bytes: int, *, alone: bool) -> "asyncio.Future[T]":
-        loop = asyncio.get_running_loop()
-        future: asyncio.Future[T] = loop.create_future()
-        with self._wake:
-            self._check_open()
-            if len(self._writes) >= self._waiting_max or self._waiting_bytes + size_bytes > self._waiting_bytes_max:
-                raise DiskRefused("journal overloaded: too many writes wait; try again later")
-            self._writes.append(_Write(work, size_bytes, loop, future, alone))
-            self._waiting_bytes += size_bytes
-            self._wake.notify()
-        return future
+    def _queue(self, write: _Write) -> "asyncio.Future[Any]":
+        with self._lock:
+            self.check_open()
+            if not write.later:
+                if len(self._writes) >= self._waiting_max or self._waiting_bytes + write.size_bytes > self._waiting_bytes_max:
+                    raise DiskRefused("journal overloaded: too many writes wait; try again later")
+                self._waiting_bytes += write.size_bytes
+                self._hurry()
+            self._writes.append(write)
+        return write.future
 
-    def flush_later(self) -> None:
-        """Notes were added: writes them within ``linger_s``, even if there is no other write."""
-        with self._wake:
-            self._check_open()
-            if self._flush_at is None:
-                self._flush_at = time.monotonic() + self._linger_s
-                self._wake.notify()
+    def _hurry(self) -> None:
+        """With the lock."""
+        if not self._due:
+            self._due = True
+            self._wake.put(None)
 
     def fail(self, reason: str) -> None:
         """Refuses all further writes, including those that wait."""
@@ -149,9 +153,9 @@ class GroupCommit:
 
     def finish(self) -> None:
         """Writes what waits, ends the thread, and looks at the files a last time. Blocking; may be called again."""
-        with self._wake:
+        with self._lock:
             self._closing = True
-            self._wake.notify()
+            self._hurry()
         self._thread.join()
         if not (self.gone or self._closed) and (reason := self._moved()):
             self.lose(reason)
@@ -168,7 +172,8 @@ class GroupCommit:
             self._closed = True
             self._connection.close()
 
-    def _check_open(self) -> None:
+    def check_open(self) -> None:
+        """Raises ``StorageError`` if nothing more will be written."""
         if self.failure:
             raise DiskRefused(self.failure)
         if self._closing:
@@ -180,19 +185,21 @@ class GroupCommit:
         self._transaction(self._gather())
 
     def _gather(self) -> Sequence[_Write]:
-        """Waits for writes and takes all of them, up to the next one that must run alone."""
-        with self._wake:
-            while not (self._writes or self._closing):
-                patience = None if self._flush_at is None else self._flush_at - time.monotonic()
-                if patience is not None and patience <= 0:
-                    break
-                self._wake.wait(patience)
-            writes: list[_Write] = []
+        """Waits for a write that is due, or for the end of its patience. Takes all, up to the next that must run alone."""
+        woken = True
+        try:
+            self._wake.get(not self._closing, self._patience_s)
+        except Empty:
+            woken = False
+        self._patience_s = self._linger_s
+        writes: list[_Write] = []
+        with self._lock:
+            self._due = self._due and not woken
             while self._writes and not (writes and (writes[-1].alone or self._writes[0].alone)):
                 writes.append(self._writes.popleft())
-            self._waiting_bytes -= sum(write.size_bytes for write in writes)
-            if not (writes and writes[0].alone):
-                self._flush_at = None
+                self._waiting_bytes -= writes[-1].size_bytes
+            if self._writes:
+                self._hurry()
         return writes
 
     def _transaction(self, writes: Sequence[_Write]) -> None:
@@ -306,16 +313,25 @@ class GroupCommit:
         except sqlite3.Error as error:
             self.failure = self.failure or f"the journal could not roll back: {error}"
         self._deferred.put_back()
-        if not self.failure:
-            with self._wake:
-                self._flush_at = time.monotonic() + RETRY_S if len(self._deferred) else None
+        self._patience_s = max(self._linger_s, RETRY_S)
+        if not (self.failure or self._closing):
+            writes = self._put_back(writes)
         self._tell([(write, None, problem) for write in writes])
+
+    def _put_back(self, failed: Sequence[_Write]) -> Sequence[_Write]:
+        """J2: later writes stay first. Returns the others, and work that waits to run alone: it must not overtake them."""
+        staying, refused = [write for write in failed if write.later], [write for write in failed if not write.later]
+        with self._lock:
+            while staying and self._writes and self._writes[0].alone:
+                refused.append(self._writes.popleft())
+            self._writes.extendleft(reversed(staying))
+        return refused
 
     def _tell(self, results: Sequence[Result]) -> None:
         """Wakes the callers: one call into each event loop (in a node there is one)."""
         by_loop: dict[asyncio.AbstractEventLoop, list[Result]] = {}
         for result in results:
-            by_loop.setdefault(result[0].loop, []).append(result)
+            by_loop.setdefault(result[0].future.get_loop(), []).append(result)
         for loop, told in by_loop.items():
             try:
                 loop.call_soon_threadsafe(_deliver, told)

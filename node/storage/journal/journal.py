@@ -12,7 +12,8 @@ This file is the entrance. It turns the port's questions and writes into work fo
     lock.py          one process per data directory
 
 ``write`` and ``set_aside`` are durable when they return. Marks and records of transactions are visible to this process at once
-and durable soon (after ``LINGER_S``, or with the next write). Late certificates are visible when they are durable. When a voter
+and durable soon (after ``LINGER_S``, or with the next write). Late certificates are visible when they are durable. A
+question waits for the commits that are queued (J3). When a voter
 may speak is not decided here; see ``docs/rules.md``.
 """
 
@@ -22,8 +23,10 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
+from weakref import WeakValueDictionary
 
+from node.latest import Latest
 from node.ports.errors import DamagedPart, JournalDamaged, StorageError
 from node.ports.journal import Identity, Loaded, TransactionRecord
 from node.protocol.acceptor import AcceptorRecord, CommitOp, Op, WriteVerdict
@@ -45,7 +48,7 @@ from node.storage.journal.lost import open_or_lose
 from node.storage.journal.place import Place
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
 from node.storage.journal.whole import abandon, after_close
-from node.storage.journal.writes import OpWrite, keep_notes, set_aside, trim_transactions
+from node.storage.journal.writes import ACCEPTED_MAX, OpWrite, Remembered, keep_notes, set_aside, trim_transactions
 from node.storage.lock import DataDirectoryLock
 
 T = TypeVar("T")
@@ -80,6 +83,9 @@ class SqliteJournal:
         self._closed = False
         self._damages: dict[tuple[RepoId | None, DamagedPart, int], JournalDamaged] = {}
         self._deferred = Deferred(waiting_max)
+        self._accepted: Remembered = Latest(ACCEPTED_MAX)  # used by the writer thread only
+        self._queued: WeakValueDictionary[RepoId, asyncio.Future[Any]] = WeakValueDictionary()
+        """The last commit of each repository that may come later."""
         self._file = data_dir / FOLDER_NAME / FILE_NAME
         self.place = Place(data_dir, self._file)
         self._beneath = Beneath(self._file, connection)
@@ -95,7 +101,7 @@ class SqliteJournal:
             waiting_max=waiting_max,
             linger_s=linger_s,
         )
-        self.lives.begin(self._writer.submit, self._ask)
+        self.lives.begin(self._writer.submit, self._ask_history)
 
         self._care = SqliteCare(data_dir / FOLDER_NAME / FILE_NAME, self._writer.submit, self._alone)
 
@@ -142,7 +148,9 @@ class SqliteJournal:
 
     @property
     def identity(self) -> Identity:
-        return replace(self._identity, incarnation=self.lives.life.incarnation)
+        if self._identity.incarnation != self.lives.life.incarnation:
+            self._identity = replace(self._identity, incarnation=self.lives.life.incarnation)
+        return self._identity
 
     @property
     def sequence(self) -> int:
@@ -165,12 +173,11 @@ class SqliteJournal:
         return self._writer.gone
 
     async def look(self) -> None:
-        if reason := await asyncio.to_thread(self.place.moved):
-            if not self._closed:
-                self._writer.lose(reason)
-        elif not self.failed:
-            with suppress(StorageError):  # the writer remembers it
-                await self._writer.submit(lambda db: None)  # it looks after each transaction, also after an empty one
+        with suppress(StorageError):  # the writer remembers it
+            await self._writer.submit(lambda db: None)  # it looks after each transaction, also after an empty one
+            return
+        if (reason := await asyncio.to_thread(self.place.moved)) and not self._closed:
+            self._writer.lose(reason)
 
     @property
     def lost(self) -> str:
@@ -183,25 +190,36 @@ class SqliteJournal:
     def _moved(self) -> str:
         return self.place.moved() or self._beneath.overwritten()
 
-    async def write(
+    def write(
         self,
         op: Op,
         *,
         at_ms: int,
         certificate: Certificate | None = None,
         packs: Sequence[InlinePack] = (),
-    ) -> tuple[WriteVerdict, AcceptorRecord]:
+        later: bool = False,
+    ) -> "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]":
         request = OpWrite(op, at_ms, certificate, tuple(packs))
 
         def work(db: sqlite3.Connection) -> tuple[WriteVerdict, AcceptorRecord]:
             self._grown = self._grown or isinstance(op, CommitOp)
-            answer = request.perform(db)
+            try:
+                answer = request.perform(db, self._accepted)
+            except JournalDamaged as error:
+                self._damaged(error)
+                raise
             if answer[0] is WriteVerdict.DONE:
                 self.lives.count(db)
             return answer
 
-        with self._noticed():
-            return await self._writer.submit(work, request.size_bytes)
+        try:
+            written = self._writer.submit(work, request.size_bytes, later=later)
+        except StorageError as error:
+            written = asyncio.Future()
+            written.set_exception(error)
+        if later:
+            self._queued[op.repository] = written
+        return written
 
     async def set_aside(self, repository: RepoId, aside: SetAside) -> None:
         with self._noticed():
@@ -213,47 +231,49 @@ class SqliteJournal:
     async def add_certificate(self, certificate: Certificate) -> None:
         to_text(certificate)
         self._deferred.note_certificate(certificate)
-        self._writer.flush_later()
+        self._writer.check_open()
 
     async def mark_synced(self, repository: RepoId, version: int) -> None:
         self._deferred.note_synced(repository, version)
-        self._writer.flush_later()
+        self._writer.check_open()
 
-    async def keep_transaction(self, record: TransactionRecord) -> None:
+    def keep_transaction(self, record: TransactionRecord) -> None:
         to_text(record)
         self._deferred.note_transaction(record)
-        self._writer.flush_later()
+        self._writer.check_open()
 
     async def flush(self) -> None:
         """Returns when everything that was noted before is durable."""
         await self._writer.submit(lambda db: None)
 
     async def load(self, repository: RepoId, members: VoterSet) -> Loaded:
+        if self._waits(repository):
+            await self.flush()  # J3: a replica that is loaded without its queued commit would never hear of it
         # Before the question: notes that are written meanwhile are then in both.
         noted = self._deferred.synced(repository)
         loaded = await self._ask(lambda db: reads.load(db, repository, members))
         return replace(loaded, synced=max(loaded.synced, min(noted, loaded.register.position.version)))
 
     async def unsynced(self) -> Sequence[tuple[RepoId, int]]:
-        return await self._ask(reads.unsynced)
+        return await self._ask_history(reads.unsynced)
 
     async def in_doubt(self) -> Sequence[RepoId]:
-        return await self._ask(reads.in_doubt)
+        return await self._ask_history(reads.in_doubt)
 
     async def history(self, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
-        return await self._ask(lambda db: reads.history(db, repository, since, limit))
+        return await self._ask_history(lambda db: reads.history(db, repository, since, limit), repository)
 
     async def find(self, txn: TxnId) -> tuple[RepoId, HistoryEntry] | None:
-        return await self._ask(lambda db: reads.find(db, txn))
+        return await self._ask_history(lambda db: reads.find(db, txn))
 
     async def find_key(self, repository: RepoId, key: str) -> HistoryEntry | None:
-        return await self._ask(lambda db: reads.find_key(db, repository, key))
+        return await self._ask_history(lambda db: reads.find_key(db, repository, key), repository)
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
-        return await self._ask(lambda db: reads.repositories(db, after, limit))
+        return await self._ask_history(lambda db: reads.repositories(db, after, limit))
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
-        return await self._ask(lambda db: reads.summaries(db, since, limit))
+        return await self._ask_history(lambda db: reads.summaries(db, since, limit))
 
     async def inline_pack(self, pack: PackRef) -> InlinePack | None:
         return await self._ask(lambda db: reads.inline_pack(db, pack.sha256))
@@ -301,6 +321,17 @@ class SqliteJournal:
         if self._kept > self._transactions_max // 100:  # counting all records takes half a millisecond
             trim_transactions(db, self._transactions_max)
             self._kept = 0
+
+    async def _ask_history(self, question: Callable[[sqlite3.Connection], T], repository: RepoId | None = None) -> T:
+        """J3: after the queued commits of that repository, or of all. If the disk refuses them, reads go on without."""
+        if self._waits(repository):
+            with suppress(StorageError):
+                await self.flush()
+        return await self._ask(question)
+
+    def _waits(self, repository: RepoId | None) -> bool:
+        commits = self._queued.values() if repository is None else (self._queued.get(repository),)
+        return any(commit is not None and not commit.done() for commit in commits)
 
     async def _ask(self, question: Callable[[sqlite3.Connection], T]) -> T:
         with self._noticed():

@@ -134,7 +134,7 @@ class SqliteLives:
 
     @property
     def incarnations(self) -> Incarnations:
-        return merged(tuple(self._enrolled.items()))
+        return merged(tuple(self._enrolled.items())) if self._enrolled else ()
 
     async def found(self, founders: Sequence[str], at_ms: int) -> None:
         await self._stand(MemberRecord(MemberState.MEMBER, tuple(founders), since_ms=at_ms, tried=self.member_record.tried))

@@ -21,7 +21,7 @@ from typing import NamedTuple
 import msgspec
 
 from node.ports.errors import DamagedPart, JournalDamaged
-from node.protocol.acceptor import AcceptorRecord
+from node.protocol.acceptor import Accepted, AcceptorRecord
 from node.protocol.ids import ORIGIN, Ballot, Digest, NodeId, Position, RepoId
 from node.protocol.set_aside import Cause, SetAside
 from node.storage.journal.codec import read_accepted
@@ -146,13 +146,13 @@ def read_record_row(db: sqlite3.Connection, repository: RepoId) -> tuple[tuple[R
     return (row, value_sum), accepted
 
 
-def record_of(row: RegisterRow | None, accepted: str | None) -> AcceptorRecord:
-    """The acceptor record in a verified row."""
+def record_of(row: RegisterRow | None, accepted: str | None, parsed: Accepted | None = None) -> AcceptorRecord:
+    """The acceptor record in a verified row. ``parsed``: ``accepted``, if the caller has its value."""
     if row is None:
         return AcceptorRecord()
     return AcceptorRecord(
         promised=Ballot(row.promised_round, NodeId(row.promised_node), row.promised_attempt),
-        accepted=read_accepted(accepted) if accepted is not None else None,
+        accepted=parsed or (read_accepted(accepted) if accepted is not None else None),
         committed=Position(row.version, Digest(row.digest)),
     )
 

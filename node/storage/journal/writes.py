@@ -12,8 +12,9 @@ import sqlite3
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from node.latest import Latest
 from node.ports.errors import JournalDamaged, StorageError
-from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, RejoinOp, WriteVerdict
+from node.protocol.acceptor import Accepted, AcceptOp, AcceptorRecord, CommitOp, Op, RejoinOp, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import Change, ChangeKind, RefUpdate
 from node.protocol.ids import Digest, Position, RefName, RepoId
@@ -40,6 +41,10 @@ from node.storage.journal.rows import (
 
 Answer = tuple[WriteVerdict, AcceptorRecord]
 
+Remembered = Latest[str, Accepted]
+"""Accepted changes by their text in the journal. The next two writes find them there, and need not parse them."""
+ACCEPTED_MAX, ACCEPTED_LENGTH_MAX = 128, 16 * 1024
+
 
 @dataclass(frozen=True, slots=True)
 class OpWrite:
@@ -52,12 +57,12 @@ class OpWrite:
 
     @property
     def size_bytes(self) -> int:
-        return sum(len(pack.pack) + len(pack.index) for pack in self.packs)
+        return sum([len(pack.pack) + len(pack.index) for pack in self.packs]) if self.packs else 0
 
-    def perform(self, db: sqlite3.Connection) -> Answer:
+    def perform(self, db: sqlite3.Connection, remembered: Remembered) -> Answer:
         """Runs the operation on the current record and stores the result."""
         row, accepted = read_row(db, self.op.repository)
-        before = record_of(row, accepted)
+        before = record_of(row, accepted, remembered.get(accepted or ""))
         after, verdict = self.op.on(before)
         if isinstance(self.op, CommitOp) and verdict is WriteVerdict.REPEATED:
             return self._known(db, self.op.change.position), before
@@ -68,7 +73,7 @@ class OpWrite:
         if isinstance(self.op, CommitOp):
             write_row(db, self._commit(db, self.op.change, moved))
         elif isinstance(self.op, AcceptOp | RejoinOp) and after.accepted is not before.accepted:
-            write_row(db, _store_accepted(db, moved, before, after, self.packs))
+            write_row(db, _store_accepted(db, moved, before, after, self.packs, remembered))
         else:
             write_row(db, moved)
         return verdict, after
@@ -165,10 +170,17 @@ def _moved(row: RegisterRow, record: AcceptorRecord) -> RegisterRow:
 
 
 def _store_accepted(
-    db: sqlite3.Connection, row: RegisterRow, before: AcceptorRecord, after: AcceptorRecord, packs: Sequence[InlinePack]
+    db: sqlite3.Connection,
+    row: RegisterRow,
+    before: AcceptorRecord,
+    after: AcceptorRecord,
+    packs: Sequence[InlinePack],
+    remembered: Remembered,
 ) -> RegisterRow:
     assert after.accepted is not None
     repository, text = row.repository, to_text(after.accepted)
+    if len(text) <= ACCEPTED_LENGTH_MAX:
+        remembered[text] = after.accepted
     total = accepted_sum(repository, text)
     db.execute("INSERT OR REPLACE INTO accepted VALUES (?, ?, ?)", (repository, text, total))
     let_go = _packs_of(before)
@@ -191,10 +203,13 @@ def _store_packs(db: sqlite3.Connection, change: Change, role: str, packs: Seque
     if not named:
         return
     version = change.base.version + 1
-    uses = [(sha256, change.repository, role, version) for sha256 in named]
-    db.executemany("INSERT OR IGNORE INTO pack_uses VALUES (?, ?, ?, ?, ?)", [(*use, use_sum(*use)) for use in uses])
-    rows = [(pack.sha256, pack.pack, pack.index) for pack in packs if pack.sha256 in named]
-    db.executemany("INSERT OR IGNORE INTO inline_packs VALUES (?, ?, ?, ?)", [(*row, pack_sum(*row)) for row in rows])
+    for sha256 in named:
+        use = (sha256, change.repository, role, version)
+        db.execute("INSERT OR IGNORE INTO pack_uses VALUES (?, ?, ?, ?, ?)", (*use, use_sum(*use)))
+    for pack in packs:
+        if pack.sha256 in named:
+            row = (pack.sha256, pack.pack, pack.index)
+            db.execute("INSERT OR IGNORE INTO inline_packs VALUES (?, ?, ?, ?)", (*row, pack_sum(*row)))
 
 
 def _drop_unused(db: sqlite3.Connection, candidates: Iterable[str]) -> None:

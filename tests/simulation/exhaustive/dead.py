@@ -43,7 +43,7 @@ class Dead:
             return False
         request = isinstance(message, Claim | Prepare | Abort)
         if isinstance(message, Claim | Prepare | Abort):
-            writes = isinstance(message, Claim) and not self._prompt
+            writes = isinstance(message, Claim) and (not self._prompt or bool(receiver.writes))  # it takes a commit along
             dead = _answered_in_vain(message, receiver, parts.locals[sender], writes=writes)
         else:
             dead = _over(message, receiver)

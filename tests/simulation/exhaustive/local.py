@@ -6,7 +6,8 @@ copied only when it gets an event.
 
 **The journal.** A write is *under way* from its request until the machines are told of its result. Anything may happen in
 between, and a crash then decides how many of the writes under way had become durable. Nothing else depends on the moment at
-which a write becomes durable, so that moment is no step of its own.
+which a write becomes durable, so that moment is no step of its own. A queued commit (J1) has no result: it is
+durable with the next write, or if a crash decides so. Peers may learn it before that, which is more than J3 allows.
 
 **A crash inside a step** falls between any two things that leave the node: after the first of two messages, before the answer
 to the client. Each is a separate result. Two cases are left out as equal: a crash before the first is a crash before the step,
@@ -17,7 +18,7 @@ from collections.abc import Hashable, Iterable
 from dataclasses import dataclass, replace
 from typing import Any
 
-from node.protocol.acceptor import AcceptorRecord, CommitOp, Op, PromiseOp, RejoinOp, WriteVerdict
+from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp, RejoinOp, WriteVerdict
 from node.protocol.catch_up import HistoryRefused, steps
 from node.protocol.certificate import Certificate, SignedVote, Statement, StatementKind
 from node.protocol.change import Change, ChangeKind, PackRef, Request
@@ -41,15 +42,26 @@ from node.protocol.effects import (
     StageObjects,
     Wake,
     Write,
+    WriteLater,
 )
-from node.protocol.events import Enrolled, Event, ObjectsStaged, Received, Requested, SettleNow, Submitted, Tick, Written
+from node.protocol.events import (
+    Decided,
+    Enrolled,
+    Event,
+    ObjectsStaged,
+    Received,
+    Requested,
+    SettleNow,
+    Submitted,
+    Tick,
+    Written,
+)
 from node.protocol.ids import NodeId, Position, TxnId
 from node.protocol.incarnations import FIRST, Incarnations, merged
 from node.protocol.messages import (
     Abort,
     AcceptorPage,
     AcceptorRecords,
-    Acknowledged,
     Claim,
     Commit,
     Enrol,
@@ -88,6 +100,8 @@ class Under:
 
     op: Op
     certificate: Certificate | None
+    queued: bool = False
+    """J1: a commit that counts already."""
 
 
 class Local:
@@ -98,6 +112,7 @@ class Local:
         self.record = record
         self.durable_register = register
         self.history = history
+        """All that counts here. It is durable up to ``durable_register``."""
         self.incarnation = FIRST
         self.enrolled: tuple[tuple[NodeId, int, str], ...] = ()
         """R4, durable: the newest incarnation of each other node that has ever asked for one, and its attempt."""
@@ -120,6 +135,7 @@ class Local:
         self.voter_key: Hashable = ()
         self.coordinator_key: Hashable = ()
         self.register = self.durable_register
+        self.history = self.history[: self.register.position.version]
         self.writes: tuple[Under, ...] = ()
         self.staging: tuple[Change, ...] = ()
         self.catch_to = 0
@@ -128,6 +144,11 @@ class Local:
     @property
     def incarnations(self) -> Incarnations:
         return merged(tuple((node, number) for node, number, _ in self.enrolled))
+
+    @property
+    def awaited(self) -> tuple[Under, ...]:
+        """The writes whose results the machines wait for."""
+        return tuple([under for under in self.writes if not under.queued])
 
     def wiped(self) -> None:
         """The disk is empty except for the mark."""
@@ -171,7 +192,7 @@ class Local:
             tuple([(entry.change.position.digest, keys.of_value(entry.certificate)) for entry in self.history]),
             self.inputs,
             self.register.position.version,
-            tuple([(keys.of_value(under.op), keys.of_value(under.certificate)) for under in self.writes]),
+            tuple([(keys.of_value(under.op), keys.of_value(under.certificate), under.queued) for under in self.writes]),
             tuple([change.position.digest for change in self.staging]),
             self.catch_to,
             self.known_committed,
@@ -238,7 +259,7 @@ class Step:
 
     def take(self, happening: hp.Happening) -> None:
         self._take(happening)
-        while self.prompt and self.local.up and self.local.writes:
+        while self.prompt and self.local.up and self.local.awaited:
             self._hear(refused=False)
 
     def _take(self, happening: hp.Happening) -> None:
@@ -328,19 +349,32 @@ class Step:
         if verdict is WriteVerdict.DONE and isinstance(under.op, CommitOp):
             change = under.op.change
             local.durable_register = local.durable_register.applied(change)
-            local.history = (*local.history, HistoryEntry(change, under.certificate, 0))
-            self.facts.append(hp.Committed(change.position, change.txns))
+            self._count(change, under.certificate)
+        if under.queued and verdict not in (WriteVerdict.DONE, WriteVerdict.REPEATED):
+            raise Broken(f"a commit counts, and the journal says {verdict.value}")
+        if isinstance(under.op, AcceptOp) and under.op.base.version > before.committed.version:
+            raise Broken(f"a change is accepted on {under.op.base}, and the commit of that is not in the journal")
         return local.record, verdict
+
+    def _count(self, change: Change, certificate: Certificate | None) -> None:
+        local = self.local
+        if change.position.version > len(local.history):
+            local.history = (*local.history, HistoryEntry(change, certificate, 0))
+            self.facts.append(hp.Committed(change.position, change.txns))
 
     def _hear(self, *, refused: bool) -> None:
         local = self.local
-        under, *rest = local.writes
-        local.writes = tuple(rest)
+        under = local.awaited[0]
+        at = local.writes.index(under)
+        commits, local.writes = local.writes[:at], local.writes[at + 1 :]
         self._senders_of_sessions()
         if refused:
+            local.writes = (*commits, *local.writes)  # J2
             self.costs.append(hp.Cost.REFUSAL)
             self._feed(Written(under.op, WriteVerdict.REFUSED, self.voter.record))
             return
+        for commit in commits:
+            self._make_durable(commit)
         record, verdict = self._make_durable(under)
         self._note()
         self._feed(Written(under.op, verdict, record, under.certificate))
@@ -444,13 +478,15 @@ class Step:
 
     def _feed(self, event: Event) -> None:
         later: list[tuple[str, Any]] = []
-        if isinstance(event, Written | ObjectsStaged | Enrolled):  # the voter may answer waiting requests
+        if isinstance(event, Written | Decided | ObjectsStaged | Enrolled):  # the voter may answer waiting requests
             self._senders_of_sessions()
         for effect in self.replica().handle(event, NOW):
             self._perform(effect, later)
-        for what, change in later:
-            if what == "staged":
-                self._feed(ObjectsStaged(change.position.digest))
+        for what, value in sorted(later, key=lambda each: each[0] != "decided"):
+            if what == "decided":
+                self._feed(value)
+            elif what == "staged":
+                self._feed(ObjectsStaged(value.position.digest))
             elif self.voter.record.in_doubt is not None:
                 self._feed(SettleNow())
 
@@ -461,8 +497,10 @@ class Step:
                 self._write(op, certificate)
                 if isinstance(op, PromiseOp) and op.ballot.node == local.me:
                     self.costs.append(hp.Cost.CLAIM)
+            case WriteLater(op, certificate):
+                local.writes = (*local.writes, Under(op, certificate, queued=True))
             case Decide():
-                self._decide(effect)
+                later.append(("decided", self._decide(effect)))
             case Send(to, message):
                 self._leave(hp.Parcel(local.me, to, _settled(message), local.incarnations))
             case Reply(number, reply):
@@ -472,8 +510,9 @@ class Step:
                     local.staging = (*local.staging, change)
                 else:
                     later.append(("staged", change))
-            case Apply(_, register):
+            case Apply(change, register, certificate):
                 local.register = register
+                self._count(change, certificate)
             case CheckHistory(certificate):
                 self._check_history(certificate)
             case CatchUp(version, _, known_committed):
@@ -503,7 +542,7 @@ class Step:
     def _write(self, op: Op, certificate: Certificate | None) -> None:
         self.local.writes = (*self.local.writes, Under(op, certificate))
 
-    def _decide(self, effect: Decide) -> None:
+    def _decide(self, effect: Decide) -> Decided:
         local = self.local
         own = self._signed(StatementKind.YES_CHANGE, effect)
         votes = tuple(sorted((*effect.votes, own), key=lambda vote: vote.node))
@@ -513,7 +552,7 @@ class Step:
         if flaw := certificate.flaw(local.register.voters, genuine):
             raise Broken(f"{local.me} makes a worthless certificate: {flaw}")
         self.facts.append(hp.Decided(position, effect.quorum))
-        self._write(CommitOp(REPOSITORY, effect.change), certificate)
+        return Decided(effect.change, certificate)
 
     def _signed(self, kind: StatementKind, effect: Decide) -> SignedVote:
         digest, position = self.local.register.voters.digest, effect.change.position
@@ -581,8 +620,3 @@ def _settled(message: TransportRequest) -> TransportRequest:
     if isinstance(message, Commit):
         return message
     return replace(message, deadline_s=DEADLINE_S)
-
-
-def ignored(message: hp.Letter) -> bool:
-    """No machine reads it: the sender of a commit does not wait for an acknowledgement."""
-    return isinstance(message, Acknowledged)

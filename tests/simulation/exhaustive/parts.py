@@ -18,7 +18,7 @@ from tests.scenarios.values import REPOSITORY, creation, founding_certificate
 from tests.simulation.exhaustive import happenings as hp
 from tests.simulation.exhaustive.bounds import Bound
 from tests.simulation.exhaustive.copying import Keys
-from tests.simulation.exhaustive.local import Local, Step, ignored
+from tests.simulation.exhaustive.local import Local, Step
 from tests.simulation.exhaustive.timers import pending, pending_at
 from tests.simulation.exhaustive.views import View, view_of
 
@@ -91,8 +91,8 @@ class Parts:
         self._local_of[key] = number = len(self.locals)
         self.locals.append(local)
         self.up.append(local.up)
-        self.under_way.append(bool(local.writes or local.staging))
-        learning = any(isinstance(under.op, CommitOp) for under in local.writes)
+        self.under_way.append(bool(local.awaited or local.staging))
+        learning = any(isinstance(under.op, CommitOp) for under in local.awaited)
         self.wants.append(local.up and local.catch_to > local.register.position.version and not learning)
         view = view_of(local)
         seen = self._view_number.setdefault(view, len(self.views))
@@ -151,12 +151,9 @@ class Parts:
         return tuple(found)
 
     def _result(self, local: Local, out: Sequence[hp.Parcel | hp.Fact], cut: str, costs: tuple[hp.Cost, ...]) -> hp.Result:
-        parcels = [self._keep_parcel(one) for one in out if isinstance(one, hp.Parcel) and self._wanted(one)]
+        parcels = [self._keep_parcel(one) for one in out if isinstance(one, hp.Parcel)]
         facts = tuple(one for one in out if not isinstance(one, hp.Parcel))
         return hp.Result(self._keep(local), tuple(parcels), facts, costs, cut)
-
-    def _wanted(self, parcel: hp.Parcel) -> bool:
-        return not (self.bound.reduced and ignored(parcel.message))
 
     # ------------------------------------------------------------ events
 
@@ -173,7 +170,7 @@ class Parts:
             if self.bound.restarts:
                 yield Way(hp.Start(), None)
             return
-        if local.writes:
+        if local.awaited:
             yield Way(hp.Hear(), None)
             if budget.refusals:
                 yield Way(hp.Hear(refused=True), hp.Cost.REFUSAL)
@@ -206,7 +203,7 @@ class Parts:
             not local.up
             or local.rejoining
             or not (wants or gossip)
-            or any(isinstance(under.op, CommitOp) for under in local.writes)
+            or any(isinstance(under.op, CommitOp) for under in local.awaited)
         ):
             return
         here = local.register.position.version

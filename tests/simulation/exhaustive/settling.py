@@ -146,7 +146,7 @@ class _Run:
                 return f"{local.me} stays rejoining: {local.rejoin!r}"
             assert local.voter is not None
             assert local.coordinator is not None
-            if local.record.in_doubt is not None:
+            if local.voter.record.in_doubt is not None:
                 return f"{local.me} stays in doubt: {local.coordinator!r}, {local.voter!r}"
             if local.register.position != locals_[0].register.position:
                 return f"{local.me} stands at {local.register.position}, {locals_[0].me} at {locals_[0].register.position}"

@@ -1,8 +1,8 @@
 """What the laws about several nodes need from each node's part: the changes on its disk, and its answer to a reader.
 
 Reads are checked without modelling readers. In every state, every majority of the running nodes is asked R5's question. The
-barrier must not be below any version that a client may know: any acknowledged version, and any version committed anywhere (a
-reader at that node may have got it). Answers from different moments are as good: what a voter has accepted and committed only
+barrier must not be below any version that a client may know: any version that was ever decided (J1: a reader may have got it
+from a node that has forgotten it since). Answers from different moments are as good: what a voter has accepted only
 grows, and a read must see what was said before the question was sent.
 """
 
@@ -37,10 +37,10 @@ class View:
 
 def view_of(local: Local) -> View:
     record = local.record
-    held = {entry.change.position.digest for entry in local.history}
+    held = {entry.change.position.digest for entry in local.history[: record.committed.version]}
     if record.accepted is not None and record.accepted.change is not None:
         held.add(record.accepted.change.position.digest)
-    return View(frozenset(held), record.committed.version, local.rejoining, _status(local), local.incarnations)
+    return View(frozenset(held), local.register.position.version, local.rejoining, _status(local), local.incarnations)
 
 
 def _status(local: Local) -> Status | None:
@@ -66,7 +66,7 @@ def check(views: Sequence[View], ghost: Ghost) -> None:
         holders = sum(digest in view.held or view.rejoining for view in views)
         if holders < majority:
             raise Broken(f"version {version} was decided, and is on {holders} of {len(views)} disks")
-    least = max(ghost.seen, *(view.committed for view in views))
+    least = max(ghost.seen, *(view.committed for view in views), *(version for version, _ in ghost.decided))
     answers = [(NodeId(f"node-{n}"), view.status, view.known) for n, view in enumerate(views, 1) if view.status is not None]
     for some in combinations(answers, majority):
         known = merged(*(known for _, _, known in some))

@@ -8,7 +8,7 @@ rule is kept by ``node/replica/host.py``, ``node/replica/reads.py``, ``node/memb
 # ruff: noqa: E501 - the text of a method is not wrapped
 
 from node.protocol import barrier as reads
-from node.protocol.acceptor import AcceptOp, CommitOp, RejoinOp
+from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, RejoinOp
 from node.protocol.barrier import Barrier
 from node.protocol.batch import Pending
 from node.protocol.clients import Clients
@@ -675,6 +675,50 @@ COORDINATOR = (
     ),
 )
 
+QUEUED_COMMITS = (
+    Mutation(
+        "accepted_is_called_decided",
+        "J1",
+        "a voter calls a change decided only with a certificate, or a base that proves it",
+        (
+            rewritten(
+                Voter,
+                "_on_accept_written",
+                (
+                    "lagging = self._in_phase",
+                    "if event.verdict is WriteVerdict.DONE and op.change is not None and op.ballot.node != self.me:\n"
+                    "        self._out.append(Decided(op.change, None))\n"
+                    "    lagging = self._in_phase",
+                ),
+            ),
+        ),
+    ),
+    Mutation(
+        "acceptance_overtakes_a_commit",
+        "J1",
+        "a write takes along the commits that were queued before it",
+        (rewritten(Node, "write", ("tuple(self.queued)", "() if op else tuple(self.queued)")),),
+    ),
+    Mutation(
+        "commit_dropped_on_a_full_disk",
+        "J2",
+        "a commit that the disk refuses stays in the queue",
+        (
+            rewritten(
+                Node,
+                "_write_now",
+                ("pending: Pending | None = None", "pending = self.queued.clear() if fault is Fault.REFUSED else None"),
+            ),
+        ),
+    ),
+    Mutation(
+        "older_write_takes_a_commit_back",
+        "J1",
+        "the result of a write does not lower what is known to be committed",
+        (rewritten(AcceptorRecord, "updated", ("written.at(self.committed)", "written")),),
+    ),
+)
+
 READS = (
     Mutation(
         "decision_inferred_from_equal_records",
@@ -986,18 +1030,6 @@ LIVENESS = (
         (rewritten(Voter, "_on_time", ("self._out.append(Settle())", "pass")),),
     ),
     Mutation(
-        "refused_commit_tried_at_once",
-        "V3",
-        "a journal that refuses is not asked again at once (found by a seed: it spun)",
-        (
-            rewritten(
-                Voter,
-                "_on_commit_written",
-                ("if event.verdict is WriteVerdict.REFUSED:", "if False:"),
-            ),
-        ),
-    ),
-    Mutation(
         "old_contention_slows_new_requests",
         "C6",
         "an earlier contention is over when a new request finds an idle coordinator (found by a seed)",
@@ -1009,13 +1041,6 @@ LIVENESS = (
         story="old contention",
     ),
     Mutation(
-        "refusal_ends_a_counted_decision",
-        "C4",
-        "a decision, once counted, is made (found by a seed)",
-        (rewritten(Coordinator, "_on_refused", ("(*_BETWEEN_CLAIMS, State.DECIDING)", "_BETWEEN_CLAIMS")),),
-        story="refused while deciding",
-    ),
-    Mutation(
         "certificate_needed_for_every_change",
         "R2",
         "a position that a verified message names proves the chain below it: a certificate may die with its coordinator",
@@ -1024,4 +1049,4 @@ LIVENESS = (
     ),
 )
 
-CATALOGUE: tuple[Mutation, ...] = (*DISK, *VOTER, *COORDINATOR, *READS, *REJOINING, *PROOF, *LIVENESS)
+CATALOGUE: tuple[Mutation, ...] = (*DISK, *VOTER, *COORDINATOR, *QUEUED_COMMITS, *READS, *REJOINING, *PROOF, *LIVENESS)

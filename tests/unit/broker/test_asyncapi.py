@@ -128,6 +128,6 @@ def test_several_letters_are_what_the_document_says_and_never_of_both_sorts(word
     replies = envelope(*(SAMPLES[kind.word] for kind in KINDS if kind not in TRANSPORT_REQUESTS))
     good, other = (requests, replies) if word == REQUESTS else (replies, requests)
     payload.validate(good)
-    for spoilt in (other, {**good, "letters": good["letters"][:1]}, {**good, "letters": good["letters"] * 17}):
+    for spoilt in (other, {**good, "letters": good["letters"][:1]}, {**good, "letters": good["letters"] * 22}):
         with pytest.raises(ValidationError):
             payload.validate(spoilt)

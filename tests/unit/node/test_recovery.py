@@ -105,7 +105,7 @@ async def test_a_crash_in_the_middle_of_learning_a_deleted_past_lets_the_node_st
                 raise StorageError("power cut")
             return await write(op, **kwargs)  # type: ignore[arg-type]
 
-        journal.write = write_one  # type: ignore[method-assign, assignment]
+        journal.write = lambda op, **kwargs: asyncio.ensure_future(write_one(op, **kwargs))  # type: ignore[method-assign, assignment]
         await cluster[C].start()
         await cluster.settle(3)
         assert (await cluster[C].replica()).register.position.version == 2

@@ -78,7 +78,7 @@ class Desk:
         self.doubted: list[NodeId] = []
         lives: Any = SimpleNamespace(life=Life(1, "journal", 1, "start", 1), incarnations=(), seen={})
         self.breakers = Breakers([TWO, THREE], needed=2, suspected=frozenset, on_change=lambda: None)
-        clock, heartbeats = LoopClock(), cast(Heartbeats, SimpleNamespace(doubt=self.doubted.append))
+        clock, heartbeats = LoopClock(), cast(Heartbeats, SimpleNamespace(stir=lambda: None, doubt=self.doubted.append))
         self.mail = Mail(clock, self.post, SeenLives(lives), self.breakers, RetryBudget(clock), heartbeats)
 
     async def asked(self, *messages: TransportRequest, to: NodeId = TWO, wait_s: float = 2.0) -> list[Letter]:

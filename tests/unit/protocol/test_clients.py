@@ -13,7 +13,7 @@ from node.protocol.outcome import OutcomeKind
 from node.protocol.proposal import Proposal, ProposalKind
 from node.protocol.reach import Reach
 from tests.kit.desk import vote
-from tests.kit.machine_values import BASE, RECORD, REGISTER, TIMING, VOTERS, A, B, C, ballot, change, submitted
+from tests.kit.machine_values import BASE, REGISTER, TIMING, VOTERS, A, B, C, ballot, change, submitted
 
 DEADLINE = TIMING.prepare_s
 
@@ -45,7 +45,7 @@ def propose(clients: Clients, now: float = 0.0) -> Proposal:
 
 
 def committed(change: Change) -> Committed:
-    return Committed(change, REGISTER.applied(change), RECORD, None)
+    return Committed(change, REGISTER.applied(change), None)
 
 
 def txns(proposal: Proposal) -> tuple[str, ...]:
@@ -71,7 +71,7 @@ class TestQueue:
     def test_what_was_never_sent_is_refused_at_its_deadline(self, clients: Clients) -> None:
         add(clients, "t1")
         assert clients.deadlines == [DEADLINE]
-        (answer,) = clients.on_time(DEADLINE, "no majority")
+        (answer,) = clients.on_time(DEADLINE, lambda: "no majority")
         assert (answer.outcome.kind, answer.outcome.reason, answer.outcome.sent) == (OutcomeKind.ABORTED, "no majority", False)
         assert not clients.waiting
 
@@ -80,7 +80,7 @@ class TestQueue:
         for now in (1.0, 2.5, 4.0):
             clients.on_committed(committed(change("other")), None, now)
             assert clients.deadlines == [min(now + DEADLINE, 5.0)]
-        assert told(clients.on_time(5.0, "")) == [("t1", OutcomeKind.ABORTED)]
+        assert told(clients.on_time(5.0, lambda: "")) == [("t1", OutcomeKind.ABORTED)]
 
     def test_whoever_is_beaten_to_its_version_has_the_whole_time_again(self, clients: Clients) -> None:
         clients.add(Pending.of(replace(submitted("t1"), patient_until=5.0)))
@@ -107,10 +107,10 @@ class TestDoubt:
     def test_unknown_is_told_once_and_the_doubt_stays(self, clients: Clients) -> None:
         add(clients, "t1")
         propose(clients)
-        assert clients.on_time(DEADLINE, "") == []
+        assert clients.on_time(DEADLINE, lambda: "") == []
         assert clients.deadlines == [DEADLINE + TIMING.abort_s]
-        assert told(clients.on_time(DEADLINE + TIMING.abort_s, "")) == [("t1", OutcomeKind.UNKNOWN)]
-        assert (clients.on_time(60.0, ""), clients.deadlines, clients.undecided) == ([], [], True)
+        assert told(clients.on_time(DEADLINE + TIMING.abort_s, lambda: "")) == [("t1", OutcomeKind.UNKNOWN)]
+        assert (clients.on_time(60.0, lambda: ""), clients.deadlines, clients.undecided) == ([], [], True)
 
     def test_another_change_in_its_place_is_certain_abort_and_it_is_tried_again_within_its_deadline(
         self, clients: Clients
@@ -147,9 +147,9 @@ class TestDecided:
         assert (clients.undecided, clients.deadlines) == (False, [1.0 + TIMING.grace_s])
         clients.on_yes(B, vote(proposal.change))
         clients.on_yes(C, vote(proposal.change, round_=9))
-        assert clients.on_time(1.0, "") == []
+        assert clients.on_time(1.0, lambda: "") == []
         reach.suspected = frozenset({C})
-        (answer,) = clients.on_time(1.0, "")
+        (answer,) = clients.on_time(1.0, lambda: "")
         assert (answer.outcome.kind, answer.outcome.confirmed) == (OutcomeKind.COMMITTED, 2)
         assert not clients.waiting
 
@@ -158,4 +158,4 @@ class TestDecided:
         proposal = propose(clients)
         assert proposal.change is not None
         clients.on_committed(committed(proposal.change), None, 1.0)
-        assert told(clients.on_time(1.0, "")) == [("t1", OutcomeKind.COMMITTED)]
+        assert told(clients.on_time(1.0, lambda: "")) == [("t1", OutcomeKind.COMMITTED)]

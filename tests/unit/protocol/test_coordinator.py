@@ -314,12 +314,10 @@ class TestDecision:
         assert only(Decide, out) == []
         assert state(desk) is State.STAGING
 
-    def test_c4_a_refusal_while_the_decision_is_written_does_not_stop_the_commit(self) -> None:
+    def test_j1_the_commit_is_sent_at_the_decision_and_waits_for_no_write(self) -> None:
         desk = preparing()
         desk.slow = True
-        desk.hear(vote(change("t1")))
-        desk.hear(refused(1, 1, 5, C), C)
-        assert sent(desk.write())[:2] == [("commit", B), ("commit", C)]
+        assert sent(desk.hear(vote(change("t1")))) == [("commit", B), ("commit", C)]
 
     def test_a_raised_quorum_is_waited_for(self) -> None:
         desk = coordinator_desk(quorum="all")

@@ -3,12 +3,13 @@
 import pytest
 
 from node.protocol.acceptor import AcceptorRecord, CommitOp, WriteVerdict
-from node.protocol.effects import Alarm, Apply, Broke, Effect, KeepAside, Note, Wake
-from node.protocol.events import Committed, Event, ObjectsStaged, Received, Requested, SettleNow, Tick, Written
-from node.protocol.messages import Acknowledged, Claim
+from node.protocol.effects import Alarm, Apply, Broke, Effect, KeepAside, Note, Wake, WriteLater
+from node.protocol.events import Committed, Decided, Event, ObjectsStaged, Received, Requested, SettleNow, Tick, Written
+from node.protocol.ids import NO_BALLOT
+from node.protocol.messages import Claim, Refused
 from node.protocol.replica import Replica
 from node.protocol.set_aside import Cause, SetAside
-from tests.kit.machine_values import BASE, REGISTER, REPOSITORY, VOTERS, B, ballot, change, submitted
+from tests.kit.machine_values import REGISTER, REPOSITORY, VOTERS, B, ballot, change, submitted
 
 REQUEST = Requested(1, B, Claim(REPOSITORY, VOTERS.digest, ballot(1, B, 0), 2.0))
 DIGEST = change("t1").position.digest
@@ -47,7 +48,7 @@ class Bench:
     [
         (REQUEST, ["voter"]),
         (submitted("t1"), ["coordinator"]),
-        (Received(B, Acknowledged(REPOSITORY, BASE)), ["coordinator"]),
+        (Received(B, Refused(REPOSITORY, NO_BALLOT, NO_BALLOT)), ["coordinator"]),
         (SettleNow(), ["coordinator"]),
         (ObjectsStaged(DIGEST), ["voter", "coordinator"]),
     ],
@@ -66,6 +67,23 @@ def test_history_that_grew_is_told_to_both_before_the_result_of_the_write() -> N
     assert bench.heard == [(half, event) for event in ("Committed", "Written") for half in ("voter", "coordinator")]
     assert bench.replica.register == REGISTER.applied(one)
     assert effects == [Apply(one, bench.replica.register, None), Note("first")]
+
+
+def test_j1_a_decided_change_counts_at_once_and_its_commit_is_queued_first() -> None:
+    bench, one = Bench(), change("t1")
+    bench.voter.says[Requested] = [Decided(one, None)]
+    bench.coordinator.says[Committed] = [Note("stands on it")]
+    effects = bench.feed(REQUEST)
+    assert bench.replica.register == REGISTER.applied(one)
+    queued = WriteLater(CommitOp(REPOSITORY, one), None)
+    assert effects == [queued, Apply(one, bench.replica.register, None), Note("stands on it")]
+
+
+def test_j1_a_change_counts_once_if_it_is_decided_while_it_is_being_learned() -> None:
+    bench, one = Bench(), change("t1")
+    bench.feed(Decided(one, None))
+    assert bench.feed(Written(CommitOp(REPOSITORY, one), WriteVerdict.DONE, AcceptorRecord())) == []
+    assert bench.feed(Decided(one, None)) == []
 
 
 def test_an_alarm_of_one_half_sets_both_aside_before_either_does_anything_more() -> None:

@@ -8,7 +8,7 @@ from node.protocol.acceptor import AcceptOp, AcceptorRecord, PromiseOp, WriteVer
 from node.protocol.effects import Aborted, Alarm, CatchUp, CheckHistory, Discard, Settle, StageObjects
 from node.protocol.events import ObjectsStaged, Suspected, Written
 from node.protocol.ids import Digest, Position
-from node.protocol.messages import Acknowledged, Promise, Refused, Vote, VoteKind
+from node.protocol.messages import Promise, Refused, Vote, VoteKind
 from node.protocol.quorum import VoterSet
 from node.protocol.session import TRANSITIONS, Phase, VoterTrigger
 from node.protocol.set_aside import Cause, SetAside
@@ -242,11 +242,6 @@ class TestPrepares:
         (reply,) = replies(desk.feed(Written(desk.waiting[0], WriteVerdict.REFUSED, RECORD)))
         assert isinstance(reply, Vote)
         assert (reply.kind, reply.reason) == (VoteKind.NO, "its journal refused the write")
-        desk = voter_desk(in_doubt())
-        desk.slow = True
-        desk.ask(commit(ONE))
-        out = desk.feed(Written(desk.waiting.pop(), WriteVerdict.REFUSED, desk.record))
-        assert (len(replies(out)), desk.waiting) == (1, [])
 
     def test_requests_that_wait_are_bounded(self) -> None:
         desk = voter_desk()
@@ -255,22 +250,37 @@ class TestPrepares:
         (reply,) = replies(desk.ask(prepare(TWO, attempt=999)))
         assert isinstance(reply, Vote)
         assert reply.kind is VoteKind.LAGGING
-        assert isinstance(replies(desk.ask(commit(TWO)))[0], Acknowledged)
+        assert not only(CatchUp, desk.ask(commit(TWO)))
 
 
 class TestCommits:
     def test_v3_the_own_accepted_change_is_committed_whatever_the_ballots(self) -> None:
         desk = voter_desk(in_doubt(7))
-        (reply,) = replies(desk.ask(commit(ONE)))
-        assert reply == Acknowledged(REPOSITORY, ONE.position)
+        assert replies(desk.ask(commit(ONE))) == []
+        assert desk.record.committed == ONE.position
         assert desk.record.promised == ballot(7)
 
-    def test_v3_a_known_commit_is_acknowledged_and_its_certificate_kept(self) -> None:
+    def test_v3_the_certificate_of_a_known_commit_is_kept(self) -> None:
         desk = voter_desk()
         desk.learn(ONE)
         out = desk.ask(commit(ONE))
         assert only(CheckHistory, out)
-        assert replies(out) == [Acknowledged(REPOSITORY, ONE.position)]
+        assert replies(out) == []
+
+    def test_v3_a_commit_that_overtakes_the_acceptance_needs_no_history(self) -> None:
+        desk = voter_desk()
+        desk.slow = True
+        desk.ask(prepare(ONE))
+        assert not only(CatchUp, desk.ask(commit(ONE)) + desk.write())
+        assert desk.record.committed == ONE.position
+
+    def test_v3_it_needs_history_after_all_if_that_acceptance_is_refused(self) -> None:
+        desk = voter_desk()
+        desk.slow = True
+        desk.ask(prepare(ONE))
+        desk.ask(commit(ONE))
+        desk.foreign(PromiseOp(REPOSITORY, ballot(9)))
+        assert only(CatchUp, desk.write())
 
     def test_v3_another_digest_at_the_own_version_is_an_alarm_and_ends_voting(self) -> None:
         desk = voter_desk()
@@ -289,7 +299,7 @@ class TestCommits:
         out = desk.ask(commit(TWO))
         assert only(CatchUp, out)[0].known_committed == TWO.position
         desk.learn(ONE)
-        assert Acknowledged(REPOSITORY, TWO.position) in replies(desk.learn(TWO))
+        assert only(CheckHistory, desk.learn(TWO))
 
 
 class TestAborts:

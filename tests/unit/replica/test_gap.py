@@ -254,13 +254,13 @@ async def test_what_is_committed_while_a_replica_is_repaired_is_not_taken_for_ap
         assert (await cluster.push(A, 2, 1, content=b"second")).kind is COMMITTED
         (entry,) = await cluster[A].journal.history(KEY, 2, 1)
         (pack,) = entry.change.packs
-        inline = cluster[A].store.repositories[str(NAME)].packs[pack.sha256]
+        (inline,) = cluster[A].store.inline([pack])
 
         async def learn() -> None:
             await go.wait()
             box.store.failures["apply"] = DiskFull("disk full")
             await box.store.stage_inline([(pack, inline)])
-            await replica._write(CommitOp(KEY, entry.change), entry.certificate, (inline,))
+            await replica._write_with(CommitOp(KEY, entry.change), entry.certificate, (inline,))
 
         replica._tasks.spawn(learn())
         look = box.store.verify_objects

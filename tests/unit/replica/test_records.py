@@ -35,7 +35,7 @@ async def test_a_committed_transaction_is_told_by_every_node_with_its_votes_and_
             record = await record_of(cluster, node, outcome.txn)
             assert (record.outcome, record.position, record.node) == (COMMITTED, outcome.position, A)
             assert {vote.node for vote in record.votes if vote.vote == "yes"} == {A, B, C}
-            assert {"queue", "prepare", "decide", "apply"} <= record.phases_ms.keys()
+            assert {"queue", "prepare", "decide"} <= record.phases_ms.keys()
         await cluster[A].crash()
         await cluster.settle(3)
         record = await record_of(cluster, B, outcome.txn)

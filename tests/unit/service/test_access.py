@@ -3,7 +3,7 @@
 import asyncio
 import itertools
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable
 from contextlib import suppress
 from datetime import timedelta
 from typing import Any
@@ -21,10 +21,10 @@ from node.ports.service import Command, Consistency, TokenWish
 from node.protocol.ids import OwnerId
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
+from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.quorum import VoterSet
 from node.service import access_edits
-from node.service.access import FOLLOW_S
+from node.service.access import FOLLOW_SHARE
 from tests.kit.access import tokens, user
 from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated, until
 from tests.kit.runtime import stream as pack
@@ -78,7 +78,7 @@ async def test_a_node_that_is_cut_off_serves_for_ten_seconds_and_then_does_not_k
         decision = await cluster[C].service.access.decide(OPERATOR, Right.READ, NAME.key)
         assert decision.answer is Ruling.ALLOWED, "operators need no majority"
         cluster.network.cut.clear()
-        await asyncio.sleep(2 * FOLLOW_S)
+        await asyncio.sleep(2 * FOLLOW_SHARE * cluster.config(A).access_max_age_s)
         assert await answer(cluster, C, "ada-read") is Ruling.UNIDENTIFIED
 
 
@@ -292,8 +292,13 @@ async def test_nobody_prevents_being_locked_out() -> None:
 @simulated
 async def test_what_is_created_while_it_is_deleted_inherits_nothing() -> None:
     """[sent at the same moment, the creation took the place of what had just been deleted, with its grants]"""
+
+    async def after(delay_s: float, doing: Awaitable[Outcome]) -> Outcome:
+        await asyncio.sleep(delay_s)
+        return await doing
+
     outcomes = set()
-    for node, delay_s, tidy in itertools.product((A, B), (0.0, 0.01, 0.05, 0.1, 0.2), (False, True)):
+    for node, delay_s, tidy in itertools.product((A, B), (-0.2, 0.0, 0.01, 0.05, 0.1, 0.2), (False, True)):
         async with closed() as cluster:
             await edit(cluster, {"ada": user("ada"), "eve": user("eve")})
             await make(cluster, "ada/web", "ada-all")
@@ -301,10 +306,14 @@ async def test_what_is_created_while_it_is_deleted_inherits_nothing() -> None:
             await asyncio.sleep(3)
             cluster.network.rule = lambda sender, to, message: 0.05
             delete = cluster[A].service.delete if tidy else cluster[A].service.writes.delete
-            deleting = asyncio.create_task(delete(named("ada/web"), by=Credential.of("ada-all"), key=None))
-            await asyncio.sleep(delay_s)
-            made = await cluster[node].service.create(named("ada/web"), by=Credential.of("ada-all"), head=None, key=None)
-            assert (await deleting).kind is OutcomeKind.COMMITTED
+            create = cluster[node].service.create
+            deleted, made = await asyncio.gather(
+                after(-delay_s, delete(named("ada/web"), by=Credential.of("ada-all"), key=None)),
+                after(
+                    delay_s, cluster[node].service.create(named("ada/web"), by=Credential.of("ada-all"), head=None, key=None)
+                ),
+            )
+            assert deleted.kind is OutcomeKind.COMMITTED
             outcomes.add(made.kind)
             await asyncio.sleep(3)
             assert await answer(cluster, B, "eve-all", on=named("ada/web").key) is not Ruling.ALLOWED or (

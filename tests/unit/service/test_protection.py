@@ -12,7 +12,7 @@ from node.protocol.ids import ZERO_OID, NodeId, Oid, RefName
 from node.protocol.messages import Commit, Message, Pong, Prepare
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
-from node.service.access import FOLLOW_S
+from node.service.access import FOLLOW_SHARE
 from node.service.protection import REWINDS_MAX
 from tests.kit.access import user
 from tests.kit.git_node import git
@@ -44,7 +44,7 @@ async def begin(cluster: Cluster) -> None:
     await cluster[A].service.create(NAME, by=OPERATOR, head=None, key=None)
     await edit(cluster, {str(NAME): {"grants": {"bob": "write"}}})
     assert (await push(cluster, BOB, (MAIN, 0, 5), (TOPIC, 0, 5), (TAG, 0, 5))).kind is COMMITTED
-    await cluster.settle(FOLLOW_S + 0.1)
+    await cluster.settle(FOLLOW_SHARE * cluster.config(A).access_max_age_s + 0.1)
 
 
 @simulated

@@ -59,18 +59,16 @@ def test_a_read_that_waited_for_a_version_is_not_served_by_a_set_aside_replica(
         async with Cluster() as cluster:
             await cluster.create()
             await cluster.settle(3)
-            box, replica = cluster[B], await cluster[B].replica()
-            apply = box.store.apply
+            replica = await cluster[B].replica()
+            add = replica._applier.add
 
-            async def applied(*args: object) -> None:
-                await asyncio.sleep(1)
-                await apply(*args)  # type: ignore[arg-type]
-                # after the version is reached, and before the reader goes on
-                asyncio.get_running_loop().call_soon(replica.set_aside, SetAside(Cause.HISTORY, "a test"))
+            def added(*args: object) -> None:
+                add(*args)
+                replica.set_aside(SetAside(Cause.HISTORY, "a test"))  # before the reader goes on
 
-            box.store.apply = applied  # type: ignore[method-assign, assignment]
+            replica._applier.add = added  # type: ignore[method-assign, assignment]
+            cluster.network.rule = lambda sender, to, message: 0.04 if type(message).__name__ == "Commit" else 0.001
             assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
-            await cluster.settle(0.2)
             with pytest.raises(ReadUnavailable, match="a test"):
                 await cluster.read(B, NAME, consistency, 2)
 

@@ -17,6 +17,7 @@ from node.protocol.ids import ZERO_OID, NodeId
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, Commit, Message, Pong, Prepare
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
+from node.replica.applier import SYNC_DELAY_S
 from node.service import second_look
 from node.service.second_look import SecondLook
 from tests.kit.asgi import Answer, ask
@@ -102,6 +103,7 @@ async def test_a_small_thin_pack_on_a_commit_that_is_not_here_yet_is_looked_at_t
     new, pack = node.thin_pack(content)
     assert TAKEN in (await node.push(new, pack)).body
     assert node.questions == 1
+    await asyncio.sleep(2 * SYNC_DELAY_S)
     assert git("rev-parse", "refs/heads/x", cwd=node.store.path(str(NAME))).decode().strip() == new
 
 
@@ -209,7 +211,7 @@ async def test_a_pack_is_kept_whole_up_to_what_a_message_carries_and_streams_bey
         store, received = cluster[A].store, []
         receive = store.receive
 
-        async def noted(name: RepositoryName, txn: str, head: bytes, rest: object, shallow: object, urgent: bool) -> Any:
+        async def noted(name: RepositoryName, txn: str, head: bytes, rest: object, shallow: object, **_: object) -> Any:
             received.append((len(head), rest is None))
             return await receive(name, txn, head, rest)
 

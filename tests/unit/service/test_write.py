@@ -84,7 +84,11 @@ async def test_nothing_is_promised_or_voted_before_it_is_durable() -> None:
                     if record is None or record.record.accepted_ballot < ballot:
                         broken.append(f"{sender} sends {message}")
                 case Commit(position=position):
-                    if record is None or record.record.committed.version < position.version:
+                    records = [row.record for node in (A, B, C) if (row := rows(cluster[node].journal).get(NAME.key))]
+                    holders = [
+                        each for each in records if position in (each.committed, each.in_doubt and each.in_doubt.position)
+                    ]
+                    if len(holders) < 2:  # J1: a commit says that a quorum has the change
                         broken.append(f"{sender} sends {message}")
             return 0.003
 
@@ -178,7 +182,7 @@ async def test_a_client_is_answered_in_time_whatever_write_fails_on_its_node(op:
         outcome = await cluster.push(A, 2, 1, content=b"second")
         assert asyncio.get_running_loop().time() - began <= LONGEST_S
         if op == "CommitOp":
-            assert outcome.kind is UNKNOWN, "a quorum has accepted it"
+            assert outcome.kind is COMMITTED, "a quorum has accepted it (J1)"
         else:
             assert outcome.kind in (ABORTED, UNKNOWN)
         # The others go on without it, and agree about what became of the push.
@@ -208,6 +212,7 @@ async def test_a_peer_whose_journal_fails_delays_nobody(op: str) -> None:
 async def test_a_journal_that_fails_for_a_moment_is_used_again() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
+        await cluster.settle()
 
         async def pack() -> AsyncIterator[bytes]:
             cluster[A].journal.failure = StorageError("a moment")
@@ -304,7 +309,7 @@ async def test_a_request_whose_record_cannot_be_kept_was_never_submitted() -> No
     async with Cluster() as cluster:
         await cluster.create(A)
 
-        async def overloaded(record: object) -> None:
+        def overloaded(record: object) -> None:
             raise DiskRefused("journal overloaded")
 
         journal = cluster[A].journal
@@ -451,10 +456,11 @@ def _fail(cluster: Cluster, node: NodeId, op: str, error: Exception) -> None:
     write: Any = journal.write
     kinds = {"PromiseOp": PromiseOp, "AcceptOp": AcceptOp, "CommitOp": CommitOp}
 
-    async def failing(written: Any, **kwargs: Any) -> Any:
-        if isinstance(written, kinds[op]):
-            await asyncio.sleep(0.001)
-            raise error
-        return await write(written, **kwargs)
+    def failing(written: Any, **kwargs: Any) -> Any:
+        if not isinstance(written, kinds[op]):
+            return write(written, **kwargs)
+        refused = asyncio.get_running_loop().create_future()
+        refused.get_loop().call_later(0.001, refused.set_exception, error)
+        return refused
 
     journal.write = failing  # type: ignore[method-assign]

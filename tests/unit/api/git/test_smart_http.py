@@ -78,6 +78,7 @@ def delay(service: GitNode, wait: Callable[[Callable[[str], None]], Awaitable[No
         whole = await chunks_of(pack)
         await wait(progress)
         outcome: Outcome = await service.cluster[A].service.push(name, commands, stream(whole), progress=progress, **others)
+        await service.place(str(name))
         return outcome
 
     service.push = push  # type: ignore[attr-defined]
@@ -539,7 +540,8 @@ async def test_a_long_wait_shows_signs_of_life_and_progress(
 
 async def test_a_client_that_vanishes_after_submission_does_not_cancel_the_push(app: SmartHttp, service: GitNode) -> None:
     async def lost(event: dict[str, Any]) -> None:
-        await asyncio.Event().wait()  # nobody reads
+        if event.get("more_body"):  # the head and a whole answer have nothing before them to wait for
+            await asyncio.Event().wait()  # nobody reads
 
     async def talk(progress: Callable[[str], None]) -> None:
         for n in range(5000):

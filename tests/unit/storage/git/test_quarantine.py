@@ -401,7 +401,7 @@ async def test_tags_of_tags_end_somewhere(objects: DiskObjects) -> None:
 
 
 async def test_a_warm_process_sees_what_was_applied_after_it_started(tmp_path: Path) -> None:
-    store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
+    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0))
     register = await created(store)
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
@@ -423,7 +423,7 @@ async def test_a_warm_process_sees_what_was_applied_after_it_started(tmp_path: P
 
 async def test_a_warm_process_serves_any_repository_and_sees_only_that_one(tmp_path: Path) -> None:
     """G1: a link to another repository's objects is as missing as one to nowhere."""
-    store, other = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0)), RepositoryName("alice", "other")
+    store, other = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0)), RepositoryName("alice", "other")
     register = await created(store)
     await created(store, other)
     things = history()
@@ -441,7 +441,7 @@ async def test_a_warm_process_serves_any_repository_and_sees_only_that_one(tmp_p
 
 
 async def test_a_warm_process_whose_folder_was_removed_is_not_used(tmp_path: Path) -> None:
-    store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
+    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0))
     register = await created(store)
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
@@ -457,7 +457,7 @@ async def test_a_warm_process_whose_folder_was_removed_is_not_used(tmp_path: Pat
 async def test_a_git_that_looked_for_objects_too_early_does_not_have_the_last_word(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
+    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0))
     register = await created(store)
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
@@ -478,7 +478,7 @@ async def test_a_git_that_looked_for_objects_too_early_does_not_have_the_last_wo
 
 
 async def test_warm_processes_are_few_end_when_idle_and_leave_nothing(tmp_path: Path) -> None:
-    store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0, warm_idle_s=0.2, warm_max=1))
+    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0, warm_idle_s=0.2, warm_max=1))
     before = len(_children())
     register = await created(store)
     things = history()
@@ -495,7 +495,7 @@ async def test_warm_processes_are_few_end_when_idle_and_leave_nothing(tmp_path: 
 
 
 async def test_close_ends_what_is_warm(tmp_path: Path) -> None:
-    store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
+    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0))
     before = len(_children())
     register = await created(store)
     things = history()
@@ -507,7 +507,7 @@ async def test_close_ends_what_is_warm(tmp_path: Path) -> None:
 
 
 async def test_a_warm_process_that_died_is_not_used(tmp_path: Path) -> None:
-    store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
+    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0))
     register = await created(store)
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
@@ -546,7 +546,7 @@ async def test_only_what_git_takes_for_a_parent_is_one(objects: DiskObjects) -> 
 
 @pytest.mark.parametrize("cancelled", [False, True])
 async def test_a_git_that_hangs_on_a_small_pack_is_ended(tmp_path: Path, cancelled: bool) -> None:
-    store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
+    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0))
     await (await receive(store, pack_of(*history()))).discard()
     await _until_warm(store)
     (waiting,) = warm_processes(store)

@@ -23,7 +23,7 @@ from tests.kit.storage import MAIN, NAME, chunked, created, history, moved, pack
 
 @pytest.fixture
 async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
-    store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
+    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, warm_max=0, free_bytes_min=0))
     yield store
     await store.close()
 

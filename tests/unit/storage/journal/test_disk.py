@@ -121,7 +121,7 @@ async def test_notes_ride_along_and_never_cost_a_push_an_fsync(journal: SqliteJo
     await journal.write(commit(first), at_ms=1)
     await journal.mark_synced(REPO, 1)
     await journal.add_certificate(certificate(first))
-    await journal.keep_transaction(record)
+    journal.keep_transaction(record)
     assert journal.commits == 1
     assert await journal.unsynced() == [(REPO, 0)]
     await journal.write(commit(second), at_ms=1)
@@ -516,3 +516,53 @@ async def test_a_second_process_is_refused_by_a_line_that_names_the_first_and_wh
     start = time.monotonic()
     await open_(tmp_path).close()
     assert time.monotonic() - start < 5, "the kernel has dropped the dead process's lock"
+
+
+async def test_j1_a_commit_that_may_come_later_travels_with_the_next_write(journal: SqliteJournal) -> None:
+    later = journal.write(commit(create()), at_ms=1, later=True)
+    await asyncio.sleep(0.05)
+    assert (later.done(), journal.commits) == (False, 0)
+    _, record = await journal.write(promise(ballot(1)), at_ms=1)
+    assert (later.done(), record.committed.version, journal.commits) == (True, 1, 1)
+
+
+async def test_j1_it_is_written_alone_after_a_moment_and_when_the_journal_is_closed(tmp_path: Path) -> None:
+    journal, first = open_(tmp_path, linger_s=0.05), create()
+    await asyncio.wait_for(journal.write(commit(first), at_ms=1, later=True), 5)
+    await journal.close()
+    journal = open_(tmp_path, linger_s=LONG_S)
+    last = journal.write(commit(update(first, "t1", point())), at_ms=1, later=True)
+    await journal.close()
+    assert (await last)[1].committed.version == 2
+
+
+async def test_j2_on_a_full_disk_it_stays_first_and_reads_go_on(journal: SqliteJournal) -> None:
+    first = create()
+    await journal.write(commit(first), at_ms=1)
+    large = update(first, "t1", *(point(f"refs/heads/{number}") for number in range(2000)))
+    following = accept(ballot(1, 1), update(large, "t2", point()))
+    db = connection(journal)
+    db.execute(f"PRAGMA max_page_count = {db.execute('PRAGMA page_count').fetchone()[0]}")
+    later = journal.write(commit(large), at_ms=1, later=True)
+    with pytest.raises(DiskRefused, match="disk full"):
+        await journal.write(following, at_ms=1)
+    assert len(await journal.history(REPO, 0, 10)) == 1
+    with pytest.raises(DiskRefused, match="disk full"):
+        await journal.load(REPO, MEMBERS)  # J3
+    assert not later.done()
+    db.execute("PRAGMA max_page_count = 1000000")
+    assert (await journal.write(following, at_ms=1))[0] is (await later)[0] is WriteVerdict.DONE
+
+
+@pytest.mark.parametrize("question", ["history", "find", "load", "repositories", "summaries", "records"])
+async def test_j3_a_question_is_answered_after_the_commits_that_are_queued(journal: SqliteJournal, question: str) -> None:
+    later = journal.write(commit(create()), at_ms=1, later=True)
+    await {
+        "history": lambda: journal.history(REPO, 0, 10),
+        "find": lambda: journal.find(TxnId("t-create")),
+        "load": lambda: journal.load(REPO, MEMBERS),
+        "repositories": lambda: journal.repositories("", 10),
+        "summaries": lambda: journal.summaries(0, 10),
+        "records": lambda: journal.lives.records("", 10, MEMBERS),
+    }[question]()
+    assert later.done()

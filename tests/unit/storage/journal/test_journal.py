@@ -395,11 +395,11 @@ def record(number: int, outcome: OutcomeKind | None = OutcomeKind.COMMITTED) -> 
 
 
 async def test_a_transaction_is_seen_at_once_survives_and_the_newest_word_on_it_counts(bench: Bench) -> None:
-    await bench.journal.keep_transaction(record(1, None))
+    bench.journal.keep_transaction(record(1, None))
     assert await bench.journal.transaction(TxnId("t-1")) == record(1, None)
     await bench.restart()
     assert await bench.journal.transaction(TxnId("t-1")) == record(1, None)
-    await bench.journal.keep_transaction(record(1))
+    bench.journal.keep_transaction(record(1))
     assert await bench.journal.transaction(TxnId("t-1")) == record(1)
     await bench.restart()
     assert await bench.journal.transaction(TxnId("t-1")) == record(1)
@@ -410,7 +410,7 @@ async def test_transactions_are_bounded_and_the_oldest_settled_go_first(bench: B
     outcomes = [None, OutcomeKind.COMMITTED, OutcomeKind.UNKNOWN, OutcomeKind.ABORTED, OutcomeKind.REJECTED]
     kept = [record(number, outcome) for number, outcome in enumerate(outcomes, 1)]
     for each in [*kept, record(6), record(7)]:
-        await bench.journal.keep_transaction(each)
+        bench.journal.keep_transaction(each)
         await bench.journal.flush()
     left = {n for n in range(1, 8) if await bench.journal.transaction(TxnId(f"t-{n}"))}
     assert left == {1, 3, 5, 6, 7}

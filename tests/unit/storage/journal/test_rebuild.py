@@ -85,7 +85,7 @@ async def test_a_file_beyond_repair_ends_all_writes_and_the_next_start_keeps_it_
     await journal.mark_rejoining("damaged", 1)
     waiting = asyncio.create_task(journal.care.rebuild())
     await asyncio.sleep(0)
-    later = asyncio.create_task(journal.write(promise(ballot(9)), at_ms=1))
+    later = journal.write(promise(ballot(9)), at_ms=1)
     with pytest.raises(JournalDamaged, match="still wrong"):
         await waiting
     with pytest.raises(DiskRefused, match="until the node is started again"):

@@ -48,7 +48,7 @@ def open_(data_dir: Path) -> SqliteJournal:
 async def filled(data_dir: Path) -> SqliteJournal:
     """A repository with history, refs, a small pack and a change in doubt; another one with a promise."""
     journal = open_(data_dir)
-    await journal.keep_transaction(TransactionRecord(TxnId("t-2"), REPO, "update", ME, "tester", 1))
+    journal.keep_transaction(TransactionRecord(TxnId("t-2"), REPO, "update", ME, "tester", 1))
     for change, packs in ((FIRST, ()), (SECOND, (INLINE,))):
         await journal.write(commit(change), at_ms=1, certificate=certificate(change), packs=packs)
     await journal.write(accept(ballot(3, 1), THIRD), at_ms=1)

@@ -1,0 +1,159 @@
+"""A very small pack in memory: reads its objects, and completes and indexes it as ``git index-pack --fix-thin`` does.
+
+This module knows the format (gitformat-pack(5)), and nothing about what objects may contain: see ``plain.py``. It is stricter
+than git wherever that is simpler, and its work is bounded, because it runs on the event loop (G3).
+"""
+
+import struct
+import zlib
+from bisect import bisect_right
+from collections.abc import Callable
+from hashlib import sha1
+from typing import NamedTuple
+
+from node.storage.git.packfile import EntryKind, MalformedPack, PackEntry, delta_sizes, entry_at
+
+OBJECTS_MAX = 64
+BYTES_MAX = 128 * 1024
+"""Of all that is inflated: objects, deltas, and the sources of deltas."""
+INSTRUCTIONS_MAX = 512
+"""Of one delta."""
+
+_WORDS = {EntryKind.COMMIT: b"commit", EntryKind.TREE: b"tree", EntryKind.BLOB: b"blob", EntryKind.TAG: b"tag"}
+_BEGINNING = b"PACK\0\0\0\2"
+_FAN_OUT = [bytes([first]) + b"\xff" * 19 for first in range(256)]
+
+
+class Object(NamedTuple):
+    kind: EntryKind
+    content: bytes
+
+
+class SmallPack:
+    """``objects`` by their binary names. ``sources`` are those that its deltas need from outside.
+
+    Raises:
+        MalformedPack: it is not a pack, is too large, has an object twice, or needs a source that ``outside`` lacks.
+    """
+
+    def __init__(self, pack: bytes, outside: Callable[[bytes], Object | None] = lambda name: None) -> None:
+        self.objects: dict[bytes, Object] = {}
+        self.sources: dict[bytes, Object] = {}
+        self._body = body = pack[:-20]
+        self._left = BYTES_MAX
+        self._names: dict[int, bytes] = {}
+        """By offset."""
+        count = int.from_bytes(body[8:12], "big")
+        if not body.startswith(_BEGINNING) or not 0 < count <= OBJECTS_MAX or sha1(body).digest() != pack[-20:]:
+            raise MalformedPack("no small pack")
+        at, deltas = 12, []
+        for _ in range(count):
+            entry = entry_at(body, at)
+            content, end = self._inflate(entry)
+            if entry.base is None:
+                self._add(at, Object(entry.kind, content))
+            else:
+                deltas.append((at, entry.base, content))
+            at = end
+        if at != len(body):
+            raise MalformedPack("junk at the end")
+        for at, base, delta in deltas:  # in their order: git may refuse one whose source is a later delta
+            source = self._source(at, base, outside)
+            self._spend(delta_sizes(delta)[1])
+            self._add(at, Object(source.kind, _patched(source.content, delta)))
+
+    def completed(self) -> tuple[bytes, bytes]:
+        """The pack with its sources, and the index (version 2) of that."""
+        body, names = bytearray(self._body), dict(self._names)
+        for name, source in self.sources.items():
+            names[len(body)] = name
+            body += _entry_header(source.kind, len(source.content)) + zlib.compress(source.content)
+        body[8:12] = len(names).to_bytes(4, "big")
+        offsets = sorted(names)
+        ends = [*offsets[1:], len(body)]
+        rows = sorted([(names[at], zlib.crc32(body[at:end]), at) for at, end in zip(offsets, ends, strict=True)])
+        ordered, sums, places = zip(*rows, strict=True)
+        checksum = sha1(body).digest()
+        counts = struct.pack(">256L", *[bisect_right(ordered, last) for last in _FAN_OUT])
+        index = b"".join((b"\xfftOc\0\0\0\2", counts, *ordered, struct.pack(f">{2 * len(rows)}L", *sums, *places), checksum))
+        return bytes(body) + checksum, index + sha1(index).digest()
+
+    def _inflate(self, entry: PackEntry) -> tuple[bytes, int]:
+        """The content of an entry, and where the next one begins."""
+        self._spend(entry.size)
+        stream = zlib.decompressobj()
+        try:
+            content = stream.decompress(memoryview(self._body)[entry.data_at :], entry.size + 1)
+        except zlib.error as error:
+            raise MalformedPack("bad zlib stream") from error
+        if not stream.eof or len(content) != entry.size:
+            raise MalformedPack("declared size is wrong")
+        return content, len(self._body) - len(stream.unused_data)
+
+    def _source(self, at: int, base: int | str, outside: Callable[[bytes], Object | None]) -> Object:
+        if isinstance(base, int):
+            if base >= at or base not in self._names:
+                raise MalformedPack("no entry at the offset of a source")
+            return self.objects[self._names[base]]
+        name = bytes.fromhex(base)
+        if known := self.objects.get(name) or self.sources.get(name):
+            return known
+        if (source := outside(name)) is None:
+            raise MalformedPack("unresolved delta")
+        self._spend(len(source.content))
+        self.sources[name] = source
+        return source
+
+    def _add(self, at: int, found: Object) -> None:
+        name = sha1(b"%b %d\0%b" % (_WORDS[found.kind], len(found.content), found.content)).digest()
+        if name in self.objects or name in self.sources:
+            raise MalformedPack("an object appears twice")
+        self.objects[name], self._names[at] = found, name
+
+    def _spend(self, size: int) -> None:
+        self._left -= size
+        if self._left < 0:
+            raise MalformedPack("too large")
+
+
+def _patched(source: bytes, delta: bytes) -> bytes:
+    """``patch-delta.c``, for sizes of three bytes at most. git refuses a delta without an instruction."""
+    source_size, size = delta_sizes(delta)
+    at = 0
+    for _ in range(2):
+        begin = at
+        while delta[at] & 128:
+            at += 1
+        at += 1
+        if at - begin > 3:
+            raise MalformedPack("bad delta")
+    made = bytearray()
+    try:
+        for _ in range(INSTRUCTIONS_MAX):
+            instruction, at = delta[at], at + 1
+            if instruction & 128:
+                numbers = 0
+                for place in range(7):
+                    if instruction >> place & 1:
+                        numbers, at = numbers | delta[at] << 8 * place, at + 1
+                begin, length = numbers & 0xFFFFFFFF, numbers >> 32 or 0x10000
+                piece = source[begin : begin + length]
+            else:
+                length, piece, at = instruction, delta[at : at + instruction], at + instruction
+            made += piece
+            if not length or len(piece) != length or len(made) > size:
+                break
+            if at == len(delta) and len(made) == size and source_size == len(source):
+                return bytes(made)
+    except IndexError as error:
+        raise MalformedPack("bad delta") from error
+    raise MalformedPack("bad delta")
+
+
+def _entry_header(kind: EntryKind, size: int) -> bytes:
+    header, size = bytearray([kind << 4 | size & 15]), size >> 4
+    while size:
+        header[-1] |= 128
+        header.append(size & 127)
+        size >>= 7
+    return bytes(header)

@@ -1,0 +1,237 @@
+"""J1–J3 and F1–F3 in a node: a commit counts before it is written, and the repository on disk follows when it suits."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import aclosing
+from typing import Any
+
+import pytest
+
+from node.ports.errors import DiskFull, ReadUnavailable, StorageError
+from node.ports.service import Consistency, Wanted
+from node.protocol.acceptor import CommitOp
+from node.protocol.ids import NodeId, Oid, RefName
+from node.protocol.messages import Commit, History, Message, Vote
+from node.protocol.outcome import OutcomeKind
+from node.replica.applier import SYNC_DELAY_S
+from tests.kit.insides import rows
+from tests.kit.runtime import NAME, A, B, C, Cluster, oid, simulated
+
+COMMITTED = OutcomeKind.COMMITTED
+MAIN = RefName("refs/heads/main")
+NODES = (A, B, C)
+
+
+def written(cluster: Cluster, node: NodeId) -> int:
+    """The version in the journal. Asking the journal itself would have it write what is queued."""
+    version: int = rows(cluster[node].journal)[NAME.key].record.committed.version
+    return version
+
+
+def on_disk(cluster: Cluster, node: NodeId) -> Oid | None:
+    found: Oid | None = cluster[node].store.repositories[str(NAME)].refs.get(MAIN)
+    return found
+
+
+async def created(cluster: Cluster) -> None:
+    await cluster.create(A)
+    await cluster.settle(3)
+
+
+async def fetched(cluster: Cluster, node: NodeId, consistency: Consistency = Consistency.LINEARIZABLE) -> None:
+    register = await cluster.read(node, NAME, consistency)
+    pieces: Any = cluster[node].service.upload_pack(register, Wanted(b"request", "", b"request"))
+    async with aclosing(pieces):
+        async for _ in pieces:
+            pass
+
+
+def full_after_accepting(cluster: Cluster, node: NodeId) -> None:
+    def rule(sender: NodeId, to: NodeId, message: Message) -> float:
+        if sender == node and isinstance(message, Vote):
+            cluster[node].journal.failure = DiskFull("disk full")
+        return 0.001
+
+    cluster.network.rule = rule
+
+
+@simulated
+async def test_j1_pushes_that_follow_each_other_cost_each_node_one_transaction() -> None:
+    async with Cluster() as cluster:
+        await created(cluster)
+        before = [cluster[node].journal.commits for node in NODES]
+        for number in range(1, 11):
+            assert (await cluster.push(A, number, number - 1, content=b"%d" % number)).kind is COMMITTED
+            assert written(cluster, A) == number, "the client has not waited for its commit"
+            assert await cluster.main(B) == number
+        assert all(cluster[node].journal.commits - then <= 20 for node, then in zip(NODES, before, strict=True))
+        await cluster.settle(0.3)
+        assert [written(cluster, node) for node in NODES] == [11] * 3
+
+
+@simulated
+async def test_j1_an_acknowledged_push_outlives_a_crash_of_all_nodes_before_any_commit_is_written() -> None:
+    async with Cluster() as cluster:
+        await created(cluster)
+        assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
+        for node in NODES:
+            cluster[node].journal._queue.clear()
+        assert [written(cluster, node) for node in NODES] == [1] * 3
+        cluster.network.rule = lambda sender, to, message: None
+        for node in NODES:
+            await cluster[node].crash()
+        assert [written(cluster, node) for node in NODES] == [1] * 3
+        cluster.network.rule = lambda sender, to, message: 0.001
+        await asyncio.gather(cluster[B].start(), cluster[C].start())
+        await cluster.settle(1)
+        assert await cluster.main(B) == 1
+        await cluster.settle(3)
+        assert on_disk(cluster, C) == oid(1)
+
+
+@simulated
+async def test_j2_f1_on_a_full_disk_the_commit_waits_and_no_ref_is_written_before_it() -> None:
+    async with Cluster() as cluster:
+        await created(cluster)
+        full_after_accepting(cluster, C)
+        assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
+        await cluster.settle(5)
+        assert (written(cluster, C), on_disk(cluster, C)) == (1, None)
+        assert (await cluster[C].replica()).busy, "J3: it stays in memory"
+        assert await cluster.main(C, Consistency.LOCAL) == 0, "reads get what git can serve"
+        await fetched(cluster, C, Consistency.LOCAL)
+        assert (await cluster.push(A, 2, 1, content=b"second")).confirmed == 2
+        cluster.network.rule, cluster[C].journal.failure = lambda sender, to, message: 0.001, None
+        await cluster.settle(10)
+        assert (written(cluster, C), on_disk(cluster, C)) == (3, oid(2))
+
+
+@simulated
+async def test_j2_a_commit_that_fails_for_another_reason_ends_the_votes_of_its_replica() -> None:
+    async with Cluster() as cluster:
+        await created(cluster)
+        journal, write = cluster[C].journal, cluster[C].journal._write
+
+        def failing(op: object, *args: Any) -> Any:
+            if isinstance(op, CommitOp):
+                raise StorageError("a row is wrong")
+            return write(op, *args)
+
+        journal._write = failing
+        assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
+        outcome = await cluster.push(A, 2, 1, content=b"second")
+        assert (outcome.kind, outcome.confirmed) == (COMMITTED, 2)
+        await cluster.settle(10)
+        assert "version 2 cannot be written" in str((await cluster[C].replica()).aside)
+        assert on_disk(cluster, C) is None, "F1"
+
+
+@simulated
+async def test_j3_a_peer_gets_the_history_that_it_was_told_of() -> None:
+    async with Cluster() as cluster:
+        await created(cluster)
+        await cluster.push(A, 1, content=b"first")
+        assert written(cluster, A) == 1
+        page = await cluster[A].runtime.serving.on_question(C, History(NAME.key, 1, 10))
+        assert [entry.change.position for entry in page.entries] == [page.committed]
+
+
+@simulated
+async def test_f2_a_fetch_right_after_a_push_finds_its_files_on_every_node() -> None:
+    async with Cluster() as cluster:
+        await created(cluster)
+        await cluster.push(A, 1, content=b"first")
+        for node in NODES:
+            assert on_disk(cluster, node) is None
+            await fetched(cluster, node)
+            assert (on_disk(cluster, node), written(cluster, node)) == (oid(1), 2)
+
+
+@simulated
+async def test_f2_a_fetch_whose_files_cannot_be_written_is_refused() -> None:
+    async with Cluster() as cluster:
+        await created(cluster)
+        cluster[B].store.failures["apply"] = DiskFull("disk full")
+        await cluster.push(A, 1, content=b"first")
+        with pytest.raises(ReadUnavailable, match="cannot write the files"):
+            await fetched(cluster, B)
+
+
+@simulated
+async def test_f1_f2_git_judges_a_push_with_the_objects_of_the_last_one_and_waits_for_no_commit() -> None:
+    async with Cluster() as cluster:
+        await created(cluster)
+        await cluster.push(A, 1, content=b"first")
+        store, receive, seen = cluster[A].store, cluster[A].store.receive, []
+
+        async def watched(*args: Any, **kwargs: Any) -> Any:
+            quarantine = await receive(*args, **kwargs)
+            packs = [pack.pack for pack in store.repositories[str(NAME)].packs.values()]
+            seen.append((packs, on_disk(cluster, A), written(cluster, A)))
+            return quarantine
+
+        store.receive = watched
+        await cluster.push(A, 2, 1, content=b"second")
+        assert seen == [([b"first"], None, 1)]
+
+
+@simulated
+async def test_f1_objects_of_a_change_in_doubt_are_not_placed() -> None:
+    async with Cluster() as cluster:
+        await created(cluster)
+        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) else 0.001
+        await cluster.push(A, 1, content=b"first")
+        replica = await cluster[B].replica()
+        await replica.place_objects()
+        assert replica.in_doubt
+        assert not cluster[B].store.repositories[str(NAME)].packs
+        assert not replica.recent_packs
+
+
+@simulated
+async def test_f3_many_pushes_are_placed_together_and_their_packs_leave_the_journal_after_the_sync() -> None:
+    async with Cluster() as cluster:
+        await created(cluster)
+        store, apply, runs = cluster[B].store, cluster[B].store.apply, []
+
+        async def counted(changes: Any, *args: Any) -> None:
+            runs.append(len(changes))
+            await apply(changes, *args)
+
+        store.apply, store.failures["sync"] = counted, DiskFull("disk full")
+        outcomes = [await cluster.push(A, number, number - 1, content=b"%d" % number) for number in range(1, 6)]
+        packs = [outcome.change.packs[0] for outcome in outcomes]
+        await cluster.settle(SYNC_DELAY_S + 0.5)
+        assert runs == [5]
+        assert all([await cluster[B].journal.inline_pack(pack) for pack in packs])
+        store.failures.clear()
+        await cluster.settle(10)
+        await cluster[B].journal.flush()
+        assert not any([await cluster[B].journal.inline_pack(pack) for pack in packs])
+
+
+@simulated
+async def test_a_node_that_stops_leaves_its_repositories_current_for_stock_git() -> None:
+    async with Cluster() as cluster:
+        await created(cluster)
+        await cluster.push(A, 1, content=b"first")
+        await cluster[A].release().stop()
+        assert on_disk(cluster, A) == oid(1)
+
+
+@simulated
+async def test_a_pack_that_was_judged_in_a_deleted_repository_does_not_get_into_its_successor() -> None:
+    async with Cluster() as cluster:
+        await created(cluster)
+        await cluster.push(A, 1, content=b"first")
+        store, receive = cluster[A].store, cluster[A].store.receive
+
+        async def slow(*args: Any, **kwargs: Any) -> AsyncIterator[Any]:
+            quarantine = await receive(*args, **kwargs)
+            assert (await cluster.delete(A)).kind is (await cluster.create(A)).kind is COMMITTED
+            return quarantine
+
+        store.receive = slow
+        outcome = await cluster.push(A, 2, content=b"stands on the first")
+        assert (outcome.kind, "created again" in outcome.reason) == (OutcomeKind.REJECTED, True)
+        assert not (await cluster[A].replica()).recent_packs
