@@ -48,7 +48,7 @@ log = structlog.get_logger()
 
 DISK_WATCH_S, SHORT_WATCH_S = 5.0, 1.0
 """Intervals between looks at the free space: as a rule, and while it is short. Writes cause looks too."""
-PLACE_WATCH_S = 1.0
+PLACE_WATCH_S = 2.0
 """Interval between checks that the journal's files are still there; each transaction checks too."""
 
 

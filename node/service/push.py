@@ -136,13 +136,13 @@ class Pushes:
             raise
         async with quarantine:
             await admit()
-            updates, faults = await self._examine(quarantine, updates, look)
+            try:
+                updates, faults, head = await self._examine(quarantine, updates, protect, look)
+            except PackRefused as error:  # git has seen a plain pack only now
+                if not await look.helped(str(error)):
+                    raise
+                updates, faults, head = await self._examine(quarantine, updates, protect, look)
             refusals |= faults
-            head = None
-            if updates and protect:
-                barred, _, head = await protect(updates, quarantine, look)
-                refusals |= barred
-                updates = [update for update in updates if update.ref not in barred]
             if not updates or (atomic and refusals):
                 return _rejected(txn, refusals)
 
@@ -193,12 +193,17 @@ class Pushes:
         return await receive(None)
 
     async def _examine(
-        self, quarantine: Quarantine, updates: Sequence[RefUpdate], look: SecondLook
-    ) -> tuple[Sequence[RefUpdate], Refusals]:
+        self, quarantine: Quarantine, updates: Sequence[RefUpdate], protect: Protect | None, look: SecondLook
+    ) -> tuple[Sequence[RefUpdate], Refusals, RefName | None]:
+        """The updates that may go on, why the others may not, and the default branch by which they were judged."""
         fitting, faults = await quarantine.examine(updates)
         if faults and await look.helped("; ".join(faults.values())):
             fitting, faults = await quarantine.examine(updates)
-        return fitting, {ref: f"{reason}{look.excuse}" for ref, reason in faults.items()}
+        refusals = {ref: f"{reason}{look.excuse}" for ref, reason in faults.items()}
+        if not (fitting and protect):
+            return fitting, refusals, None
+        barred, _, head = await protect(fitting, quarantine, look)
+        return [update for update in fitting if update.ref not in barred], refusals | barred, head
 
     async def _submit(
         self,

@@ -147,7 +147,8 @@ class Scrub:
                     await self._pass(wanted)
             except Exception:
                 log.exception("scrub failed")  # an internal error ends this pass, not the scrub
-            await self._pause(self._begun)
+            waiting = self._wanted or self._all_wanted or self._nameless
+            await self._pause(self._begun, LOOK_S if waiting else max(LOOK_S, due_at - self._context.clock.now()))
 
     async def run_repairs(self) -> None:
         """Handles reported damage, replicas that are set aside, and earlier failures. A pass may take hours, and none of these
@@ -161,11 +162,11 @@ class Scrub:
                         await self._guarded(repository)
             except (NodeError, OSError) as error:
                 log.error("scrub interrupted", error=str(error))
-            await self._pause(self._wake)
+            await self._pause(self._wake, LOOK_S)
 
-    async def _pause(self, wake: asyncio.Event) -> None:
+    async def _pause(self, wake: asyncio.Event, pause_s: float) -> None:
         with suppress(TimeoutError):
-            async with asyncio.timeout(LOOK_S):
+            async with asyncio.timeout(pause_s):
                 await wake.wait()
         wake.clear()
 
@@ -203,6 +204,7 @@ class Scrub:
         due = {each for each in met | self._again.keys() if not self._waits(each)}
         if self._nameless:
             due.discard(_FILE)  # it is checked after everything else
+            self._begun.set()
         return sorted(each for each in due if each not in self._locks or not self._locks[each].locked())
 
     async def _pass(self, repositories: set[RepoId] | None) -> None:

@@ -8,7 +8,8 @@ A plain pack is what a small push of text looks like, and git surely accepts it:
     links      lead into the pack, or to what a recent pack of this repository has or links to
 
 Text is UTF-8 without control characters. git looks for SHA-1 collisions while it hashes and this module cannot; no known way of
-making one works within text. One pack in ``CHECK_EVERY`` goes to git too, and one difference turns this module off.
+making one works within text (``docs/git.md`` has the limit of that). One pack in ``CHECK_EVERY`` goes to git too, and one
+difference turns this module off.
 """
 
 import re
@@ -28,6 +29,11 @@ from node.storage.git.small_pack import Object, SmallPack
 CHECK_EVERY = 64
 MEMORY_BYTES_MAX = 16 * 1024**2
 """For the objects of recent packs, of all repositories together."""
+LOOKUPS_MAX = 16_384
+"""In recent packs, for the entries or the links of one pack (G3). What is not found by then is unknown."""
+
+_NO_VERDICT = re.compile(r"did not receive expected object|index-pack took more than|index-pack failed \(-")
+"""git says this of a good pack too: if the repository was deleted or damaged meanwhile, or if git was ended."""
 
 _PERSON = rb"[^<>\n]+ <[^<>\n]*> (?:0|[1-9][0-9]{0,9}) [+-][0-9]{4}\n"
 _LINKS = rb"tree ([0-9a-f]{40})\n((?:parent [0-9a-f]{40}\n)*)"
@@ -100,9 +106,14 @@ class PlainPacks:
             except MalformedPack:
                 return  # too large to be of use
 
-    def compare(self, ours: Indexed, gits: Indexed | str) -> None:
-        """``gits``: what git made of the pack that ``accept`` made, or why it refused it."""
-        if isinstance(gits, str) or gits.ref != ours.ref:
+    def compare(self, ours: Indexed, gits: Indexed | str, recent: Sequence[PackRef]) -> None:
+        """``gits``: what git made of the pack that ``accept`` made on ``recent``, or why it refused it."""
+        if isinstance(gits, str) and _NO_VERDICT.search(gits):
+            log.warning("git refused a plain pack", pack=ours.ref.name, git=gits)
+            for pack in recent:
+                if read := self._read.pop(pack.sha256, None):
+                    self._size_bytes -= read.size_bytes
+        elif isinstance(gits, str) or gits.ref != ours.ref:
             said = gits if isinstance(gits, str) else "it made another index"
             log.error("git judges every pack from now on", pack=ours.ref.name, git=said)
             self._bytes_max = self._size_bytes = 0
@@ -147,8 +158,10 @@ def _is_plain(objects: dict[bytes, Object], known: Sequence[_Read]) -> bool:
 
 
 def _unknown(facts: set[Fact], known: Sequence[_Read]) -> set[Fact]:
+    left = LOOKUPS_MAX
     for read in known:
-        if not facts:
+        left -= len(facts)
+        if not facts or left < 0:
             break
         facts = facts - read.facts
     return facts

@@ -108,9 +108,9 @@ class Intake:
         try:
             indexed = await self._by_git(plain.inline.pack, None)
         except PackRefused as refused:
-            self.shared.plain.compare(plain, str(refused))
+            self.shared.plain.compare(plain, str(refused), self.ground.recent)
             raise
-        self.shared.plain.compare(plain, indexed)
+        self.shared.plain.compare(plain, indexed, self.ground.recent)
         return indexed
 
     async def _by_git(self, head: bytes, rest: AsyncIterator[bytes] | None) -> Indexed:

@@ -7,7 +7,7 @@ than git wherever that is simpler, and its work is bounded, because it runs on t
 import struct
 import zlib
 from bisect import bisect_right
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from hashlib import sha1
 from typing import NamedTuple
 
@@ -16,8 +16,10 @@ from node.storage.git.packfile import EntryKind, MalformedPack, PackEntry, delta
 OBJECTS_MAX = 64
 BYTES_MAX = 128 * 1024
 """Of all that is inflated: objects, deltas, and the sources of deltas."""
-INSTRUCTIONS_MAX = 512
-"""Of one delta."""
+TREES_BYTES_MAX = 48 * 1024
+"""Trees cost more than other objects: each entry is looked at."""
+INSTRUCTIONS_MAX = 1024
+"""Of all deltas together."""
 
 _WORDS = {EntryKind.COMMIT: b"commit", EntryKind.TREE: b"tree", EntryKind.BLOB: b"blob", EntryKind.TAG: b"tag"}
 _BEGINNING = b"PACK\0\0\0\2"
@@ -40,7 +42,7 @@ class SmallPack:
         self.objects: dict[bytes, Object] = {}
         self.sources: dict[bytes, Object] = {}
         self._body = body = pack[:-20]
-        self._left = BYTES_MAX
+        self._left, self._trees_left = BYTES_MAX, TREES_BYTES_MAX
         self._names: dict[int, bytes] = {}
         """By offset."""
         count = int.from_bytes(body[8:12], "big")
@@ -57,10 +59,11 @@ class SmallPack:
             at = end
         if at != len(body):
             raise MalformedPack("junk at the end")
+        steps = iter(range(INSTRUCTIONS_MAX))
         for at, base, delta in deltas:  # in their order: git may refuse one whose source is a later delta
             source = self._source(at, base, outside)
             self._spend(delta_sizes(delta)[1])
-            self._add(at, Object(source.kind, _patched(source.content, delta)))
+            self._add(at, Object(source.kind, _patched(source.content, delta, steps)))
 
     def completed(self) -> tuple[bytes, bytes]:
         """The pack with its sources, and the index (version 2) of that."""
@@ -108,6 +111,9 @@ class SmallPack:
         name = sha1(b"%b %d\0%b" % (_WORDS[found.kind], len(found.content), found.content)).digest()
         if name in self.objects or name in self.sources:
             raise MalformedPack("an object appears twice")
+        self._trees_left -= len(found.content) if found.kind is EntryKind.TREE else 0
+        if self._trees_left < 0:
+            raise MalformedPack("too large")
         self.objects[name], self._names[at] = found, name
 
     def _spend(self, size: int) -> None:
@@ -116,8 +122,8 @@ class SmallPack:
             raise MalformedPack("too large")
 
 
-def _patched(source: bytes, delta: bytes) -> bytes:
-    """``patch-delta.c``, for sizes of three bytes at most. git refuses a delta without an instruction."""
+def _patched(source: bytes, delta: bytes, steps: Iterator[int]) -> bytes:
+    """``patch-delta.c``, for sizes of three bytes at most. git refuses a delta without an instruction. Each takes a step."""
     source_size, size = delta_sizes(delta)
     at = 0
     for _ in range(2):
@@ -129,7 +135,7 @@ def _patched(source: bytes, delta: bytes) -> bytes:
             raise MalformedPack("bad delta")
     made = bytearray()
     try:
-        for _ in range(INSTRUCTIONS_MAX):
+        for _ in steps:
             instruction, at = delta[at], at + 1
             if instruction & 128:
                 numbers = 0

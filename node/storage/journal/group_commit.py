@@ -186,11 +186,14 @@ class GroupCommit:
 
     def _gather(self) -> Sequence[_Write]:
         """Waits for a write that is due, or for the end of its patience. Takes all, up to the next that must run alone."""
-        woken = True
-        try:
-            self._wake.get(not self._closing, self._patience_s)
-        except Empty:
-            woken = False
+        while True:
+            try:
+                self._wake.get(not self._closing, self._patience_s)
+                woken = True
+            except Empty:
+                woken = False
+            if woken or self._writes or self._closing or self._deferred:
+                break
         self._patience_s = self._linger_s
         writes: list[_Write] = []
         with self._lock:

@@ -309,9 +309,7 @@ async def test_what_is_created_while_it_is_deleted_inherits_nothing() -> None:
             create = cluster[node].service.create
             deleted, made = await asyncio.gather(
                 after(-delay_s, delete(named("ada/web"), by=Credential.of("ada-all"), key=None)),
-                after(
-                    delay_s, cluster[node].service.create(named("ada/web"), by=Credential.of("ada-all"), head=None, key=None)
-                ),
+                after(delay_s, create(named("ada/web"), by=Credential.of("ada-all"), head=None, key=None)),
             )
             assert deleted.kind is OutcomeKind.COMMITTED
             outcomes.add(made.kind)

@@ -106,6 +106,17 @@ def test_a_bomb_costs_the_loop_no_more_than_a_plain_pack() -> None:
     assert time.process_time() - began < 0.05
 
 
+def test_many_small_steps_are_bounded_for_the_whole_pack() -> None:
+    """G3. [2.8 KB of deltas took 41 ms, and were plain]"""
+    source = BLOB, b"0123456789"
+    steps = [mutants._number(10) + mutants._number(count) + b"\x90\x01" * count for count in range(449, 512)]
+    deltas = [entry_of(7, each, name_of(source)) for each in steps]
+    assert plain.PlainPacks(2**30).accept(mutants.pack_of([entry_of(*source), *deltas[:2]]), []) is not None
+    assert plain.PlainPacks(2**30).accept(mutants.pack_of([entry_of(*source), *deltas]), []) is None
+    wide = tree([(b"100644", b"%04d" % number, name_of(source)) for number in range(2000)])
+    assert plain.PlainPacks(2**30).accept(pack_of(wide, source), []) is None
+
+
 def test_memory_is_bounded_and_the_oldest_pack_is_forgotten_first(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(plain, "MEMORY_BYTES_MAX", 20_000)
     packs, roots = plain.PlainPacks(2**30), [tree([(b"100644", b"file", name_of((BLOB, b"%d" % n)))]) for n in range(20)]
@@ -124,13 +135,28 @@ async def test_git_judges_one_plain_pack_in_64_too(store: DiskObjects) -> None:
 
 async def test_one_difference_and_git_judges_every_pack(store: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(plain, "CHECK_EVERY", 1)
-    monkeypatch.setattr(plain, "_needs", lambda commit: [])
-    with capture_logs() as logs, pytest.raises(PackRefused, match="did not receive expected object"):
-        await store.receive(NAME, TxnId("t1"), push_of(b"text", FIRST))
+    monkeypatch.setattr(plain, "_PLAIN_NAME", re.compile(b".*"))
+    root = tree([(b"100644", b".git", name_of(FILE))])
+    with capture_logs() as logs, pytest.raises(PackRefused, match="hasDotgit"):
+        await store.receive(NAME, TxnId("t1"), pack_of(commit(root), root, FILE))
     assert [entry["event"] for entry in logs] == ["git judges every pack from now on"]
     monkeypatch.setattr(plain, "CHECK_EVERY", 10**6)
-    with pytest.raises(PackRefused, match="did not receive expected object"):
-        await store.receive(NAME, TxnId("t2"), push_of(b"text", FIRST))
+    with pytest.raises(PackRefused, match="hasDotgit"):
+        await store.receive(NAME, TxnId("t2"), pack_of(commit(root), root, FILE))
+
+
+async def test_a_repository_that_is_deleted_under_a_push_costs_only_its_own_plain_packs(
+    store: DiskObjects, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """[whoever might push and delete could turn plain packs off for the whole node]"""
+    placing, parent = Placing(), commit(tree([(b"100644", b"file", name_of((BLOB, b"first")))]))
+    gone = Ground((await store.receive(NAME, TxnId("t1"), push_of(b"first"))).packs, placing)
+    for txn, every in (("t2", 1), ("t3", 10**6)):
+        monkeypatch.setattr(plain, "CHECK_EVERY", every)
+        with pytest.raises(PackRefused, match="did not receive expected object"):
+            await store.receive(NAME, TxnId(txn), push_of(b"second", parent), ground=gone)
+    await store.receive(NAME, TxnId("t4"), push_of(b"another"), ground=Ground((), placing))
+    assert placing.count == 2
 
 
 async def test_a_plain_pack_gets_files_when_a_ref_points_at_something_else_than_its_commits(store: DiskObjects) -> None:
