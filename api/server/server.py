@@ -10,9 +10,10 @@ import contextlib
 import signal
 import socket
 import threading
+import time
 from collections.abc import Callable, Iterator, Sequence
-from email.utils import formatdate
 from typing import Any, cast
+from wsgiref.handlers import format_date_time
 
 import structlog
 import uvicorn
@@ -133,7 +134,7 @@ class FrontServer(uvicorn.Server):
     def _tick(self) -> None:
         """Goes on while the server drains: slow clients must not outlast that."""
         loop, connections = asyncio.get_running_loop(), self._connections
-        self.server_state.default_headers = [(b"date", formatdate(usegmt=True).encode()), *self.config.encoded_headers]
+        self.server_state.default_headers = [(b"date", format_date_time(time.time()).encode()), *self.config.encoded_headers]
         pause_s = CROWDED_TICK_S if connections.crowded or connections.leaving or self.should_exit else TICK_S
         self._timer = loop.call_later(min(pause_s, connections.limits.header_timeout_s / 4), self._tick)
         connections.sweep(loop.time())

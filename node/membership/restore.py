@@ -142,6 +142,8 @@ class Restoring:
         """Different is never newer: keep this node's version where no client sees it, and learn the repository from nothing."""
         context = self._context
         label = f"{context.config.me}-{context.clock.wall_ms()}"
+        if (synced := (await self._load()).synced) < self._register.position.version:
+            await self._apply(synced)  # the journal may have the only copy of the last packs
         try:
             kept = await context.store.rescue(self._register, label)
         except DiskFailed as error:  # a repeated fsync would succeed and prove nothing

@@ -64,7 +64,7 @@ def unwritten(commit: Writing) -> str:
 
 
 class NotHere(NodeError):
-    """No reachable node has the objects of a committed change now; the message says why."""
+    """A committed change cannot be placed yet: no reachable node has its objects, or the journal is busy."""
 
 
 class Owner(Protocol):
@@ -174,24 +174,19 @@ class Applier:
             )
         return self._placed >= version
 
-    async def place_objects(self, timeout_s: float) -> None:
-        """F2: places the objects of all changes that wait. They are decided, so that needs no commit in the journal (F1). If it
-        fails, git will miss objects, and say so."""
-        if not self._waiting or self._objects >= (version := self._waiting[-1][1].position.version):
-            return
-        if not (self._gap or self._refusals):
-            try:
+    async def place_objects(self, timeout_s: float) -> int:
+        """F2: places the objects of all changes that wait. They are decided, so that needs no commit in the journal (F1).
+        Returns the version up to which objects are placed."""
+        if self._waiting and self._objects < (version := self._waiting[-1][1].position.version):
+            with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_s if self._disk.locked() else None):
-                    if await self._place_small():
-                        return
-            except TimeoutError:
-                return
-            except NodeError as error:
-                log.info("objects not placed", repository=self._repository, error=str(error))
-        await self.place(version, timeout_s)
+                    placed = not (self._gap or self._refusals) and await self._place_small()
+                if not placed:
+                    await self.place(version, timeout_s)
+        return max(self._objects, self._placed)
 
     async def _place_small(self) -> bool:
-        """False if more than small packs in memory are needed."""
+        """False if more than small packs in memory are needed, or if the disk refuses them."""
         store = self._context.store
         async with self._disk:
             changes = [change for change, after in self._waiting if after.position.version > self._objects]
@@ -199,8 +194,12 @@ class Applier:
             inline = store.inline(packs)
             if len(inline) < len(packs) or {change.kind for change in changes} - {ChangeKind.UPDATE}:
                 return False
-            if packs:
-                await store.place_small(self.placed_register.name, list(zip(packs, inline, strict=True)))
+            try:
+                if packs:
+                    await store.place_small(self.placed_register.name, list(zip(packs, inline, strict=True)))
+            except NodeError as error:
+                log.info("objects not placed", repository=self._repository, error=str(error))
+                return False
             if changes:
                 self._objects = changes[-1].position.version
         return True
@@ -262,10 +261,14 @@ class Applier:
         """F1: returns when the journal has the commit of the next change, and if possible those of all that are wanted.
 
         Raises:
-            StorageError: it does not have it.
+            NotHere: it does not have it yet.
+            StorageError: it will never have it.
         """
         if any(version <= self._wanted and not commit.done() for version, commit in self._unwritten):
-            await self._context.journal.flush()
+            try:
+                await self._context.journal.flush()
+            except StorageError as error:  # J2: unless the journal has failed, the commit stays in its queue
+                raise NotHere(f"its commit is not in the journal: {error}") from error
         while self._unwritten and self._unwritten[0][1].done() and not unwritten(self._unwritten[0][1]):
             self._unwritten.popleft()
         if not self._next_run():
@@ -300,7 +303,7 @@ class Applier:
         if self._context.journal.failed and self._unwritten:
             return True  # the next start replays
         if isinstance(error, DiskFull | NotHere):
-            pass  # space or a peer is missing; nothing is wrong with the replica
+            pass  # space, a peer or the journal is missing; nothing is wrong with the replica
         elif tries < APPLY_TRIES:
             self._context.damage_signs.tell(self.placed_register, f"version {version} cannot be applied: {said}")
         else:

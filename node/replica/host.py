@@ -8,7 +8,7 @@ caller that needs a version waits until it is applied, git until it is placed (`
 import asyncio
 import math
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 
@@ -16,7 +16,7 @@ import structlog
 
 from node.access.records import REGISTER
 from node.faults import FaultPoint
-from node.ports.errors import DiskRefused, NodeError, NotAMember, StorageError
+from node.ports.errors import DiskRefused, NodeError, NotAMember, ReadUnavailable, StorageError
 from node.ports.journal import Loaded
 from node.protocol.acceptor import AcceptOp, CommitOp, Op, WriteVerdict
 from node.protocol.catch_up import Step
@@ -56,7 +56,7 @@ from node.protocol.events import (
     Tick,
     Written,
 )
-from node.protocol.ids import Digest, NodeId, Position, RepoId
+from node.protocol.ids import Digest, NodeId, Oid, Position, RepoId
 from node.protocol.messages import Commit, HistoryEntry, InlinePack, Status, TransportReply, TransportRequest, refused
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
@@ -283,8 +283,20 @@ class ReplicaHost:
         )
 
     async def place_objects(self) -> None:
-        """``Applier.place_objects``, for the git that judges a push (F2)."""
+        """``Applier.place_objects``, for the git that judges a push (F2). If it fails, git misses objects, and says so."""
         await self._applier.place_objects(PLACE_S)
+
+    async def read_blobs(self, register: Register, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
+        """Files of a value that was read from this replica. One that is absent is lost.
+
+        Raises:
+            ReadUnavailable: the disk has not taken them yet (F2).
+        """
+        if not oids:
+            return {}
+        if await self._applier.place_objects(PLACE_S) < register.position.version:
+            raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
+        return await self._context.store.read_blobs(register.name, oids)
 
     async def close(self, reason: str = STOPPING) -> None:
         """End every task and timer. Waiting peers are refused; waiting clients get ``unknown``."""

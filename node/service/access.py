@@ -201,8 +201,7 @@ class Access:
             changed = _changed(self.refs, refs) | self._unread
             if changed:
                 wanted = {refs[ref].oid for ref in changed if ref in refs}
-                await (await self._registry.get(REGISTER.key)).place_objects()
-                blobs = await self._context.store.read_blobs(str(REGISTER), wanted) if wanted else {}
+                blobs = await (await self._registry.get(REGISTER.key)).read_blobs(register, wanted)
                 read = {ref: blobs.get(refs[ref].oid, b"") if ref in refs else None for ref in changed}
                 many = len(changed) > RECORDS_INLINE_MAX
                 self.snapshot = await asyncio.to_thread(self.snapshot.updated, read) if many else self.snapshot.updated(read)

@@ -10,6 +10,7 @@ from node.ports.service import AccessLogPage, Consistency
 from node.protocol.change import Change
 from node.protocol.ids import Oid
 from node.replica.context import Context
+from node.replica.registry import Registry
 from node.service.read import Reads
 
 UPDATES_PER_PAGE = 100
@@ -19,8 +20,9 @@ INLINE_BYTES_MAX = 256 * 1024
 
 
 class AccessLogReader:
-    def __init__(self, context: Context, reads: Reads) -> None:
+    def __init__(self, context: Context, registry: Registry, reads: Reads) -> None:
         self._context = context
+        self._registry = registry
         self._reads = reads
 
     async def page(self, since: int, limit: int, consistency: Consistency, at_least: int = 0) -> AccessLogPage:
@@ -36,7 +38,7 @@ class AccessLogReader:
             changes.append(entry.change)
             updates += sum(1 for _ in updates_of(entry.change))
         wanted = set().union(*map(blobs_of, changes))
-        blobs = await self._context.store.read_blobs(str(REGISTER), wanted) if wanted else {}
+        blobs = await (await self._registry.get(REGISTER.key)).read_blobs(register, wanted)
         last = changes[-1].position.version if changes else register.position.version
         large = sum(map(len, blobs.values())) > INLINE_BYTES_MAX
         decoded = await asyncio.to_thread(_decoded, changes, blobs) if large else _decoded(changes, blobs)

@@ -63,7 +63,7 @@ class ClientService:
         edits = AccessEdits(access, reads, writes, pushes, [issuer.name for issuer in config.issuers])
         self.create, self.delete = edits.create, edits.delete
         self.edit_access, self.create_token = edits.edit, edits.create_token
-        self.access_log = AccessLogReader(context, reads).page
+        self.access_log = AccessLogReader(context, registry, reads).page
 
     async def close(self) -> None:
         """When the front end has ended: nobody holds a fetch any more."""

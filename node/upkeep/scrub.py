@@ -8,7 +8,7 @@ again with growing pauses. An operator can start a pass, or the check of one rep
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
 from weakref import WeakValueDictionary
@@ -165,9 +165,11 @@ class Scrub:
             await self._pause(self._wake, LOOK_S)
 
     async def _pause(self, wake: asyncio.Event, pause_s: float) -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(pause_s):
-                await wake.wait()
+        timer = asyncio.get_running_loop().call_later(pause_s, wake.set)
+        try:
+            await wake.wait()
+        finally:
+            timer.cancel()
         wake.clear()
 
     async def _resume(self) -> None:

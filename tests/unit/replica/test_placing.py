@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from node.ports.errors import DiskFull, ReadUnavailable, StorageError
+from node.ports.errors import DiskFull, DiskRefused, ReadUnavailable, StorageError
 from node.ports.service import Consistency, Wanted
 from node.protocol.acceptor import CommitOp
 from node.protocol.ids import NodeId, Oid, RefName
@@ -235,3 +235,16 @@ async def test_a_pack_that_was_judged_in_a_deleted_repository_does_not_get_into_
         outcome = await cluster.push(A, 2, content=b"stands on the first")
         assert (outcome.kind, "created again" in outcome.reason) == (OutcomeKind.REJECTED, True)
         assert not (await cluster[A].replica()).recent_packs
+
+
+@simulated
+async def test_j2_a_journal_that_is_busy_for_long_sets_no_replica_aside() -> None:
+    async with Cluster() as cluster:
+        await created(cluster)
+        assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
+        cluster[A].journal.failure = DiskRefused("journal overloaded")
+        await cluster.settle(30)
+        cluster[A].journal.failure = None
+        await cluster.settle(30)
+        assert await cluster.main(A) == 1
+        assert on_disk(cluster, A) == oid(1)

@@ -16,7 +16,7 @@ from node.access import operators
 from node.access.records import REGISTER, RecordRefused, User
 from node.access.rules import CLUSTER, Credential, Right, Ruling
 from node.config import Issuer
-from node.ports.errors import AccessRefused, Busy, PackRefused, RepositoryAbsent
+from node.ports.errors import AccessRefused, Busy, DiskFull, PackRefused, ReadUnavailable, RepositoryAbsent
 from node.ports.service import Command, Consistency, TokenWish
 from node.protocol.ids import OwnerId
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
@@ -492,3 +492,21 @@ async def test_private_and_absent_are_refused_after_the_same_time() -> None:
             assert await answer(cluster, A, "bob-all", on=name) is Ruling.HIDDEN
             took_s.append(cluster[A].clock.now() - asked_at)
     assert took_s[0] == pytest.approx(took_s[1], abs=1e-4)
+
+
+@simulated
+async def test_records_that_a_full_disk_has_not_taken_are_not_damaged() -> None:
+    """F2. [they were read as empty, and all tokens of their accounts stopped working on that node]"""
+    async with closed() as cluster:
+        await edit(cluster, ADA)
+        await cluster.settle(3)
+        cluster[C].store.failures["apply"] = DiskFull("disk full")
+        await edit(cluster, {"ada": {"tokens": {"read": None}}})
+        await cluster.settle(3)
+        assert not cluster[C].service.access.snapshot.unreadable
+        with pytest.raises(ReadUnavailable):
+            await cluster[C].service.access_log(0, 10, Consistency.LINEARIZABLE)
+        cluster[C].store.failures.clear()
+        await cluster.settle(10)
+        assert await answer(cluster, C, "ada-all") is Ruling.ALLOWED
+        assert await answer(cluster, C, "ada-read") is not Ruling.ALLOWED
