@@ -8,6 +8,7 @@ journal is open, to say what the node waits for. Then all clients are disconnect
 """
 
 import asyncio
+import faulthandler
 import resource
 import sys
 from pathlib import Path
@@ -54,6 +55,7 @@ DESCRIPTORS = 8192
 def serve(config_path: Path) -> None:
     """Run until SIGTERM or SIGINT. Exits 1 with one clear line when the node cannot start."""
     configure()
+    faulthandler.enable(2)  # if the interpreter crashes, the log says where
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     take_descriptors()
     try:

@@ -157,7 +157,7 @@ class Box:
         self._cluster.network.down.add(self.node)
         self.journal.failure = StorageError("killed")
         for replica in runtime._registry._replicas.values():
-            replica._applier.close()  # a node that is stopped places what waits
+            replica._applier._gave_up = True  # a node that is stopped places what waits
         with contextlib.suppress(StorageError):
             await runtime.stop()
         self.journal.crash()
