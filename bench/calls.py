@@ -88,9 +88,9 @@ def count_calls(broker: str, clients: int = 0, image: str = IMAGE) -> dict[str, 
     return {role: {load: _of(role, counts) for load, counts in seen.items()} for role in ROLES}
 
 
-def idle_calls(broker: str) -> dict[str, int]:
+def idle_calls(broker: str, image: str = IMAGE) -> dict[str, int]:
     """In a second, by role."""
-    with patch.dict(os.environ, PYTHONPATH=_path()), lab(broker) as cluster:
+    with patch.dict(os.environ, PYTHONPATH=_path()), lab(broker, image=image, access="tokens") as cluster:
         time.sleep(FALLING_IDLE_S)
         seconds, calls = spent(partial(told, cluster), partial(time.sleep, IDLE_S))
     return {role: round(_of(role, calls).total() / seconds) for role in ROLES}

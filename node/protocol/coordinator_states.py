@@ -46,7 +46,7 @@ class Trigger(Enum):
     ACCEPTED_NONE = "own yes to none is durable"
     QUORUM = "quorum counted"
     BLOCKED = "blocking set counted"
-    DECIDED = "commit is durable"
+    DECIDED = "commit is signed"
     LOST = "ownership lost or overtaken"
     REST = "nothing left to do"
     ALARM = "alarm"

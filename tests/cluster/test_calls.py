@@ -3,13 +3,15 @@
 import pytest
 
 from bench.call_table import events
-from bench.calls import ALONE, count_calls
+from bench.calls import ALONE, count_calls, idle_calls
 from tests.cluster.sources import sources
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(330)]
 
-MEASURED = {"coordinator": 5250, "voter": 2250}
+MEASURED = {"coordinator": 3200, "voter": 1370}
 """Of one push alone, with RabbitMQ and Python 3.11. ``docs/testing.md`` says at which commit."""
+IDLE = 710
+"""A second, with access rights."""
 GROWTH_MAX = 1.10
 """Runs on a busy machine differ by 4 %."""
 
@@ -30,3 +32,12 @@ def test_a_push_costs_no_more_calls_than_it_did() -> None:
     silent = [event for event, times in events(calls["coordinator"][ALONE]).items() if times <= 0]
     assert not silent, "no push calls the functions that EVENTS in bench/call_table.py names for these: were they renamed?"
     assert all(sums[role] <= GROWTH_MAX * MEASURED[role] for role in MEASURED), f"{sums} calls, not {MEASURED}{ADVICE}"
+
+
+def test_an_idle_node_makes_no_more_calls_than_it_did() -> None:
+    source = sources().own
+    if source is None:
+        pytest.skip(sources().missing())
+    calls = idle_calls(source.kind, source.image)
+    print(f"Python calls of an idle node in a second: {calls}")  # noqa: T201
+    assert 0 < min(calls.values()) <= GROWTH_MAX * IDLE, f"{calls}, not {IDLE}: something polls, or keeps the node awake"

@@ -6,12 +6,15 @@ import re
 import selectors
 import socket
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
+from itertools import count
 from pathlib import Path
-from threading import Event, Thread
+from threading import Barrier, Event, Thread
 
 import psutil
 import pytest
@@ -335,6 +338,30 @@ def test_a_crowd_of_two_hundred_bad_clients_does_not_delay_a_push(rabbitmq: Clus
     print(f"crowd: {len(crowd.closed_after)} of 200 cut off, latest after {max(crowd.closed_after.values()):.1f} s; statuses")  # noqa: T201
     print(f"{sorted(statuses)}; grown {grown / MIB:.1f} MiB")  # noqa: T201
     assert rabbitmq.agree(name) == 5
+
+
+@pytest.mark.slow
+@pytest.mark.alone
+@pytest.mark.parametrize("content", [b"text", b"\0"], ids=["plain", "for git"])
+def test_a_hundred_pushes_at_once_to_one_repository_all_land_among_bad_clients(rabbitmq: Cluster, content: bytes) -> None:
+    name, together = rabbitmq.create(label="rush"), Barrier(100)
+    pushes = {f"refs/heads/b{number}": history(content=content + b"%d" % number) for number in range(100)}
+
+    def pushed(number: int, ref: str) -> str:
+        things = pushes[ref]
+        together.wait(30)
+        return push(rabbitmq.url(1 + number % 3), name, [(ZERO, things[-1].oid, ref)], pack_of(*things)).refs[ref]
+
+    crowd = Crowd(port(rabbitmq, 1), name, 100)
+    crowd.start()
+    try:
+        assert crowd.connected.wait(15)
+        with ThreadPoolExecutor(len(pushes)) as pool:
+            assert Counter(pool.map(pushed, count(), pushes)) == {"ok": 100}
+    finally:
+        crowd.stop()
+    rabbitmq.agree(name)
+    assert rabbitmq.refs(3, name) == {ref: things[-1].oid for ref, things in pushes.items()}
 
 
 @pytest.mark.slow
