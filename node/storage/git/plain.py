@@ -27,7 +27,7 @@ from node.storage.git.packfile import EntryKind, MalformedPack, describe_small
 from node.storage.git.small_pack import Object, SmallPack
 
 CHECK_EVERY = 64
-MEMORY_BYTES_MAX = 16 * 1024**2
+MEMORY_BYTES_MAX = 8 * 1024**2
 """For the objects of recent packs, of all repositories together."""
 LOOKUPS_MAX = 16_384
 """In recent packs, for the entries or the links of one pack (G3). What is not found by then is unknown."""
