@@ -406,11 +406,10 @@ def test_what_was_acknowledged_survives_the_death_of_all_nodes_at_once(cluster: 
     cluster.kill(*NODES)
     cluster.up()
     for name in names:
-        cluster.agree(name)
         for node in NODES:
+            assert cluster.ls_remote(node, name) == expected[name]  # first: it waits until the last push is settled (J1)
             assert cluster.refs(node, name) == expected[name]
             assert cluster.disk_refs(node, name) == expected[name]
-            assert cluster.ls_remote(node, name) == expected[name]
             git("fsck", "--strict", cwd=cluster.bare(node, name))
     for node in NODES:
         for bare in (cluster.home / f"node-{node}" / "data").glob("*/*.git"):
@@ -423,17 +422,15 @@ def test_a_push_that_was_not_synced_is_replayed_from_the_journal(direct: Cluster
     name = direct.create()
     first = work.commit()
     work.git("push", direct.url(1, name), "HEAD:main")
+    synced = set((direct.bare(1, name) / "objects" / "pack").iterdir())
     time.sleep(1.6)  # synced by now (replica.SYNC_DELAY_S)
     second = work.commit()
     work.git("push", direct.url(1, name), "HEAD:main", "HEAD:refs/heads/new")
     bare = direct.bare(1, name)
     direct.kill(1)
     assert direct.disk_refs(1, name) == {"refs/heads/main": second, "refs/heads/new": second}
-    packs = sorted((bare / "objects" / "pack").iterdir(), key=lambda path: path.stat().st_mtime)
-    newest = packs[-1].stem
-    for path in packs:
-        if path.stem == newest:
-            path.unlink()
+    for path in set((bare / "objects" / "pack").iterdir()) - synced:
+        path.unlink()
     (bare / "packed-refs").unlink(missing_ok=True)
     for ref in [path for path in (bare / "refs").rglob("*") if path.is_file()]:
         ref.unlink()
@@ -452,6 +449,7 @@ def test_a_node_killed_right_after_it_answered_shows_the_push_on_its_disk(rabbit
         work.git("push", cluster.url(1, name), "HEAD:main")
         cluster.kill(1)
         cluster.start(1)
+        assert cluster.ls_remote(1, name) == {"refs/heads/main": oid}  # it may have died before its commit was written (J1)
         assert cluster.disk_refs(1, name) == cluster.refs(1, name) == {"refs/heads/main": oid}
         git("fsck", "--strict", cwd=cluster.bare(1, name))
         wait(cluster.ready, 20, "all well again")
