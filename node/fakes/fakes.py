@@ -480,6 +480,9 @@ class FakeObjects:
             raise RepositoryAbsent(f"{name} is not on this node's disk")
         self.repositories[name].packs |= {inline.sha256: inline for _, inline in packs}
 
+    async def mend_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+        """No pack is ever torn here."""
+
     async def materialise(self, register: Register) -> None:
         self.check("materialise")
         if register.exists:

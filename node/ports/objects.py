@@ -198,6 +198,10 @@ class ObjectStore(Protocol):
         """F2: write small packs of decided changes into the repository, ahead of ``apply``. Raises ``RepositoryAbsent``."""
         ...
 
+    async def mend_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+        """F4: write again those of ``packs`` that are in the repository, but not whole. Absent ones stay absent (F1)."""
+        ...
+
     async def materialise(self, register: Register) -> None:
         """Make refs and HEAD on disk equal to ``register``, whatever they are now; for replay at start."""
         ...

@@ -1,7 +1,8 @@
 """Replay at start (V6): sweeps unused files, then makes the disk agree with the journal, durably.
 
 The journal is the truth; the refs on disk are its materialised view. Changes that were applied but not synced when the process
-ended are written again. The code is the same after a SIGKILL and after a power cut.
+ended are written again. So are torn packs of a change in doubt (F4). The code is the same after a
+SIGKILL and after a power cut.
 
 A change whose objects are nowhere on this disk does not prevent the start. A node that crashed while it learned history from
 before a deletion has such changes, and does not need their objects. The repository stays unapplied, and serves no linearizable
@@ -11,7 +12,8 @@ Nor does a damaged row of the journal, or a folder where a file should be. The s
 Until then that repository is set aside, durably, and nothing that may belong to it is swept.
 """
 
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 
 import structlog
 
@@ -37,15 +39,32 @@ async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
     swept = await store.sweep(await _packs_in_use(journal), existing, doubtful, keep=lost)
     unsynced = await journal.unsynced()
     for repository, synced in unsynced:
-        try:
+        async with _aside_if_damaged(journal, repository):
             await replay_one(config, journal, store, repository, synced)
-        except JournalDamaged as error:
-            log.error("not replayed, the journal is damaged", repository=repository, error=str(error))
-            await set_aside(journal, repository, error)
-        except WrongKind as error:
-            log.error("not replayed, the repository is damaged", repository=repository, error=str(error))
-            await set_aside(journal, repository, error)
+    for repository in await journal.in_doubt():
+        async with _aside_if_damaged(journal, repository):
+            await _mend_early_packs(config, journal, store, repository)
     log.info("replayed", repositories=len(existing), unsynced=len(unsynced), swept=dict(swept))
+
+
+@asynccontextmanager
+async def _aside_if_damaged(journal: Journal, repository: RepoId) -> AsyncIterator[None]:
+    try:
+        yield
+    except JournalDamaged as error:
+        log.error("not replayed, the journal is damaged", repository=repository, error=str(error))
+        await set_aside(journal, repository, error)
+    except WrongKind as error:
+        log.error("not replayed, the repository is damaged", repository=repository, error=str(error))
+        await set_aside(journal, repository, error)
+
+
+async def _mend_early_packs(config: Config, journal: Journal, store: ObjectStore, repository: RepoId) -> None:
+    """F4: the change in doubt may have been decided, and its packs placed for git. No sync has covered them."""
+    loaded = await journal.load(repository, config.voters)
+    if (change := loaded.record.in_doubt) is not None and loaded.register.exists:
+        small = [(pack, inline) for pack in change.packs if (inline := await journal.inline_pack(pack)) is not None]
+        await store.mend_small(loaded.register.name, small)
 
 
 async def set_aside(journal: Journal, repository: RepoId, error: Exception) -> None:

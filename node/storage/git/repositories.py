@@ -176,6 +176,19 @@ class Repositories:
                 self._early.setdefault(name, set()).add(pack.sha256)
                 self.newest_pack[name] = base
 
+    def mend_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+        """F4: writes again those of ``packs`` that are torn: a power cut may keep the name of a file, and not its bytes."""
+        with self._writing(name):
+            if (folder := self.find(name)) is None:
+                return
+            for pack, inline in packs:
+                base = pack_base(folder, pack)
+                begun = os.path.lexists(f"{base}.pack") or os.path.lexists(f"{base}.idx")
+                if begun and not (holds(base, pack) and _read_pack(pack, base) == inline):
+                    _write_small(base, inline)
+                    for suffix in (".pack", ".idx"):
+                        self._touched_of(name).file(base + suffix)
+
     def materialise(self, register: Register) -> None:
         """Makes refs and HEAD equal to ``register``, whatever exists now."""
         if not register.name:

@@ -150,6 +150,9 @@ class DiskObjects:
     async def place_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         await self._threads.finish(self._repositories.place_small, name, packs)
 
+    async def mend_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+        await self._threads.finish(self._repositories.mend_small, name, packs)
+
     async def materialise(self, register: Register) -> None:
         await self._threads.finish(self._repositories.materialise, register)
 

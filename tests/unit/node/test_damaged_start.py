@@ -12,6 +12,7 @@ from node.ports.errors import DamagedPart
 from node.protocol.lives import MemberState
 from node.storage.git.repositories import RESCUED
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
+from tests.crash.scripts import all_scripts
 from tests.crash.subject import Subject
 from tests.crash.values import MAIN, NAME, A, packed
 from tests.kit.storage import git
@@ -91,5 +92,35 @@ async def test_what_a_lost_journal_does_not_name_is_kept_where_an_operator_accep
         (kept,) = (tmp_path / "data" / RESCUED).iterdir()
         assert git("-C", kept, "rev-parse", MAIN).strip() == tip
         assert "error" not in git("-C", kept, "fsck", "--strict", "--full")
+    finally:
+        await node.stop()
+
+
+@pytest.mark.parametrize("torn", ["emptied", "zeroed", "never placed"])
+async def test_f4_a_pack_that_was_placed_before_its_commit_is_whole_after_a_power_cut(tmp_path: Path, torn: str) -> None:
+    script = next(script for script in all_scripts() if script.name == "commit-small")
+    script.make(tmp_path / "packs")
+
+    def voter(life: str) -> Subject:
+        return Subject(tmp_path / "data", script.nodes, lambda kind, **facts: None, None, script.packs, life)
+
+    node, pack = voter("first"), script.packs[0]
+    await node.start()
+    assert await script.prepare(script, node)
+    await node.settle()
+    if torn != "never placed":
+        await node.store.place_small(str(NAME), [(pack.ref, pack.inline)])
+    await node.stop()
+    folder = node.store.path(str(NAME))
+    for file in folder.glob("objects/pack/*"):
+        file.chmod(0o644)
+        file.write_bytes(b"" if torn == "emptied" else bytes(file.stat().st_size))
+
+    node = voter("second")
+    await node.start()
+    try:
+        assert (await node.replica()).in_doubt
+        found = {file.suffix: file.read_bytes() for file in folder.glob("objects/pack/*")}
+        assert found == ({} if torn == "never placed" else {".pack": pack.inline.pack, ".idx": pack.inline.index})
     finally:
         await node.stop()
