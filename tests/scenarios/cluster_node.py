@@ -247,6 +247,10 @@ class Node:
         life, world = self.life, self.world
         before = self.coordinator.state
         effects = self.replica.handle(event, max(now, self.clock()))
+        if self.voter.record.committed.version < self.voter.register.position.version:
+            raise Broken(
+                f"{self.name} has committed {self.voter.register.position}, and would tell {self.voter.record.committed}"
+            )
         if self.coordinator.state is not before:
             world.tell(self.name, f"coordinator {before.name} → {self.coordinator.state.name}")
         fragile = world.conditions.fragile

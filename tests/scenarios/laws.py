@@ -7,6 +7,7 @@
 * A transaction id names one change. Aborted: never committed. No request is in history twice, whatever ids its tries had.
 * A record never goes back, and a change is accepted only on the committed version (V2). What a node has told any other (a
   promise, a yes) is on its disk after any crash of that incarnation.
+* A node never tells an older position than it has committed, even if the journal does not have that commit yet (J1).
 * HEAD names a branch, if there is any.
 * Reads: a served version is committed, and at least every version that was acknowledged or read before the read began.
   Versions are totally ordered and every change is one version, so this is linearizability of the whole history.
