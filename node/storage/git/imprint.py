@@ -23,8 +23,8 @@ from pathlib import Path
 
 from node.ports.objects import INDEX_OVER_PACKS, Suspicion
 
-FILES_MAX = 200_000
-"""For all repositories together, some 50 MB. The repository whose last check is oldest is forgotten first."""
+FILES_MAX = 100_000
+"""For all repositories together, some 20 MB. The repository whose last check is oldest is forgotten first."""
 
 GONE = 0
 UNKNOWN = -1
@@ -86,14 +86,15 @@ class Imprints:
         self._files_max = files_max
         self._lock = threading.Lock()
         self._known: OrderedDict[str, _Imprint] = OrderedDict()
+        self._files = 0
 
     def suspicion(self, name: str, folder: Path) -> Suspicion:
         """The files that differ from what is remembered. The caller keeps this program from writing, or asks again then."""
         with self._lock:
             imprint = self._known.get(name)
             if imprint is None:
-                imprint = self._known[name] = _Imprint(dict(_files(folder)))
-                self._forget()
+                imprint = self._known[name] = _Imprint({})
+                self._note(imprint, dict(_files(folder)))
             self._known.move_to_end(name)
             files = list((dict.fromkeys(ALWAYS, GONE) | imprint.files).items())
             written = imprint.written
@@ -108,7 +109,7 @@ class Imprints:
         with self._lock:
             if (imprint := self._known.get(name)) is not None:
                 imprint.proved = True
-                _note(imprint.files, now)
+                self._note(imprint, now)
 
     def wrote(self, name: str, folder: Path, paths: Iterable[str]) -> None:
         """This program has just written or removed these files. The caller still holds the repository's lock."""
@@ -116,7 +117,7 @@ class Imprints:
         now = {path[len(base) :] or ".": _sealed(path) for path in paths if f"{path}/".startswith(base)}
         with self._lock:
             if (imprint := self._known.get(name)) is not None:
-                _note(imprint.files, now)
+                self._note(imprint, now)
                 imprint.written = "" if imprint.written in now else imprint.written
 
     def writes(self, name: str, file: str) -> None:
@@ -127,20 +128,19 @@ class Imprints:
 
     def forget(self, name: str) -> None:
         with self._lock:
-            self._known.pop(name, None)
+            self._files -= len(self._known.pop(name, _Imprint({})).files)
 
-    def _forget(self) -> None:
-        """Forgets the repositories whose last check is oldest. The newest stays, however large it is."""
-        while len(self._known) > 1 and sum(len(imprint.files) for imprint in self._known.values()) > self._files_max:
-            self._known.popitem(last=False)
-
-
-def _note(files: dict[str, int], now: dict[str, int]) -> None:
-    for file, seen in now.items():
-        if seen == GONE:
-            files.pop(file, None)
-        else:
-            files[file] = seen
+    def _note(self, imprint: _Imprint, now: dict[str, int]) -> None:
+        """Then forgets the repositories whose last check is oldest. The newest stays, however large it is."""
+        self._files -= len(imprint.files)
+        for file, seen in now.items():
+            if seen == GONE:
+                imprint.files.pop(file, None)
+            else:
+                imprint.files[file] = seen
+        self._files += len(imprint.files)
+        while len(self._known) > 1 and self._files > self._files_max:
+            self._files -= len(self._known.popitem(last=False)[1].files)
 
 
 def _files(folder: Path) -> Iterable[tuple[str, int]]:

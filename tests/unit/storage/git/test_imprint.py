@@ -163,6 +163,11 @@ def test_memory_is_bounded(tmp_path: Path) -> None:
         imprints.suspicion(str(number), folder)
     assert not imprints.suspicion("19", tmp_path / "19").files
     assert len(imprints._known) == 5, "a folder and a file each"
+    written = [str(tmp_path / "19" / f"file-{number}") for number in range(4)]
+    for path in written:
+        Path(path).touch()
+    imprints.wrote("19", tmp_path / "19", written)
+    assert list(imprints._known) == ["17", "18", "19"], "files that are written count too"
 
 
 async def test_a_pack_that_somebody_wrote_to_is_known_after_a_restart_too(objects: DiskObjects, tmp_path: Path) -> None:
