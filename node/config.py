@@ -244,6 +244,12 @@ class Config(BaseSettings):
         description="Memory that one git process may allocate, not counting mapped files. A push that changes a large file "
         "needs twice the size of the file, plus the size of the change.",
     )
+    git_memory_together_bytes_max: int = Field(
+        default=0,
+        ge=0,
+        description="Memory that the git processes of all pushes and fetches may take together. Beyond it the largest is "
+        "ended. 0: half the memory of the machine or container.",
+    )
     git_cpu_s_max: int = Field(default=600, ge=1, description="CPU time that one git process may use.")
     plain_packs: bool = Field(
         default=True, description="Whether a small pack of text is accepted without a git process (docs/git.md)."

@@ -194,6 +194,7 @@ def _transport(config: Config, codec: Codec, peers: HttpPeers) -> Transport:
 def _limits(config: Config) -> GitLimits:
     return GitLimits(
         memory_bytes_max=config.git_memory_bytes_max,
+        memory_together_bytes_max=config.git_memory_together_bytes_max,
         cpu_s_max=config.git_cpu_s_max,
         inflated_bytes_max=config.inflated_bytes_max,
         pack_bytes_max=config.pack_bytes_max,

@@ -109,14 +109,21 @@ class IndexPack:
         os.mkdir(self.folder)
         os.mkdir(f"{self.folder}/info")
         if repository is not None:
-            self.point(repository)
+            self._name(repository)
         arguments = ["index-pack", "--stdin", "--fix-thin", _STRICT, f"--max-input-size={git.limits.pack_bytes_max}"]
         environment = git.environment(_SETTINGS, {"GIT_DIR": str(git.home), "GIT_OBJECT_DIRECTORY": self.folder})
         self._spawned = git.spawn(arguments, environment, git.home)
+        if repository is not None:
+            git.memory.add(self._spawned)
         return self._spawned
 
     def point(self, repository: Path) -> None:
-        """Tells git whose push it is, before the first byte."""
+        """Tells a git that has waited whose push it is, before the first byte."""
+        assert self._spawned is not None
+        self._name(repository)
+        self._git.memory.add(self._spawned)
+
+    def _name(self, repository: Path) -> None:
         objects = f"{repository}/objects"
         if os.path.isdir(objects):
             with open(f"{self.folder}/info/alternates", "wb") as file:
@@ -156,7 +163,7 @@ class IndexPack:
         code, errors = self._spawned.wait()
         found = _RESULT.search(output)
         if code != 0 or found is None:
-            raise self._refusal(code, errors)
+            raise PackRefused(reason) if (reason := self._spawned.killed_for) else self._refusal(code, errors)
         try:
             return self._written(f"pack-{found[1].decode('ascii')}")
         except (ValueError, MalformedPack) as error:  # another folder was put in the place of this one

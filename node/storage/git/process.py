@@ -6,7 +6,7 @@ the spawn, before it gets input: ``preexec_fn`` would rule out vfork (2.5 ms per
 threads. The spawn runs in a worker thread; the pipes belong to the loop.
 
 The limit on memory is ``RLIMIT_DATA``: everything that a process allocates (since Linux 4.7 also with ``mmap``), but no files
-that it maps. git maps whole packs, whose pages the kernel takes back when it needs them.
+that it maps. git maps whole packs, whose pages the kernel takes back when it needs them. ``memory.py`` bounds the sum.
 
 The code that starts a process also ends it. ``GitProcess`` is an async context manager: it terminates the whole process group
 (``upload-pack`` has a child), kills it after ``END_GRACE_S``, and reaps it, even if it is cancelled.
@@ -29,6 +29,7 @@ from types import TracebackType
 from typing import IO, ParamSpec
 
 from node.ports.errors import StorageError
+from node.storage.git.memory import MemoryWatch, machine_bytes
 from node.storage.threads import Threads, outlast
 
 P = ParamSpec("P")
@@ -58,6 +59,7 @@ class GitLimits:
     """What git and its clients may use; ``Config`` documents each field."""
 
     memory_bytes_max: int = 1536 * 1024**2
+    memory_together_bytes_max: int = 0
     cpu_s_max: int = 600
     inflated_bytes_max: int = 4 * 1024**3
     pack_bytes_max: int = 2 * 1024**3
@@ -85,6 +87,7 @@ class Git:
         self._binary = found
         self.limits = limits
         self.threads = threads
+        self.memory = MemoryWatch(limits.memory_together_bytes_max or machine_bytes() // 2)
         self._environment = {
             "PATH": os.pathsep.join(dict.fromkeys((os.path.dirname(found), "/usr/bin", "/bin"))),
             "HOME": str(home),
@@ -182,6 +185,20 @@ class Spawned:
     def __init__(self, process: "subprocess.Popen[bytes]", errors: IO[bytes]) -> None:
         self.process = process
         self._errors = errors
+        self.killed_for = ""
+        """The reason that ``kill`` was given."""
+
+    @property
+    def group(self) -> int | None:
+        """The id of its process group, until it is reaped."""
+        return self.process.pid if self.process.returncode is None else None
+
+    def kill(self, reason: str) -> None:
+        """From any thread. Whoever started the process still ends it."""
+        if (group := self.group) is not None:
+            self.killed_for = reason
+            with suppress(ProcessLookupError):
+                os.killpg(group, signal.SIGKILL)
 
     def end(self, grace_s: float = END_GRACE_S) -> None:
         """Ends the process and its children, reaps it and closes the pipes. May be called again.

@@ -45,7 +45,9 @@ async def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request
         folder = find()
         extra = {"GIT_PROTOCOL": protocol} if protocol else {}
         arguments = ["upload-pack", "--stateless-rpc", "--strict", str(folder)]
-        return git.spawn(arguments, git.environment(SETTINGS, extra), folder, nice=NICE)
+        spawned = git.spawn(arguments, git.environment(SETTINGS, extra), folder, nice=NICE)
+        git.memory.add(spawned)
+        return spawned
 
     async with await git.start(spawn) as process:
         feeding = asyncio.create_task(_feed(process, request), name="upload-pack request")
@@ -63,7 +65,8 @@ async def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request
         process.release()
         code, errors = await git.threads.finish(process.spawned.wait)
     if code:
-        raise FetchBroke(git_words(errors) or f"git upload-pack failed ({code})", held if _says_why(held) else b"")
+        reason = process.spawned.killed_for or git_words(errors) or f"git upload-pack failed ({code})"
+        raise FetchBroke(reason, held if _says_why(held) else b"")
     for piece in _pieces(held):
         yield piece
 

@@ -1,0 +1,92 @@
+"""Bounds the memory that the git processes of pushes and fetches take together.
+
+The kernel limits each process (``process.py``). A limit on their sum needs a cgroup, which a node may not be allowed to make.
+So a thread adds them up while any of them runs, and ends the largest if the sum is too much. Its client is told to try again.
+Between two looks the sum can exceed the limit by what git allocates in that time.
+"""
+
+import os
+import threading
+import time
+from collections import Counter
+from collections.abc import Collection
+from contextlib import suppress
+from pathlib import Path
+from typing import Protocol
+
+import psutil
+import structlog
+
+log = structlog.get_logger()
+
+LOOK_S = 0.2
+
+TOO_MUCH = "this node is short of memory for git; try again later"
+
+CONTAINER_LIMITS = (Path("/sys/fs/cgroup/memory.max"), Path("/sys/fs/cgroup/memory/memory.limit_in_bytes"))
+
+
+class Watched(Protocol):
+    """The leader of a process group: ``process.Spawned``."""
+
+    @property
+    def group(self) -> int | None:
+        """``None`` once it has ended."""
+
+    def kill(self, reason: str) -> None: ...
+
+
+class MemoryWatch:
+    """Safe in any thread. Its own thread ends with the last process."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self._bytes_max = bytes_max
+        self._lock = threading.Lock()
+        self._watched: list[Watched] = []
+
+    def add(self, process: Watched) -> None:
+        with self._lock:
+            if not self._watched:
+                threading.Thread(target=self._watch, name="git memory", daemon=True).start()
+            self._watched.append(process)
+
+    def _watch(self) -> None:
+        while True:
+            time.sleep(LOOK_S)
+            with self._lock:
+                running = {group: process for process in self._watched if (group := process.group) is not None}
+                self._watched = list(running.values())
+                if not running:
+                    return
+            held = _bytes_of(running)
+            together = held.total()
+            for group, size in held.most_common():
+                if together <= self._bytes_max:
+                    break
+                log.warning("git ended for its memory", bytes=size, together=together, together_max=self._bytes_max)
+                running[group].kill(TOO_MUCH)
+                together -= size
+
+
+def _bytes_of(groups: Collection[int]) -> Counter[int]:
+    """Resident memory by process group. Mapped files do not count: the kernel takes them back when it needs room."""
+    held: Counter[int] = Counter()
+    try:
+        pids = psutil.pids()
+    except OSError:  # no descriptor is free; the next look tries again
+        return held
+    for pid in pids:
+        with suppress(OSError, psutil.Error):  # it has ended, or is somebody else's
+            if (group := os.getpgid(pid)) in groups:
+                memory = psutil.Process(pid).memory_info()
+                held[group] += memory.rss - memory.shared
+    return held
+
+
+def machine_bytes() -> int:
+    """The memory of this machine, or the limit of this container."""
+    sizes = [psutil.virtual_memory().total]
+    for limit in CONTAINER_LIMITS:
+        with suppress(OSError, ValueError):  # there is none, or it says "max"
+            sizes.append(int(limit.read_text()))
+    return min(sizes)

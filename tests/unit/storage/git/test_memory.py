@@ -1,0 +1,85 @@
+"""The git processes of a node have one limit on their memory together: the largest ends, and the others go on."""
+
+import asyncio
+import os
+import sys
+import threading
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from node.ports.errors import FetchBroke, PackRefused
+from node.protocol.ids import TxnId
+from node.storage.git import memory
+from node.storage.git.memory import TOO_MUCH, machine_bytes
+from node.storage.git.process import Git, GitLimits, Spawned
+from node.storage.git.store import DiskObjects
+from node.storage.threads import Threads
+from tests.kit.storage import NAME, blob, filled, pack_of
+
+MIB = 1024**2
+
+
+@pytest.fixture(autouse=True)
+def _often(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(memory, "LOOK_S", 0.01)
+
+
+def holder(git: Git, mib: int) -> Spawned:
+    """A small process whose child holds the memory, as ``upload-pack`` and ``pack-objects`` do."""
+    program = f"import sys; held = b'x' * {mib * MIB}; print(flush=True); sys.stdin.read()"
+    spawned = git.spawn(["-c", '"$0" -c "$1"; true', sys.executable, program], {}, git.home, binary="/bin/sh")
+    assert spawned.process.stdout is not None
+    assert spawned.process.stdout.read(1) == b"\n"
+    git.memory.add(spawned)
+    return spawned
+
+
+def test_the_largest_ends_when_the_sum_is_too_much_and_the_watch_ends_with_the_last(tmp_path: Path) -> None:
+    threads = Threads(1)
+    git = Git(tmp_path, GitLimits(memory_together_bytes_max=150 * MIB), threads)
+    before = set(threading.enumerate())
+    small, large = holder(git, 30), holder(git, 80)
+    (watch,) = set(threading.enumerate()) - before
+    watch.join(0.2)
+    assert not large.killed_for, "there is room for both"
+    last = holder(git, 50)
+    try:
+        assert large.process.wait(10) < 0
+        watch.join(0.2)
+        assert [one.killed_for for one in (small, large, last)] == ["", TOO_MUCH, ""]
+    finally:
+        for one in (small, large, last):
+            one.end()
+        threads.close()
+    watch.join(10)
+    assert not watch.is_alive()
+
+
+async def test_a_push_and_a_fetch_that_are_ended_hear_why(tmp_path: Path) -> None:
+    roomy = DiskObjects(tmp_path, GitLimits(warm_max=0, free_bytes_min=0))
+    value = await filled(roomy)
+    await roomy.close()
+    store = DiskObjects(tmp_path, GitLimits(warm_max=0, free_bytes_min=0, memory_together_bytes_max=1))
+    pack = pack_of(blob(os.urandom(MIB)))
+
+    async def rest() -> AsyncIterator[bytes]:
+        await asyncio.sleep(0.5)
+        yield pack[1000:]
+
+    with pytest.raises(PackRefused, match=TOO_MUCH):
+        await store.receive(NAME, TxnId("ended"), pack[:1000], rest())
+    assert not list((tmp_path / ".quarantine").iterdir())
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("node.storage.git.upload_pack._feed", lambda *_: asyncio.sleep(10))  # git waits for its request
+        with pytest.raises(FetchBroke, match=TOO_MUCH):
+            await anext(store.upload_pack(value.name, protocol="", request=b"0000"))
+    await store.close()
+
+
+@pytest.mark.parametrize(("said", "limited"), [("max\n", False), (f"{64 * MIB}\n", True)])
+def test_a_container_has_its_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, said: str, limited: bool) -> None:
+    (tmp_path / "memory.max").write_text(said)
+    monkeypatch.setattr(memory, "CONTAINER_LIMITS", (tmp_path / "memory.max", tmp_path / "absent"))
+    assert (machine_bytes() == 64 * MIB) is limited
