@@ -59,6 +59,8 @@ def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
         source = {"rabbitmq": found.first, "own": found.own}.get(name)
         if name != "direct" and source is None:
             pytest.skip(found.missing())
+        if name in started and started[name].broken:  # else every later test would wait a minute for it, and fail
+            started.pop(name).close()
         if name not in started:
             broker = "direct" if name == "direct" else "rabbitmq"
             started[name] = Cluster(tmp_path_factory.mktemp(name), broker, source)

@@ -181,6 +181,8 @@ class Cluster:
     source: Source | None = None
     """The source of RabbitMQ."""
     base_port: int = 0
+    broken: bool = False
+    """Whether ``heal`` has failed."""
     _tainted: dict[int, str] = field(default_factory=dict)
     """Nodes that are not as ``up`` made them, and what was done to them."""
     _broker_tainted: bool = False
@@ -251,7 +253,9 @@ class Cluster:
             if self._alarmed(node):  # a node reports an alarm until it is restarted
                 self.kill(node)
         if self._tainted or not self.ready():
+            self.broken = True
             self.up()
+            self.broken = False
             self._tainted.clear()
         self._marks = {node: self._log(node).stat().st_size for node in NODES}
 
