@@ -1,6 +1,7 @@
 """What was begun before a node rejoined, or by an attempt to rejoin that was given up, and ends afterwards."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
@@ -8,17 +9,19 @@ from node.membership.restore import Restoring
 from node.ports.errors import DiskRefused, RejoinRefused
 from node.ports.journal import Loaded
 from node.protocol.acceptor import CommitOp
-from node.protocol.change import Change, ChangeKind, Request
-from node.protocol.ids import RepoId, TxnId
+from node.protocol.change import Change, ChangeKind, RefUpdate, Request
+from node.protocol.ids import ZERO_OID, RefName, RepoId, TxnId
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from tests.kit.insides import registry
-from tests.kit.runtime import NAME, A, B, Cluster, simulated, until
+from tests.kit.runtime import NAME, A, B, Cluster, oid, simulated, until
 
 COMMITTED = OutcomeKind.COMMITTED
 OTHER = RepositoryName("zoe", "other")
+TOPIC = RefName("refs/heads/topic")
+WRONG = Request(TxnId("wrong"), "nobody", B, 1)
 
 
 @simulated
@@ -47,7 +50,7 @@ async def test_an_abandoned_attempt_ends_its_restoring_before_the_next_one_asks(
             return await restore(self)
 
         runtime.membership.lose("a test says so")
-        wrong = Change(NAME.key, base, ChangeKind.DELETE, (Request(TxnId("wrong"), "nobody", B, 1),))
+        wrong = Change(NAME.key, base, ChangeKind.DELETE, (WRONG,))
         await box.journal.write(CommitOp(NAME.key, wrong), at_ms=1)
         assert (await cluster.push(A, 2, 1)).kind is COMMITTED
         box.store.rescue = rescued  # type: ignore[method-assign]
@@ -57,6 +60,28 @@ async def test_an_abandoned_attempt_ends_its_restoring_before_the_next_one_asks(
         assert not slow
         loaded = await box.journal.load(NAME.key, cluster.config(B).voters)
         assert loaded.record.committed == (await cluster[A].replica()).register.position
+
+
+@simulated
+async def test_what_is_kept_aside_has_the_pushes_that_only_the_journal_had() -> None:
+    """[the rescue took the folder as it was, and then the journal forgot the packs that were not placed yet]"""
+    async with Cluster() as cluster:
+        await cluster.create(A)
+        await cluster.settle(2)
+        box = cluster[B]
+        assert (await cluster.push(B, 1, content=b"only in the journal")).kind is COMMITTED
+        (pack,), base = (replica := await box.replica()).recent_packs, replica.register.position
+        assert not box.store.repositories[str(NAME)].packs
+        await cluster.settle(0.1)
+        cluster.network.rule = lambda sender, to, message: None if B in (sender, to) else 0.001
+        box.runtime.membership.lose("a test says so")
+        wrong = Change(NAME.key, base, ChangeKind.UPDATE, (replace(WRONG, updates=(RefUpdate(TOPIC, ZERO_OID, oid(1)),)),))
+        await box.journal.write(CommitOp(NAME.key, wrong), at_ms=1)
+        assert (await cluster.push(A, 2, 1)).kind is COMMITTED
+        cluster.network.rule = lambda sender, to, message: 0.001
+        await until(lambda: not box.runtime.membership.refusal, 50.0)
+        (kept,) = box.store.rescued.values()
+        assert pack.sha256 in kept.packs
 
 
 @simulated
