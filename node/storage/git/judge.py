@@ -42,7 +42,7 @@ class Judge:
         self._closed = False
 
     async def judge(self, pack: bytes, repository: Path, txn: TxnId) -> Indexed:
-        """The caller removes the folder of the result. Raises ``PackRefused`` or ``DiskRefused``, and leaves nothing then."""
+        """The caller removes the folder of the result. Raises what ``IndexPack.verdict`` does, and leaves nothing then."""
         indexed = None
         if self._warm:
             waiting, timer = self._warm.popitem()  # the newest, so that surplus ones come to their end

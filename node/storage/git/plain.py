@@ -32,7 +32,7 @@ MEMORY_BYTES_MAX = 8 * 1024**2
 LOOKUPS_MAX = 16_384
 """In recent packs, for the entries or the links of one pack (G3). What is not found by then is unknown."""
 
-_NO_VERDICT = re.compile(r"did not receive expected object|index-pack took more than|index-pack failed \(-")
+_NO_VERDICT = re.compile(r"did not receive expected object|index-pack took more than|stopped by signal")
 """git says this of a good pack too: if the repository was deleted or damaged meanwhile, or if git was ended."""
 
 _PERSON = rb"[^<>\n]+ <[^<>\n]*> (?:0|[1-9][0-9]{0,9}) [+-][0-9]{4}\n"

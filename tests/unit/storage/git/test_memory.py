@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.errors import FetchBroke, PackRefused
+from node.ports.errors import Busy, FetchBroke
 from node.protocol.ids import TxnId
 from node.storage.git import memory
 from node.storage.git.memory import TOO_MUCH, machine_bytes
@@ -68,7 +68,7 @@ async def test_a_push_and_a_fetch_that_are_ended_hear_why(tmp_path: Path) -> Non
         await asyncio.sleep(0.5)
         yield pack[1000:]
 
-    with pytest.raises(PackRefused, match=TOO_MUCH):
+    with pytest.raises(Busy, match=TOO_MUCH):
         await store.receive(NAME, TxnId("ended"), pack[:1000], rest())
     assert not list((tmp_path / ".quarantine").iterdir())
     with pytest.MonkeyPatch.context() as patch:

@@ -14,6 +14,7 @@ from node.protocol.change import RefUpdate
 from node.protocol.ids import ZERO_OID, Oid, RefName, TxnId
 from node.protocol.names import RepositoryName
 from node.storage.git import plain
+from node.storage.git.index_pack import Indexed, IndexPack
 from node.storage.git.process import GitLimits
 from node.storage.git.small_pack import BYTES_MAX
 from node.storage.git.store import DiskObjects
@@ -157,6 +158,22 @@ async def test_a_repository_that_is_deleted_under_a_push_costs_only_its_own_plai
             await store.receive(NAME, TxnId(txn), push_of(b"second", parent), ground=gone)
     await store.receive(NAME, TxnId("t4"), push_of(b"another"), ground=Ground((), placing))
     assert placing.count == 2
+
+
+async def test_a_git_that_is_killed_turns_no_plain_packs_off(store: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+    index = IndexPack.index
+
+    def killed(self: IndexPack, pack: bytes) -> Indexed:
+        assert self._spawned is not None
+        self._spawned.process.kill()
+        return index(self, pack)
+
+    monkeypatch.setattr(IndexPack, "index", killed)
+    monkeypatch.setattr(plain, "CHECK_EVERY", 1)
+    with pytest.raises(PackRefused, match="signal 9"):
+        await store.receive(NAME, TxnId("t1"), push_of(b"first"))
+    monkeypatch.setattr(plain, "CHECK_EVERY", 10**6)
+    assert (await store.receive(NAME, TxnId("t2"), push_of(b"first"))).packs
 
 
 async def test_a_plain_pack_gets_files_when_a_ref_points_at_something_else_than_its_commits(store: DiskObjects) -> None:
