@@ -207,7 +207,7 @@ class ObjectStore(Protocol):
         ...
 
     async def sync(self, name: str) -> str:
-        """fsync all that was applied to the repository, files and directories. Returns git's message if it could not read all
+        """fsync all that was applied to the repository, or its deletion. Returns git's message if it could not read all
         packs for the index over them. After an error, apply and materialise the changes again before the next call; both write
         new files."""
         ...

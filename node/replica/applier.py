@@ -395,7 +395,7 @@ class Applier:
                 if self._place_first and not await self._place_anew():
                     continue
                 version, register = self._placed, self.placed_register
-                if register.exists and (said := await self._context.store.sync(register.name)):
+                if register.name and (said := await self._context.store.sync(register.name)):
                     self._context.damage_signs.tell(register, said)
                 await self._context.journal.mark_synced(self._repository, version)
             except DiskFailed as error:

@@ -114,7 +114,7 @@ async def replay_one(config: Config, journal: Journal, store: ObjectStore, repos
     except ObjectsMissing as error:
         log.error("objects are missing, not applied", repository=repository, version=error.version, packs=error.packs)
         return False
-    if register.exists:
+    if register.name:  # a deletion is synced too
         await store.sync(register.name)
     await journal.mark_synced(repository, register.position.version)
     return True
