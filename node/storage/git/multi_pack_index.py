@@ -3,7 +3,7 @@
 Every push leaves a pack, and git opens the index of every pack when it looks for an object: 400 small pushes made the next push
 three times slower. ``git multi-pack-index write`` puts all object names into one file beside the packs. It removes and rewrites
 nothing, so lagging voters can still download packs by name. For packs that are newer than the file, git uses their own index.
-The file is written after a sync, so that it never names a pack that a power cut could remove.
+The file may name a pack that is not synced yet. After a power cut, replay brings that pack back, or removes the file (F4).
 """
 
 from pathlib import Path
@@ -39,3 +39,10 @@ def rewrite_index(git: Git, folder: Path) -> str:
         return ""
     path.unlink()
     return write_index(git, folder)
+
+
+def drop_index_naming(folder: Path, pack_name: str) -> None:
+    """Removes the file if it names this pack. The next ``NEW_PACKS`` bring a new one."""
+    path = folder / INDEX_OVER_PACKS
+    if path.is_file() and pack_name.encode() in path.read_bytes():
+        path.unlink()

@@ -33,7 +33,7 @@ from node.protocol.names import RepositoryName
 from node.protocol.register import Register
 from node.storage.files import fsync, write_anew
 from node.storage.git.imprint import FOREIGN, Imprints
-from node.storage.git.multi_pack_index import rewrite_index, write_index
+from node.storage.git.multi_pack_index import drop_index_naming, rewrite_index, write_index
 from node.storage.git.process import Git
 from node.storage.git.refs import NAMESPACES, RefFiles, Touched
 
@@ -183,8 +183,9 @@ class Repositories:
                 return
             for pack, inline in packs:
                 base = pack_base(folder, pack)
-                begun = os.path.lexists(f"{base}.pack") or os.path.lexists(f"{base}.idx")
-                if begun and not (holds(base, pack) and _read_pack(pack, base) == inline):
+                if not (os.path.lexists(f"{base}.pack") or os.path.lexists(f"{base}.idx")):
+                    drop_index_naming(folder, pack.name)
+                elif not (holds(base, pack) and _read_pack(pack, base) == inline):
                     _write_small(base, inline)
                     for suffix in (".pack", ".idx"):
                         self._touched_of(name).file(base + suffix)

@@ -96,7 +96,7 @@ async def test_what_a_lost_journal_does_not_name_is_kept_where_an_operator_accep
         await node.stop()
 
 
-@pytest.mark.parametrize("torn", ["emptied", "zeroed", "never placed"])
+@pytest.mark.parametrize("torn", ["emptied", "zeroed", "gone"])
 async def test_f4_a_pack_that_was_placed_before_its_commit_is_whole_after_a_power_cut(tmp_path: Path, torn: str) -> None:
     script = next(script for script in all_scripts() if script.name == "commit-small")
     script.make(tmp_path / "packs")
@@ -108,19 +108,36 @@ async def test_f4_a_pack_that_was_placed_before_its_commit_is_whole_after_a_powe
     await node.start()
     assert await script.prepare(script, node)
     await node.settle()
-    if torn != "never placed":
-        await node.store.place_small(str(NAME), [(pack.ref, pack.inline)])
+    await node.store.place_small(str(NAME), [(pack.ref, pack.inline)])
     await node.stop()
     folder = node.store.path(str(NAME))
-    for file in folder.glob("objects/pack/*"):
-        file.chmod(0o644)
-        file.write_bytes(b"" if torn == "emptied" else bytes(file.stat().st_size))
+    git("-C", folder, "multi-pack-index", "write")
+    for file in folder.glob("objects/pack/pack-*"):
+        size = file.stat().st_size
+        file.unlink()
+        if torn != "gone":
+            file.write_bytes(b"" if torn == "emptied" else bytes(size))
 
     node = voter("second")
     await node.start()
     try:
         assert (await node.replica()).in_doubt
-        found = {file.suffix: file.read_bytes() for file in folder.glob("objects/pack/*")}
-        assert found == ({} if torn == "never placed" else {".pack": pack.inline.pack, ".idx": pack.inline.index})
+        found = {file.suffix: file.read_bytes() for file in folder.glob("objects/pack/pack-*")}
+        assert found == ({} if torn == "gone" else {".pack": pack.inline.pack, ".idx": pack.inline.index})
+        assert await node.store.verify_objects(str(NAME)) is None
+    finally:
+        await node.stop()
+
+
+async def test_a_deletion_is_synced_before_the_journal_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """[after a power cut the old folder could be back, as that of a repository that was created again]"""
+    folder, synced = await lived(tmp_path), list[str]()
+    node = subject(tmp_path, "second")
+    await node.start()
+    try:
+        monkeypatch.setattr("node.storage.git.repositories.fsync", synced.append)
+        assert await node.delete()
+        await node.settle()
+        assert (folder.exists(), synced) == (False, [str(folder.parent)])
     finally:
         await node.stop()
