@@ -23,8 +23,8 @@ from pathlib import Path
 
 from node.ports.objects import INDEX_OVER_PACKS, Suspicion
 
-FILES_MAX = 100_000
-"""For all repositories together, some 20 MB. The repository whose last check is oldest is forgotten first."""
+FILES_MAX = 50_000
+"""For all repositories together, some 10 MB. The repository whose last check is oldest is forgotten first."""
 
 GONE = 0
 UNKNOWN = -1
