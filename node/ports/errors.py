@@ -128,6 +128,13 @@ class Busy(NodeError):
     """A stated bound on concurrent work is reached; try again later."""
 
 
+class ShortOfMemory(Busy):
+    """A git process was ended, because all of them together took too much memory."""
+
+    def __init__(self) -> None:
+        super().__init__("this node is short of memory for git; try again later")
+
+
 class AccessRefused(NodeError):
     """The caller may not do this, or this node cannot tell. ``decision`` has what the caller may be told."""
 

@@ -19,7 +19,7 @@ import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from node.ports.errors import Busy, DiskFull, DiskRefused, PackRefused
+from node.ports.errors import DiskFull, DiskRefused, PackRefused
 from node.protocol.change import PackRef
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
 from node.storage.git.packfile import MalformedPack, Pack, Parents, describe, describe_small
@@ -158,12 +158,12 @@ class IndexPack:
         return PackRefused(f"index-pack took more than {self.timeout_s:.0f} s")
 
     def verdict(self, output: bytes) -> Indexed:
-        """Reaps git, which has ended its ``output``. Raises ``PackRefused``, ``DiskRefused`` or ``Busy``."""
+        """Reaps git, which has ended its ``output``. Raises ``PackRefused``, ``DiskRefused`` or ``ShortOfMemory``."""
         assert self._spawned is not None
         code, errors = self._spawned.wait()
         found = _RESULT.search(output)
         if code != 0 or found is None:
-            raise Busy(reason) if (reason := self._spawned.killed_for) else self._refusal(code, errors)
+            raise self._refusal(code, errors)
         try:
             return self._written(f"pack-{found[1].decode('ascii')}")
         except (ValueError, MalformedPack) as error:  # another folder was put in the place of this one

@@ -21,8 +21,6 @@ log = structlog.get_logger()
 
 LOOK_S = 0.2
 
-TOO_MUCH = "this node is short of memory for git; try again later"
-
 CONTAINER_LIMITS = (Path("/sys/fs/cgroup/memory.max"), Path("/sys/fs/cgroup/memory/memory.limit_in_bytes"))
 
 
@@ -33,7 +31,7 @@ class Watched(Protocol):
     def group(self) -> int | None:
         """``None`` once it has ended."""
 
-    def kill(self, reason: str) -> None: ...
+    def kill(self) -> None: ...
 
 
 class MemoryWatch:
@@ -64,7 +62,7 @@ class MemoryWatch:
                 if together <= self._bytes_max:
                     break
                 log.warning("git ended for its memory", bytes=size, together=together, together_max=self._bytes_max)
-                running[group].kill(TOO_MUCH)
+                running[group].kill()
                 together -= size
 
 

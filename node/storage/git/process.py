@@ -28,7 +28,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO, ParamSpec
 
-from node.ports.errors import StorageError
+from node.ports.errors import ShortOfMemory, StorageError
 from node.storage.git.memory import MemoryWatch, machine_bytes
 from node.storage.threads import Threads, outlast
 
@@ -185,18 +185,17 @@ class Spawned:
     def __init__(self, process: "subprocess.Popen[bytes]", errors: IO[bytes]) -> None:
         self.process = process
         self._errors = errors
-        self.killed_for = ""
-        """The reason that ``kill`` was given."""
+        self.killed = False
 
     @property
     def group(self) -> int | None:
         """The id of its process group, until it is reaped."""
         return self.process.pid if self.process.returncode is None else None
 
-    def kill(self, reason: str) -> None:
-        """From any thread. Whoever started the process still ends it."""
+    def kill(self) -> None:
+        """For ``MemoryWatch``, from its thread. Whoever started the process still ends it."""
         if (group := self.group) is not None:
-            self.killed_for = reason
+            self.killed = True
             with suppress(ProcessLookupError):
                 os.killpg(group, signal.SIGKILL)
 
@@ -218,11 +217,17 @@ class Spawned:
                 pipe.close()
 
     def wait(self) -> tuple[int, str]:
-        """(return code, stderr). Call it when the process has closed its output and is about to exit."""
+        """(return code, stderr). Call it when the process has closed its output and is about to exit.
+
+        Raises:
+            ShortOfMemory: ``kill`` has ended it.
+        """
         code = self.process.wait()
         self._errors.seek(0)
         errors = self._errors.read(STDERR_BYTES_MAX)
         self.end()
+        if self.killed and code:
+            raise ShortOfMemory
         return code, errors.decode("utf-8", "replace")
 
 

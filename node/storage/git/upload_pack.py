@@ -39,7 +39,7 @@ def safe_protocol(text: str) -> str:
 
 
 async def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
-    """``find`` returns the repository's folder; it runs in a thread. Raises what ``find`` raises, and ``FetchBroke``."""
+    """``find`` returns the repository's folder; it runs in a thread. Raises its errors, ``FetchBroke``, ``ShortOfMemory``."""
 
     def spawn() -> Spawned:
         folder = find()
@@ -65,8 +65,7 @@ async def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request
         process.release()
         code, errors = await git.threads.finish(process.spawned.wait)
     if code:
-        reason = process.spawned.killed_for or git_words(errors) or f"git upload-pack failed ({code})"
-        raise FetchBroke(reason, held if _says_why(held) else b"")
+        raise FetchBroke(git_words(errors) or f"git upload-pack failed ({code})", held if _says_why(held) else b"")
     for piece in _pieces(held):
         yield piece
 

@@ -98,6 +98,7 @@ async def test_what_a_lost_journal_does_not_name_is_kept_where_an_operator_accep
 
 @pytest.mark.parametrize("torn", ["emptied", "zeroed", "gone"])
 async def test_f4_a_pack_that_was_placed_before_its_commit_is_whole_after_a_power_cut(tmp_path: Path, torn: str) -> None:
+    """F4. [CI's power cuts found an empty index, which stayed until the doubt was settled]"""
     script = next(script for script in all_scripts() if script.name == "commit-small")
     script.make(tmp_path / "packs")
 

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.errors import Busy, FetchBroke
+from node.ports.errors import ShortOfMemory
 from node.protocol.ids import TxnId
 from node.storage.git import memory
-from node.storage.git.memory import TOO_MUCH, machine_bytes
+from node.storage.git.memory import machine_bytes
 from node.storage.git.process import Git, GitLimits, Spawned
 from node.storage.git.store import DiskObjects
 from node.storage.threads import Threads
@@ -43,12 +43,12 @@ def test_the_largest_ends_when_the_sum_is_too_much_and_the_watch_ends_with_the_l
     small, large = holder(git, 30), holder(git, 80)
     (watch,) = set(threading.enumerate()) - before
     watch.join(0.2)
-    assert not large.killed_for, "there is room for both"
+    assert not large.killed, "there is room for both"
     last = holder(git, 50)
     try:
         assert large.process.wait(10) < 0
         watch.join(0.2)
-        assert [one.killed_for for one in (small, large, last)] == ["", TOO_MUCH, ""]
+        assert [one.killed for one in (small, large, last)] == [False, True, False]
     finally:
         for one in (small, large, last):
             one.end()
@@ -68,12 +68,12 @@ async def test_a_push_and_a_fetch_that_are_ended_hear_why(tmp_path: Path) -> Non
         await asyncio.sleep(0.5)
         yield pack[1000:]
 
-    with pytest.raises(Busy, match=TOO_MUCH):
+    with pytest.raises(ShortOfMemory):
         await store.receive(NAME, TxnId("ended"), pack[:1000], rest())
     assert not list((tmp_path / ".quarantine").iterdir())
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("node.storage.git.upload_pack._feed", lambda *_: asyncio.sleep(10))  # git waits for its request
-        with pytest.raises(FetchBroke, match=TOO_MUCH):
+        with pytest.raises(ShortOfMemory):
             await anext(store.upload_pack(value.name, protocol="", request=b"0000"))
     await store.close()
 
