@@ -361,6 +361,7 @@ def _verify_all(packs: Iterable[tuple[PackRef, InlinePack]]) -> None:
 
 def _usable(part: Path, size: int) -> int:
     """The length of a partial download. One that is too long is deleted."""
+    part.parent.mkdir(exist_ok=True)  # whoever removed a repository's files may have removed the stage too
     try:
         there = part.stat().st_size
     except FileNotFoundError:
