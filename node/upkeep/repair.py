@@ -34,6 +34,7 @@ from node.ports.objects import Finding
 from node.ports.upkeep import RepairReport
 from node.protocol.ids import RepoId
 from node.protocol.messages import (
+    History,
     Query,
 )
 from node.protocol.set_aside import Cause, SetAside
@@ -194,8 +195,14 @@ class Repair:
         for _ in range(ROUNDS):
             if damages:
                 await self._rows.run(repository, actions)
-            if findings:
+            try:
                 await self._files.run(repository, findings, actions)
+            except Unrepaired:
+                if damages or not await self._deleted_elsewhere(repository):
+                    raise
+                actions.append("its files are not needed: the other nodes have deleted it")
+                await self._take_back(repository, actions, known, files=False)
+                return
             damages = await self._examiner.damages(repository)
             findings = [] if damages else await self._examiner.findings(repository)
             if not damages and not findings:
@@ -234,6 +241,18 @@ class Repair:
             await self._set_aside(repository, aside)
             raise
 
+    async def _deleted_elsewhere(self, repository: RepoId) -> bool:
+        """Whether a peer knows a deletion that this replica has missed. Then its packs are gone everywhere, and only catching
+        up ends the damage. Catching up checks the peer's word; if that was wrong, the next check finds the damage again."""
+        register = (await self._context.journal.load(repository, self._context.config.voters)).register
+        version = register.position.version
+        for peer in sources(self._context, register):
+            with suppress(TransportError):
+                page = await self._context.peers.ask(peer, History(repository, version, 1), timeout_s=ASK_TIMEOUT_S)
+                if page.deleted_at_version > version:
+                    return True
+        return False
+
     async def _rebuild(self) -> None:
         """The rejoin mark is set and no replica runs. If this fails, the journal has failed, and the node is out until it is
         restarted."""
@@ -258,15 +277,16 @@ class Repair:
             # Nothing is learned or applied during the repair. A replica that was loaded a moment ago is set aside too.
             await self._registry.reload(repository, f"this replica is set aside: {aside}")
 
-    async def _take_back(self, repository: RepoId, actions: list[str], known: SetAside | None) -> None:
-        """Makes the repair durable first. Then the replica votes and reads again, and asks for the changes that it missed.
+    async def _take_back(self, repository: RepoId, actions: list[str], known: SetAside | None, *, files: bool = True) -> None:
+        """Makes the ``files`` durable first. Then the replica votes and reads again, and asks for the changes that it missed.
         After an internal error this happens only if ``known`` says that it was requested: the replica is loaded from the
         journal, as after a crash, and nothing that it had not written was promised to another node."""
         journal = self._context.journal
         loaded = await journal.load(repository, self._context.config.voters)
-        if loaded.register.exists:
-            await self._files.write_anew(loaded.register)
-        await journal.mark_synced(repository, loaded.register.position.version)
+        if files:
+            if loaded.register.exists:
+                await self._files.write_anew(loaded.register)
+            await journal.mark_synced(repository, loaded.register.position.version)
         await journal.flush()
         for damage in journal.damages:
             if damage.repository in (repository, None):

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from node.access.rules import Credential
 from node.ports.errors import DamagedPart, DiskFull, JournalDamaged, NotAMember, ReadUnavailable, StorageError, WrongKind
 from node.ports.objects import Finding
 from node.ports.service import Consistency
@@ -83,6 +84,28 @@ async def test_what_cannot_be_repaired_stays_set_aside_and_is_repaired_when_a_pe
         await cluster.settle(60)
         assert scrub(cluster, B).repaired == 1
         assert (await cluster.push(B, 3, 2)).kind is OutcomeKind.COMMITTED
+
+
+@simulated
+async def test_a_damaged_replica_comes_back_if_its_repository_was_deleted_meanwhile() -> None:
+    """[it waited for packs that were gone everywhere, and did not learn the deletion because it was set aside]"""
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        cluster[B].store.repositories[str(NAME)].packs.clear()
+        for node in (A, B, C):
+            cluster[node].store.small.clear()
+        cluster.network.down |= {A, C}
+        assert (await look(cluster, B)).repaired == 0
+        cluster.network.down = {B}
+        await cluster.settle(5)
+        assert (await cluster[A].service.delete(NAME, by=Credential(), key=None)).kind is OutcomeKind.COMMITTED
+        await cluster.create(A)
+        await cluster.settle(5)
+        cluster.network.down.clear()
+        await cluster.settle(60)
+        assert (await cluster[B].replica()).aside is None
+        assert (await cluster.push(B, 7)).kind is OutcomeKind.COMMITTED
+        assert not (await cluster[B].runtime.care.repair(KEY)).found
 
 
 @simulated
