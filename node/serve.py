@@ -8,6 +8,7 @@ journal is open, to say what the node waits for. Then all clients are disconnect
 """
 
 import asyncio
+import ctypes
 import faulthandler
 import resource
 import sys
@@ -48,6 +49,9 @@ SWITCH_INTERVAL_S = 0.0001
 """A busy event loop must not take the interpreter lock from the journal's thread each time SQLite releases it. With Python's
 default of 5 ms, a push beside a saturated loop took 41 s; with this value, 7 ms."""
 
+M_ARENA_MAX = -8
+"""From malloc.h."""
+
 DESCRIPTORS = 8192
 """Each client needs one, and perhaps another for the answer that it reads. The usual default is 1,024."""
 
@@ -55,6 +59,7 @@ DESCRIPTORS = 8192
 def serve(config_path: Path) -> None:
     """Run until SIGTERM or SIGINT. Exits 1 with one clear line when the node cannot start."""
     configure()
+    one_heap()
     faulthandler.enable(2)  # if the interpreter crashes, the log says where
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     take_descriptors()
@@ -70,6 +75,12 @@ def serve(config_path: Path) -> None:
     except (NodeError, KeyRefused, CertificateRefused, OSError) as error:
         sys.stderr.write(f"gitquorum: {error}\n")
         raise SystemExit(1) from None
+
+
+def one_heap() -> None:
+    """glibc gives threads heaps of their own, and each keeps 2 MB that it does not use. Python's threads take turns anyway."""
+    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
+        mallopt(M_ARENA_MAX, 1)
 
 
 def take_descriptors() -> None:

@@ -8,7 +8,7 @@ from types import TracebackType
 from typing import IO, NamedTuple, Protocol
 
 from node.protocol.change import Change, PackRef, RefUpdate
-from node.protocol.ids import Oid, RefName, TxnId
+from node.protocol.ids import Digest, Oid, RefName, TxnId
 from node.protocol.messages import InlinePack
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
@@ -24,8 +24,8 @@ async def _placed() -> None:
 class Ground(NamedTuple):
     """What a push stands on."""
 
-    recent: Sequence[PackRef] = ()
-    """Packs of the repository's last changes, the newest first. None is from before a deletion."""
+    recent: Sequence[Digest] = ()
+    """The sha256 of the packs of its last changes, the newest first. None is from before a deletion."""
     place: Callable[[], Awaitable[None]] = _placed
     """F2: awaited before the repository's objects are read from its files."""
 

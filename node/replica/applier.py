@@ -24,8 +24,8 @@ import structlog
 from node.ports.errors import DiskFailed, DiskFull, NodeError, StorageError
 from node.ports.journal import Loaded
 from node.protocol.acceptor import AcceptorRecord, WriteVerdict
-from node.protocol.change import Change, ChangeKind, PackRef
-from node.protocol.ids import RepoId
+from node.protocol.change import Change, ChangeKind
+from node.protocol.ids import Digest, RepoId
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
 from node.replica.context import Context
@@ -87,7 +87,7 @@ class Applier:
         """Whether part of the loaded value may not be on stable storage. A replica that is set aside is repaired instead."""
         self.deleted_at_version = 0
         """Version of the last known deletion: packs of changes up to it are gone everywhere, and not needed."""
-        self.recent: deque[PackRef] = deque(maxlen=RECENT_MAX)
+        self.recent: deque[Digest] = deque(maxlen=RECENT_MAX)
         """Packs of the last changes, the newest first; none from before a deletion."""
         self._context = context
         self._repository = replica.repository
@@ -132,7 +132,7 @@ class Applier:
         self._waiting.append((change, after))
         if change.kind is not ChangeKind.UPDATE:
             self.recent.clear()
-        self.recent.extendleft(change.packs)
+        self.recent.extendleft([pack.sha256 for pack in change.packs])
         version = after.position.version
         accepted_here = self._unwritten and self._unwritten[-1][0] == version
         small = change.kind is not ChangeKind.DELETE and len(self._context.store.inline(change.packs)) == len(change.packs)

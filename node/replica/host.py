@@ -21,7 +21,7 @@ from node.ports.journal import Loaded
 from node.protocol.acceptor import AcceptOp, CommitOp, Op, WriteVerdict
 from node.protocol.catch_up import Step
 from node.protocol.certificate import Certificate
-from node.protocol.change import Change, PackRef
+from node.protocol.change import Change
 from node.protocol.effects import (
     Aborted,
     Alarm,
@@ -272,7 +272,7 @@ class ReplicaHost:
         return self._applier.placed_register
 
     @property
-    def recent_packs(self) -> Sequence[PackRef]:
+    def recent_packs(self) -> Sequence[Digest]:
         """``Applier.recent``, for a plain pack (G4)."""
         return self._applier.recent
 

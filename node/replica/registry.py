@@ -16,8 +16,8 @@ from node.replica.host import ReplicaHost
 from node.replica.replay import replay
 from node.tasks import Tasks
 
-REPLICAS_MAX = 4096
-"""Kept in memory at once. Beyond that, idle ones are dropped; the journal has them all."""
+REPLICAS_MAX = 1024
+"""Kept in memory at once, 10 KB each without their refs. Beyond that, idle ones are dropped; the journal has them all."""
 
 log = structlog.get_logger()
 

@@ -19,7 +19,6 @@ from typing import NamedTuple
 
 import structlog
 
-from node.protocol.change import PackRef
 from node.protocol.ids import Digest, Oid
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
 from node.storage.git.index_pack import Indexed
@@ -77,11 +76,11 @@ class PlainPacks:
         """Whether git has to judge the pack that was accepted last."""
         return self.accepted % CHECK_EVERY == 0
 
-    def accept(self, pack: bytes, recent: Sequence[PackRef]) -> Indexed | None:
+    def accept(self, pack: bytes, recent: Sequence[Digest]) -> Indexed | None:
         """``recent``: packs of committed changes that the repository still has, the newest first."""
         if len(pack) > self._bytes_max:
             return None
-        known = [read for each in recent if (read := self._read.get(each.sha256))]
+        known = [read for each in recent if (read := self._read.get(each))]
         try:
             small = SmallPack(pack, lambda name: next((read.objects[name] for read in known if name in read.objects), None))
         except MalformedPack:
@@ -106,12 +105,12 @@ class PlainPacks:
             except MalformedPack:
                 return  # too large to be of use
 
-    def compare(self, ours: Indexed, gits: Indexed | str, recent: Sequence[PackRef]) -> None:
+    def compare(self, ours: Indexed, gits: Indexed | str, recent: Sequence[Digest]) -> None:
         """``gits``: what git made of the pack that ``accept`` made on ``recent``, or why it refused it."""
         if isinstance(gits, str) and _NO_VERDICT.search(gits):
             log.warning("git refused a plain pack", pack=ours.ref.name, git=gits)
-            for pack in recent:
-                if read := self._read.pop(pack.sha256, None):
+            for sha256 in recent:
+                if read := self._read.pop(sha256, None):
                     self._size_bytes -= read.size_bytes
         elif isinstance(gits, str) or gits.ref != ours.ref:
             said = gits if isinstance(gits, str) else "it made another index"

@@ -81,7 +81,7 @@ async def test_what_is_kept_aside_has_the_pushes_that_only_the_journal_had() -> 
         cluster.network.rule = lambda sender, to, message: 0.001
         await until(lambda: not box.runtime.membership.refusal, 50.0)
         (kept,) = box.store.rescued.values()
-        assert pack.sha256 in kept.packs
+        assert pack in kept.packs
 
 
 @simulated

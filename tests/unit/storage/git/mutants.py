@@ -206,7 +206,7 @@ class Court:
 
     def by_plain(self, pack: bytes) -> Indexed | None:
         self.plain.remember(self._inline)
-        return self.plain.accept(pack, [self.first])
+        return self.plain.accept(pack, [self.first.sha256])
 
     def by_git(self, pack: bytes) -> Indexed | str:
         process = IndexPack(self._git, f"{self._folder}/quarantine")

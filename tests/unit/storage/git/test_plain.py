@@ -121,7 +121,7 @@ def test_many_small_steps_are_bounded_for_the_whole_pack() -> None:
 def test_memory_is_bounded_and_the_oldest_pack_is_forgotten_first(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(plain, "MEMORY_BYTES_MAX", 20_000)
     packs, roots = plain.PlainPacks(2**30), [tree([(b"100644", b"file", name_of((BLOB, b"%d" % n)))]) for n in range(20)]
-    recent = [packs.accept(push_of(b"%d" % number), []).ref for number in range(20)]
+    recent = [packs.accept(push_of(b"%d" % number), []).ref.sha256 for number in range(20)]
     assert packs.accept(push_of(b"next", commit(roots[-1])), recent) is not None
     assert packs.accept(push_of(b"next", commit(roots[0])), recent) is None
 
@@ -151,7 +151,7 @@ async def test_a_repository_that_is_deleted_under_a_push_costs_only_its_own_plai
 ) -> None:
     """[whoever might push and delete could turn plain packs off for the whole node]"""
     placing, parent = Placing(), commit(tree([(b"100644", b"file", name_of((BLOB, b"first")))]))
-    gone = Ground((await store.receive(NAME, TxnId("t1"), push_of(b"first"))).packs, placing)
+    gone = Ground([(await store.receive(NAME, TxnId("t1"), push_of(b"first"))).packs[0].sha256], placing)
     for txn, every in (("t2", 1), ("t3", 10**6)):
         monkeypatch.setattr(plain, "CHECK_EVERY", every)
         with pytest.raises(PackRefused, match="did not receive expected object"):
