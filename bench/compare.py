@@ -1,7 +1,6 @@
 """gitquorum against one ``git http-backend``, in interleaved rounds on this machine. Prints one table.
 
-Clusters have three nodes, access rights and their default settings. Each figure is the median of the rounds' ratios of time:
-below 1 is faster than ``git http-backend``. A whole run needs 15 GB of temporary space.
+Clusters have three nodes, access rights and default settings. A whole run takes half an hour, and 15 GB of temporary space.
 
     make bench
     .venv/bin/python -m bench.compare --only push --servers direct --rounds 30 --json
@@ -9,6 +8,7 @@ below 1 is faster than ``git http-backend``. A whole run needs 15 GB of temporar
 
 import argparse
 import json
+import os
 import random
 import sys
 import tempfile
@@ -28,6 +28,12 @@ from node.command.client import request
 PLAIN, MIRRORED, DEGRADED = "http-backend", "mirrored", "one-dead"
 BROKERS = {"rabbitmq": "local", "direct": "direct", DEGRADED: "local"}
 
+SERVERS = (
+    f"{MIRRORED}: git http-backend with a hook that pushes to two more; rabbitmq, direct: gitquorum with and without a broker; "
+    f"{DEGRADED}: with a broker, and one node killed"
+)
+LEGEND = f"Each figure is a server's time divided by that of {PLAIN}, as the median of the rounds: below 1 is faster."
+
 LATER_S = 1.2
 """A node syncs a second after a push. After long work the next server waits for that, and does not pay for it."""
 LONG_S = 0.3
@@ -40,6 +46,8 @@ Key = TypeVar("Key")
 def main() -> int:
     options = _options()
     result = {}
+    if (load := os.getloadavg()[0]) > (os.cpu_count() or 1) / 2:
+        sys.stderr.write(f"this machine is busy (load {load:.1f}); the figures will say little\n")
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gitquorum-bench-")))
         cases = {name: case for name, case in (WRITES | reads(folder / "source")).items() if options.only in name}
@@ -50,7 +58,7 @@ def main() -> int:
             mirrored = Server(backend.create_mirrored, {}, folder)
             servers[name] = mirrored if name == MIRRORED else stack.enter_context(cluster(folder, name))
         table = sys.stderr if options.json else sys.stdout
-        table.write(f"{'':36}{''.join(f'{name:>14}' for name in servers)}\n")
+        table.write(f"{LEGEND}\n{'':36}{''.join(f'{name:>14}' for name in servers)}\n")
         for name, case in cases.items():
             writes = name in WRITES
             works = {label: case(server) for label, server in servers.items() if writes or label != MIRRORED}
@@ -104,16 +112,17 @@ def server_of(cluster: Lab, folder: Path) -> Server:
 def _cell(times: Mapping[str, list[float]], name: str) -> str:
     if name == PLAIN:
         return f"{1000 * median(times[PLAIN]):,.1f} ms"
-    return f"{median(own / plain for own, plain in zip(times[name], times[PLAIN], strict=True)):.2f}" if name in times else "-"
+    return f"{median(own / plain for own, plain in zip(times[name], times[PLAIN], strict=True)):.2f}×" if name in times else "-"
 
 
 def _options() -> argparse.Namespace:
     names, cases = [MIRRORED, *BROKERS], [*WRITES, *reads(Path())]
     parser = argparse.ArgumentParser(prog="python -m bench.compare", description="gitquorum against git http-backend.")
-    parser.add_argument("--rounds", type=int, default=15)
-    parser.add_argument("--only", default="", metavar="WORDS", help="the cases with these words in their name")
-    parser.add_argument("--servers", nargs="+", choices=names, default=names)
-    parser.add_argument("--repository", type=Path, default=Path(__file__).parents[1], help="the big one: a folder or a bundle")
+    parser.add_argument("--rounds", type=int, default=15, help="how often each server does each case (15)")
+    parser.add_argument("--only", default="", metavar="WORDS", help=f"the cases with these words, of: {'; '.join(cases)}")
+    parser.add_argument("--servers", nargs="+", choices=names, default=names, metavar="NAME", help=f"{SERVERS} (all)")
+    here = Path(__file__).parents[1]
+    parser.add_argument("--repository", type=Path, default=here, help="the big one: a folder or a bundle (this checkout)")
     parser.add_argument("--json", action="store_true", help="the seconds of every round; the table goes to stderr")
     options = parser.parse_args()
     if not any(options.only in name for name in cases):

@@ -1,8 +1,8 @@
 """Replay at start (V6): sweeps unused files, then makes the disk agree with the journal, durably.
 
 The journal is the truth; the refs on disk are its materialised view. Changes that were applied but not synced when the process
-ended are written again. So are torn packs of a change in doubt (F4). The code is the same after a
-SIGKILL and after a power cut.
+ended are written again. So are torn packs of a change in doubt (F4). The code is the same after a SIGKILL and
+after a power cut.
 
 A change whose objects are nowhere on this disk does not prevent the start. A node that crashed while it learned history from
 before a deletion has such changes, and does not need their objects. The repository stays unapplied, and serves no linearizable
