@@ -1,4 +1,4 @@
-"""A small push costs no more Python calls than it did. A busy machine changes its time, but not this number."""
+"""A small push costs no more Python calls than it did. A busy machine changes this number far less than its time."""
 
 import pytest
 
@@ -22,7 +22,9 @@ To see which functions have grown:
 If the push is worth it, write the new figures into MEASURED and docs/testing.md, and say in the commit what they buy."""
 
 
+@pytest.mark.alone
 def test_a_push_costs_no_more_calls_than_it_did() -> None:
+    """The pushes of one second are placed and synced together. Beside other tests they were fewer, and cost 15 % more each."""
     source = sources().own
     if source is None:
         pytest.skip(sources().missing())

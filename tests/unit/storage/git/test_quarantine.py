@@ -3,7 +3,6 @@
 import asyncio
 import os
 import resource
-import shutil
 import signal
 import struct
 import subprocess
@@ -447,7 +446,7 @@ async def test_a_warm_process_whose_folder_was_removed_is_not_used(tmp_path: Pat
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
     (waiting,) = warm_processes(store)
-    shutil.rmtree(waiting.folder)
+    os.rename(waiting.folder, tmp_path / "removed")  # in one step: git may be making a file in it
     more = history(1, b"more\n", things[-1])
     await pushed(store, register, pack_of(*more), {MAIN: more[-1].oid}, "two")
     assert waiting._spawned.process.returncode is not None
@@ -462,7 +461,7 @@ async def test_a_git_that_looked_for_objects_too_early_does_not_have_the_last_wo
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
-    told, point = list[str](), index_pack.IndexPack.point
+    told, point = list[str](), index_pack.IndexPack._name
 
     def late(process: index_pack.IndexPack, repository: Path) -> None:
         """G2."""
@@ -470,7 +469,7 @@ async def test_a_git_that_looked_for_objects_too_early_does_not_have_the_last_wo
         if not told[-1].startswith(".warm-"):
             point(process, repository)
 
-    monkeypatch.setattr(index_pack.IndexPack, "point", late)
+    monkeypatch.setattr(index_pack.IndexPack, "_name", late)
     more = history(1, b"more\n", things[-1])
     await pushed(store, register, pack_of(*more), {MAIN: more[-1].oid}, "two")
     assert [name.startswith(".warm-") for name in told] == [True, False]
