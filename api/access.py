@@ -16,6 +16,7 @@ from starlette.types import Scope
 
 from api.ceiling import Ceiling
 from api.problems import Problem, problem
+from api.visits import visit_of
 from node.access import rules
 from node.access.records import Name
 from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Decision, Right, Ruling, Who, right_of
@@ -121,11 +122,16 @@ async def admitted(access: AccessControl, by: Credential, right: Right, on: Name
     Raises:
         AccessRefused, Problem.
     """
+    visit = visit_of(scope)
+    visit.repository = on if "/" in on else ""
     try:
-        return await access.require(by, right, on)
-    except AccessRefused:
+        who = await access.require(by, right, on)
+    except AccessRefused as refused:
+        visit.account = refused.decision.who.name
         ceiling.count(client_of(access, ANONYMOUS, scope))
         raise
+    visit.account = who.name
+    return who
 
 
 def note(access: AccessControl, who: Who, what: str, repository: str, scope: Scope, *, reads: bool) -> None:
@@ -134,7 +140,9 @@ def note(access: AccessControl, who: Who, what: str, repository: str, scope: Sco
         return
     if who.holder == CLUSTER or (reads and repository and not access.snapshot.repository(repository).public):
         address = scope["client"][0] if scope.get("client") else ""
-        log.info("request", actor=who.name, what=what, repository=repository, address=address)
+        log.info(
+            "access", account=who.name, what=what, repository=repository, address=address, request_id=visit_of(scope).request_id
+        )
 
 
 async def visitor(access: AccessControl, credential: Credential) -> Who:

@@ -28,7 +28,8 @@ from api.rest.rejoin import RejoinRoutes
 from api.rest.repair import RepairRoutes
 from api.rest.repositories import RepositoryRoutes
 from api.rest.transactions import TransactionRoutes
-from api.server.edge import Edge, as_problem
+from api.server.edge import Edge, explained
+from api.visits import Visits
 from node.config import Config
 from node.machine import Sampler
 from node.peers.partition import Isolation
@@ -53,9 +54,10 @@ def create_app(
     care: Care | None = None,
     rejoins: Rejoins | None = None,
     isolation: Isolation | None = None,
+    visits: Visits | None = None,
 ) -> FastAPI:
     """Everything that the node's one port serves; ``isolation`` if drills are allowed."""
-    sampler = Sampler(config)
+    sampler, visits = Sampler(config), visits or Visits()
 
     @asynccontextmanager
     async def lifespan(app: FastAPI) -> AsyncIterator[None]:
@@ -65,7 +67,7 @@ def create_app(
         finally:
             await sampler.stop()
 
-    app = _Application(lifespan, smart_http, None if direct is None else Replicate(direct, config))
+    app = _Application(lifespan, visits, smart_http, None if direct is None else Replicate(direct, config))
     routers = [
         HealthRoutes(service, sampler).router,
         RepositoryRoutes(service, config).router,
@@ -83,7 +85,7 @@ def create_app(
         app.include_router(router, dependencies=door)
     app.state.config = config
     app.state.routers = routers  # FastAPI keeps them wrapped, without their methods, which a 405 has to name
-    app.add_middleware(Edge, rest=config)
+    app.add_middleware(Edge, visits, rest=config)
     return app
 
 
@@ -91,9 +93,9 @@ class _Application(FastAPI):
     """FastAPI, with problem documents for everything that it refuses by itself. ``smart_http`` and ``replicate`` are served
     beside it: FastAPI's work per request costs more than everything that is done for a peer's question."""
 
-    def __init__(self, lifespan: Any, smart_http: ASGIApp | None, replicate: ASGIApp | None) -> None:
-        self._smart_http = None if smart_http is None else Edge(smart_http)
-        self._replicate = None if replicate is None else Edge(replicate)
+    def __init__(self, lifespan: Any, visits: Visits, smart_http: ASGIApp | None, replicate: ASGIApp | None) -> None:
+        self._smart_http = None if smart_http is None else Edge(smart_http, visits, "refs")
+        self._replicate = None if replicate is None else Edge(replicate, visits, "peer")
         super().__init__(
             title="gitquorum",
             version=VERSION,
@@ -122,12 +124,8 @@ class _Application(FastAPI):
         return openapi.document(self)
 
 
-def _written(what: Problem, request: Request) -> Response:
-    return what.response(path=request.url.path, request_id=request.state.request_id)
-
-
 async def _explain(request: Request, error: Exception) -> Response:
-    return _written(as_problem(error), request)
+    return explained(error, request.scope)
 
 
 async def _explain_status(request: Request, error: Exception) -> Response:
@@ -135,11 +133,11 @@ async def _explain_status(request: Request, error: Exception) -> Response:
     assert isinstance(error, HTTPException)
     match error.status_code:
         case 404:
-            return _written(problem("no-such-path"), request)
+            return explained(problem("no-such-path"), request.scope)
         case 405:
-            return _written(problem("method-not-allowed", headers={"Allow": ", ".join(_methods_of(request))}), request)
+            return explained(problem("method-not-allowed", headers={"Allow": ", ".join(_methods_of(request))}), request.scope)
         case _:
-            return _written(problem("bad-framing", str(error.detail)), request)
+            return explained(problem("bad-framing", str(error.detail)), request.scope)
 
 
 def _methods_of(request: Request) -> list[str]:
@@ -160,7 +158,7 @@ async def _explain_validation(request: Request, error: Exception) -> Response:
         for one in error.errors()[:ERRORS_SHOWN_MAX]
     ]
     said = "; ".join(f"{one['where']}: {one['reason']}" for one in found)
-    return _written(problem("invalid-request", f"{said}.", errors=found), request)
+    return explained(problem("invalid-request", f"{said}.", errors=found), request.scope)
 
 
 def bare_app() -> FastAPI:

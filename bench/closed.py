@@ -24,7 +24,7 @@ from node.access.tokens import Token, new_secret, sha256_of
 from node.command.client import NodeSilent, get, request
 from node.command.local.home import Home
 from node.command.local.init import init
-from node.command.local.sockets import free_ports
+from tests.cluster.harness import free_port_range
 from tests.kit.certificates import certify
 
 PAIRS = 100
@@ -187,7 +187,7 @@ def cloned(folder: Path, url: str) -> float:
 @contextmanager
 def one_node(folder: Path, scheme: str) -> Iterator[str]:
     """A cluster of one, as ``init`` makes it; returns its URL."""
-    (port,) = free_ports(1)
+    port = free_port_range(1)
     (node,) = init(Home(folder), nodes=1, base_port=port, access="open").nodes
     url, settings = f"{scheme}://localhost:{port}", node.config.read_text()
     if scheme == "https":

@@ -128,7 +128,12 @@ def init(
 
 
 @app.command()
-def serve(config: Annotated[Path, typer.Option("--config", help="Configuration file of the node (TOML).")]) -> None:
+def serve(
+    config: Annotated[Path, typer.Option("--config", help="Configuration file of the node (TOML).")],
+    log: Annotated[
+        Path | None, typer.Option("--log", help="Write the log to this file. At 16 MiB it is renamed to FILE.1.")
+    ] = None,
+) -> None:
     """Run one node in the foreground until SIGTERM or SIGINT."""
     # Modules live as long as the process. Searching them for garbage costs a tenth of the start, and later stalls the loop.
     gc.disable()
@@ -136,7 +141,7 @@ def serve(config: Annotated[Path, typer.Option("--config", help="Configuration f
 
     gc.freeze()
     gc.enable()
-    run(config)
+    run(config, log)
 
 
 @app.command()

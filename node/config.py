@@ -140,6 +140,19 @@ class Config(BaseSettings):
     )
     tls_key: Path | None = Field(default=None, description="File with the private key of tls_certificate (PEM, not encrypted).")
 
+    metrics_port: int | None = Field(
+        default=None, ge=1, le=65_535, description="Port for /metrics (docs/metrics.md). It asks for no token. Unset: none."
+    )
+    metrics_host: str = Field(default="127.0.0.1", description="Address on which metrics_port listens.")
+    metrics_names: bool = Field(
+        default=False,
+        description="Adds the sizes of the 20 largest repositories to the metrics. Everybody who reaches metrics_port then "
+        "sees their names.",
+    )
+    log_level: Literal["debug", "info", "warning"] = Field(
+        default="info", description="The least level that is logged. debug adds lines for every request and every vote."
+    )
+
     plaintext: bool = Field(
         default=False,
         description="Allows connections with other machines without TLS. For a private network only.",
@@ -360,6 +373,8 @@ class Config(BaseSettings):
                 f"{unprotected[0]} connects this machine with others without TLS: use tls_certificate, https:// and amqps://, "
                 "or set plaintext = true if the network is private"
             )
+        if self.metrics_port == self.port:
+            raise ValueError("metrics_port and port are the same: metrics need a port of their own")
         if self.suspect_after_s <= self.heartbeat_s:
             raise ValueError("suspect_after_s must be longer than heartbeat_s")
         return self

@@ -9,6 +9,7 @@ from contextlib import AsyncExitStack
 import structlog
 
 from node.config import Config
+from node.counts import WriteCounts
 from node.faults import Faults
 from node.membership.membership import Membership
 from node.peers.lives import SeenLives
@@ -36,6 +37,7 @@ from node.service.disk import Disk
 from node.service.peers import PeerService
 from node.service.status import NodeStatus
 from node.tasks import Lasting, Tasks
+from node.telemetry.readings import Readings
 from node.tls import ServerCertificate
 from node.upkeep.anti_entropy import AntiEntropy
 from node.upkeep.audit import Examiner
@@ -43,6 +45,7 @@ from node.upkeep.follower import Follower
 from node.upkeep.healing import Healing
 from node.upkeep.repair import Repair
 from node.upkeep.scrub import Scrub
+from node.upkeep.usage import Usage
 
 log = structlog.get_logger()
 
@@ -53,7 +56,7 @@ PLACE_WATCH_S = 2.0
 
 
 class Runtime:
-    """One node. ``service`` is for the API, ``serving`` for the transports."""
+    """One node. ``service`` is for the API, ``serving`` for the transports, ``readings`` for the metrics."""
 
     def __init__(
         self,
@@ -92,6 +95,7 @@ class Runtime:
             Alarms(),
             Faults(config.fault_points),
             DamageSigns(),
+            WriteCounts(),
         )
         self._registry = registry = Registry(context)
         self.membership = Membership(context, registry, self._tasks)
@@ -100,14 +104,28 @@ class Runtime:
         context.voice.speakers.append(self)
         self.healing = Healing(context, registry, examiner, self.care)
         self.anti_entropy = AntiEntropy(context, registry, self.membership, self._tasks)
-        self._follower = Follower(peers, registry, self._tasks)
+        self._follower = Follower(peers, registry, clock, self._tasks)
         self._access = access = Access(context, registry, self.healing)
-        self._status = NodeStatus(context, self.membership, disk, self.care, access, lasting, certificate)
+        self.status = status = NodeStatus(context, self.membership, disk, self.care, access, lasting, certificate)
         records, distributor = Records(context), Distributor(context)
         self.serving = PeerService(
             context, disk, registry, records, distributor, self.membership, self.anti_entropy, self._tasks
         )
-        self.service = ClientService(context, registry, records, distributor, disk, self.healing, access, self._status)
+        self.service = ClientService(context, registry, records, distributor, disk, self.healing, access, status)
+        usage = Usage(context, self._tasks)
+        self.readings = Readings(
+            context,
+            status,
+            self.membership,
+            registry,
+            self._follower,
+            access,
+            self.service,
+            disk,
+            self.care,
+            usage,
+            certificate,
+        )
         peers.on_pong = self._on_pong
         peers.on_change = lambda: registry.suspect(peers.suspected)
 
@@ -128,13 +146,13 @@ class Runtime:
         spawn(lasting("the scrub", self.care.run))
         spawn(lasting("the repairs", self.care.run_repairs))
         await self.membership.start()
-        self._status.started = True
+        self.status.started = True
         identity = self._context.journal.identity
         log.info("node started", node=identity.node, transport=peers.transport.name, journal=identity.journal)
 
     async def stop(self) -> None:
         """Stop taking requests, end every task, close the journal last, even if a step fails."""
-        self._status.started = False
+        self.status.started = False
         context = self._context
         async with AsyncExitStack() as stack:
             stack.push_async_callback(context.journal.close)

@@ -12,21 +12,29 @@ import ctypes
 import faulthandler
 import resource
 import sys
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
+from functools import partial
+from importlib.metadata import version
 from pathlib import Path
 from tomllib import TOMLDecodeError
-from typing import Any
 
 import structlog
 from pydantic import ValidationError
 
 from api.app import create_app
 from api.git.smart_http import SmartHttp
+from api.replicate import PATH as REPLICATE_PATH
+from api.server.connection import Connections
+from api.server.limits import Limits
 from api.server.server import serve as serve_http
+from api.visits import Visits
 from broker.amqp import AmqpTransport
 from broker.codec import Codec
 from broker.direct import DirectTransport, HttpPeers
 from broker.direct_server import DirectServer
 from node.config import Config, plain
+from node.counts import RequestCounts
 from node.keys import KeyRefused, Keyring, read_private
 from node.logs import configure
 from node.peers.lives import SeenLives
@@ -41,9 +49,15 @@ from node.storage.git.store import DiskObjects
 from node.storage.journal.anew import Open, another
 from node.storage.journal.journal import SqliteJournal
 from node.system import SystemClock, SystemEntropy
+from node.telemetry.port import MetricsPort
+from node.telemetry.readings import each, of_gate
+from node.telemetry.scrapes import Scrapes, Source
+from node.telemetry.text import Reading
 from node.tls import CertificateRefused, ServerCertificate
 
 log = structlog.get_logger()
+
+VERSION = version("gitquorum")
 
 SWITCH_INTERVAL_S = 0.0001
 """A busy event loop must not take the interpreter lock from the journal's thread each time SQLite releases it. With Python's
@@ -56,15 +70,15 @@ DESCRIPTORS = 8192
 """Each client needs one, and perhaps another for the answer that it reads. The usual default is 1,024."""
 
 
-def serve(config_path: Path) -> None:
+def serve(config_path: Path, log_file: Path | None = None) -> None:
     """Run until SIGTERM or SIGINT. Exits 1 with one clear line when the node cannot start."""
-    configure()
     one_heap()
     faulthandler.enable(2)  # if the interpreter crashes, the log says where
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     take_descriptors()
     try:
         config = Config.from_file(config_path)
+        configure(config.log_level, log_file)
         asyncio.run(_serve(config))
     except ValidationError as error:
         sys.stderr.write(f"gitquorum: {config_path}: {plain(error)}\n")
@@ -145,6 +159,9 @@ async def _live(
     if isolation is not None:
         direct = GatedEndpoint(direct, isolation)
     smart_http = SmartHttp(runtime.service, config)
+    requests = RequestCounts()
+    visits = Visits(requests, debug=config.log_level == "debug")
+    connections = Connections(Limits.of(config), visits)
     app = create_app(
         runtime.service,
         config,
@@ -153,7 +170,9 @@ async def _live(
         isolation=isolation,
         care=runtime.care,
         rejoins=runtime.membership,
+        visits=visits,
     )
+    adapters = partial(_readings, config, requests, connections, codec, journal, store)
     cut = asyncio.Event()
 
     async def follow() -> SqliteJournal:
@@ -164,7 +183,8 @@ async def _live(
 
     task, told = asyncio.create_task(follow(), name="follow"), True
     try:
-        told = await _run(runtime, app, config, certificate, cut)
+        front = partial(serve_http, app, config, connections=connections, certificate=certificate, cut=cut)
+        told = await _run(runtime, front, _metrics(config, runtime, adapters))
     finally:
         if not cut.is_set():
             task.cancel()
@@ -174,13 +194,39 @@ async def _live(
     return following if isinstance(following, SqliteJournal) and not told else None
 
 
-async def _run(runtime: Runtime, app: Any, config: Config, certificate: ServerCertificate | None, cut: asyncio.Event) -> bool:
-    """Returns whether the process was told to stop."""
+async def _run(runtime: Runtime, front: Callable[[], Awaitable[bool]], metrics: AbstractAsyncContextManager[None]) -> bool:
+    """Returns whether the process was told to stop. The metrics are served from before the replay, which may take long."""
     try:
-        await runtime.start()
-        return await serve_http(app, config, certificate=certificate, cut=cut)
+        async with metrics:
+            await runtime.start()
+            return await front()
     finally:
         await runtime.stop()
+
+
+@asynccontextmanager
+async def _metrics(config: Config, runtime: Runtime, adapters: Source) -> AsyncIterator[None]:
+    if config.metrics_port is None:
+        yield
+        return
+    with closing(Scrapes(config, (runtime.readings, adapters))) as scrapes:
+        async with MetricsPort(scrapes.text, runtime.status.takes).open(config.metrics_host, config.metrics_port):
+            yield
+
+
+def _readings(
+    config: Config, requests: RequestCounts, connections: Connections, codec: Codec, journal: SqliteJournal, store: DiskObjects
+) -> Iterator[Reading]:
+    """What the adapters have counted."""
+    yield from each("requests_total", requests.told)
+    yield from each("request_seconds", requests.seconds)
+    yield from each("connections", connections.by_side(REPLICATE_PATH))
+    yield from of_gate("connections", connections.load)
+    yield from of_gate("packs", store.load)
+    yield from each("messages_refused_total", codec.refused)
+    yield from each("git_seconds", store.git_seconds)
+    yield Reading("journal_sync_seconds", journal.sync_seconds)
+    yield Reading("build_info", 1, (VERSION, store.git_version, config.transport))
 
 
 def _keyring(config: Config) -> Keyring:

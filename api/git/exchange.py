@@ -22,7 +22,8 @@ from api.freshness import CONSISTENCY_HEADER, position_headers
 from api.git.body import RequestBody
 from api.git.pkt import pkt
 from api.problems import CONTENT_TYPE as PROBLEM_JSON
-from api.problems import Problem, request_id_of
+from api.problems import Problem
+from api.visits import visit_of
 from node.config import Config
 from node.ports.objects import Stored
 from node.ports.service import Consistency
@@ -66,6 +67,7 @@ class GitExchange:
         """Who gets the turn when many wait."""
         self.warning = ""
         """What a push is told about its token."""
+        self.visit = visit_of(scope)
         self.started = False
         self.linger = (LINGER_BYTES_MAX, LINGER_S)
         """How much of the request, and for how long, is read on behind an answer."""
@@ -115,7 +117,8 @@ class GitExchange:
     async def refuse(self, problem: Problem, *, in_band: bytes = b"") -> None:
         """Say why there is no answer. ``in_band``: the content type in which git looks for an ``ERR`` packet."""
         kind = problem.kind
-        request_id = self._scope.get("state", {}).get("request_id") or request_id_of(self._scope["headers"])
+        self.visit.refuse(problem)
+        request_id = self.visit.request_id
         headers = [*NO_CACHE, (b"x-request-id", request_id.encode())]
         headers += ((name.lower().encode(), value.encode()) for name, value in problem.headers.items())
         if kind.retry_after_s is not None:

@@ -4,22 +4,24 @@ The node decides everything (``node/service/push.py``). dulwich's own receive-pa
 updates whose compare-and-swap failed, and has no quarantine.
 """
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import aclosing
 from http import HTTPStatus
+from time import monotonic
 
 from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
 from api.git.push_parser import BadPushRequest, PushRequest, PushRequestParser
 from api.git.report_status import remark, report
 from api.git.side_band import RESULT, SideBand
-from node.access.rules import Credential
+from api.visits import Told, Visit
+from node.access.rules import Credential, Ruling
 from node.config import Config
-from node.ports.errors import DiskRefused, NodeError, PackRefused
+from node.ports.errors import AccessRefused, DiskRefused, NodeError, PackRefused, RepositoryAbsent
 from node.ports.objects import EMPTY_PACK
 from node.ports.service import Service
 from node.protocol.names import RepositoryName
-from node.protocol.outcome import Outcome
+from node.protocol.outcome import Outcome, OutcomeKind
 
 SKIP_BYTES_MAX = 256 * 1024
 SKIP_S = 2.0
@@ -27,6 +29,12 @@ SKIP_S = 2.0
 
 LINGER_S = 600.0
 """… and behind the report if it is long: git sends its whole pack before it looks at the answer."""
+
+_TOLD: Mapping[OutcomeKind, Told] = {
+    OutcomeKind.REJECTED: "refused",
+    OutcomeKind.ABORTED: "failed",
+    OutcomeKind.UNKNOWN: "unknown",
+}
 
 
 async def receive_pack(
@@ -37,12 +45,14 @@ async def receive_pack(
     with Share(budget, config.push_commands_bytes_max) as share:
         async with aclosing(pieces):
             request, head = await _read_request(pieces, config.push_commands_bytes_max, share)
-            if not request.commands:
+            if not request.commands:  # git asks so before a large push
+                exchange.visit.route = "refs"
                 await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
                 await exchange.answer(HTTPStatus.OK, RESULT, b"")
                 return
             band = SideBand(exchange, enabled=request.side_band, quiet=request.quiet)
             outcome = await _push(exchange, service, name, by, request, _pack(exchange, request, head, pieces, band), band)
+            _note(exchange.visit, outcome)
             if not exchange.body.ended:
                 await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
                 exchange.linger = (config.pack_bytes_max, LINGER_S)
@@ -73,6 +83,7 @@ async def _pack(
     else:
         await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
         yield EMPTY_PACK
+    exchange.visit.began_at = monotonic()
     band.keep_alive()
 
 
@@ -108,3 +119,17 @@ async def _push(
         await band.close()
     exchange.position = outcome.position or exchange.position
     return outcome
+
+
+def _note(visit: Visit, outcome: Outcome | NodeError) -> None:
+    """What the report means (W1). A push of which some refs were written is ok."""
+    visit.answered_at = monotonic()
+    match outcome:
+        case Outcome():
+            visit.transaction = outcome.txn
+            if outcome.kind is not OutcomeKind.COMMITTED:
+                visit.tell(_TOLD[outcome.kind], outcome.reason or next((reason for _, reason in outcome.rejections), ""))
+        case AccessRefused():
+            visit.tell("failed" if outcome.decision.answer is Ruling.UNKNOWN else "refused", str(outcome))
+        case _:
+            visit.tell("refused" if isinstance(outcome, PackRefused | RepositoryAbsent) else "failed", str(outcome))

@@ -17,7 +17,6 @@ from dataclasses import replace
 from functools import lru_cache
 from urllib.parse import parse_qs
 
-import structlog
 from starlette.types import Receive, Scope, Send
 
 from api.access import GIT, admitted, client_of, note, refusal, secret_of
@@ -62,9 +61,6 @@ _FAILURES = (
     BadPktLine, BadPushRequest, BadFetchRequest, BodyRefused,
 )  # fmt: skip
 
-log = structlog.get_logger(__name__)
-
-
 READ_TO_PUSH_S = 0.3
 """How long a push waits to be compared with the newest refs: silent peers must not be paid for twice within its deadline."""
 
@@ -85,16 +81,17 @@ class SmartHttp:
                 await self._dispatch(exchange, scope)
             except _FAILURES as error:
                 if isinstance(error, ClientGone):
+                    exchange.visit.tell("left", str(error))
                     return
-                if exchange.started:
-                    log.warning("answer cut short", path=scope["path"], reason=str(error))
+                if exchange.started:  # cut short, so that the client knows
+                    exchange.visit.refuse(_problem(error))
                     return
                 if isinstance(error, ReadRefused) and error.position is not None:
                     exchange.position = error.position
                 fetching = scope["path"].endswith(".git/git-upload-pack")
                 await exchange.refuse(_problem(error), in_band=RESULT if fetching else b"")
         except ClientStalled as stalled:
-            log.info("client gave up", path=scope["path"], reason=str(stalled))
+            exchange.visit.tell("left", str(stalled))
 
     async def _dispatch(self, exchange: GitExchange, scope: Scope) -> None:
         check_host(scope, self._config)
@@ -110,6 +107,7 @@ class SmartHttp:
             await self._admit(exchange, scope, name, service, shows=shows)
             await self._advertise(exchange, name, service)
         elif what in GIT:
+            exchange.visit.route = "push" if what == "git-receive-pack" else "clone"
             _check_method(exchange, "POST")
             _check_media_type(exchange, what)
             await self._serve(exchange, scope, name, what, await self._admit(exchange, scope, name, what))

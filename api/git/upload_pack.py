@@ -8,23 +8,20 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from http import HTTPStatus
 
-import structlog
-
 from api.git.advertise import ls_refs
 from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
 from api.git.fetch_answer import RESULT, FetchAnswer
 from api.git.fetch_request import FetchRequest, LsRefs, Nothing, Objects, read_request
+from api.visits import Visit
 from node.config import Config
-from node.ports.errors import FetchBroke, NodeError
+from node.ports.errors import FetchBroke, NodeError, RepositoryAbsent, TooSlow
 from node.ports.objects import Stored
 from node.ports.service import Service, Waiting, Wanted
 from node.protocol.register import Register
 
 THREAD_ABOVE_BYTES = 256 * 1024
 """A longer request is checked on a thread: 16 MiB of haves take a quarter of a second."""
-
-log = structlog.get_logger(__name__)
 
 
 async def upload_pack(
@@ -39,6 +36,8 @@ async def upload_pack(
     with Share(budget, config.fetch_request_bytes_max) as share:
         body = await exchange.body.whole(config.fetch_request_bytes_max, "the fetch request", share)
         asked = await _look_at(body, version)
+        if not isinstance(asked, Objects):
+            exchange.visit.route = "refs"
         register = await read()
         if isinstance(asked, Nothing):
             await exchange.answer(HTTPStatus.OK, RESULT, b"")
@@ -75,12 +74,14 @@ async def _look_at(body: bytes, version: int) -> FetchRequest:
 async def _stream(exchange: GitExchange, asked: Objects, answer: AsyncIterator[bytes | Stored | Waiting]) -> None:
     """Send until the answer ends or the client hangs up, whichever is first, be it while it waits for its turn; what is behind
     the answer ends with it."""
-    sending = asyncio.create_task(_send_all(FetchAnswer(exchange, asked), answer))
+    sending = asyncio.create_task(_send_all(FetchAnswer(exchange, asked), exchange.visit, answer))
     watching = asyncio.create_task(exchange.body.gone())
     try:
         await asyncio.wait((sending, watching), return_when=asyncio.FIRST_COMPLETED)
         if sending.done():
             sending.result()
+        else:
+            exchange.visit.tell("left", "the client hung up")
     finally:
         for task in (sending, watching):
             task.cancel()
@@ -89,18 +90,19 @@ async def _stream(exchange: GitExchange, asked: Objects, answer: AsyncIterator[b
             await close()
 
 
-async def _send_all(client: FetchAnswer, answer: AsyncIterator[bytes | Stored | Waiting]) -> None:
+async def _send_all(client: FetchAnswer, visit: Visit, answer: AsyncIterator[bytes | Stored | Waiting]) -> None:
     try:
         async for piece in answer:
             await (client.wait(piece) if isinstance(piece, Waiting) else client.write(piece))
     except NodeError as error:
         if client.begun:
-            # Cut short, so that the client knows: an answer that ended properly would look whole.
-            log.warning("fetch cut short", reason=str(error))
-            return
+            visit.tell("left" if isinstance(error, TooSlow) else "failed", f"the answer was cut short: {error}")
+            return  # so that the client knows: an answer that ended properly would look whole
         if isinstance(error, FetchBroke) and error.answer:
+            visit.tell("refused", str(error))
             await client.write(error.answer)
         elif client.waited:
+            visit.tell("refused" if isinstance(error, RepositoryAbsent) else "failed", str(error))
             await client.refuse(str(error))
         else:
             raise

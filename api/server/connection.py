@@ -17,6 +17,7 @@ Time is kept by one sweep over all connections (``Connections.sweep``, driven by
 import asyncio
 import os
 import socket
+from collections import Counter
 from collections.abc import Iterable
 from contextlib import suppress
 from enum import Enum
@@ -27,9 +28,11 @@ from uvicorn.config import Config as UvicornConfig
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState
 
-from api.problems import raw_answer
+from api.problems import problem, raw_answer
 from api.server.client_transport import ClientTransport
 from api.server.limits import Limits
+from api.visits import Visits, visit_of
+from node.counts import Load
 
 PLUG_BYTES = 16 * 1024
 """Of a file that is sent, so much at once is read and written as usual: asyncio tells then when the socket has room again."""
@@ -59,8 +62,10 @@ class ConnectionPhase(Enum):
 class Connections:
     """All connections of one server. Decides which are admitted and which have waited too long."""
 
-    def __init__(self, limits: Limits) -> None:
+    def __init__(self, limits: Limits, visits: Visits | None = None) -> None:
         self.limits = limits
+        self.visits = visits or Visits()
+        self.refused = 0
         self.leaving: set[Connection] = set()
         """Connections that are still being sent their refusal. They take up no slot."""
         self.served: set[Any] = set()
@@ -70,7 +75,18 @@ class Connections:
         other events."""
 
     def admits(self) -> bool:
-        return len(self.served) <= self.limits.connections_max
+        admitted = len(self.served) <= self.limits.connections_max
+        self.refused += not admitted
+        return admitted
+
+    @property
+    def load(self) -> Load:
+        return Load(len(self.served), 0, self.limits.connections_max, self.refused)
+
+    def by_side(self, peers_path: str) -> Counter[str]:
+        """A connection is a peer's if its last request went to ``peers_path``."""
+        paths = ((each.scope or {}).get("path", "") for each in self.served)
+        return Counter("peers" if path.startswith(peers_path) else "clients" for path in paths)
 
     @property
     def crowded(self) -> bool:
@@ -332,7 +348,10 @@ class Connection(HttpToolsProtocol):
         if self.transport.is_closing():
             return
         cycle = self.cycle
-        if cycle is not None and not cycle.response_complete:
+        if cycle is None or cycle.response_complete:
+            self._connections.visits.unread(problem(slug, detail))
+        else:
+            visit_of(dict(cycle.scope)).refuse(problem(slug, detail))
             cycle.disconnected = True
             cycle.message_event.set()
             if cycle.response_started:

@@ -1,23 +1,26 @@
-"""The outermost middleware of every application part, pure ASGI: request ids, and the last word on every failure.
+"""The outermost middleware of every application part, pure ASGI: request ids, the last word on every failure, the count.
 
-Everything that is answered passes here once, so here every answer gets its ``X-Request-Id``, and here whatever an
-application part raised becomes a problem document. No ``BaseHTTPMiddleware``: it buffers and breaks streaming. What is below
-HTTP semantics (framing, slow clients, crowds) was judged before, by ``connection``.
+Everything that is answered passes here once, so here every answer gets its ``X-Request-Id`` and is counted, and
+whatever an application part raised becomes a problem document. No ``BaseHTTPMiddleware``: it buffers and breaks streaming.
+What is below HTTP semantics (framing, slow clients, crowds) was judged before, by ``connection``.
 """
 
+import asyncio
 import re
-from collections.abc import MutableMapping
-from typing import Any
+from http import HTTPStatus
+from time import monotonic
 from urllib.parse import unquote_to_bytes
 
 import structlog
 from starlette.requests import ClientDisconnect
+from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from api.access import refusal
+from api.access import PROBES, refusal
 from api.freshness import position_headers
 from api.hosts import check_host
 from api.problems import Problem, problem, request_id_of
+from api.visits import Visit, Visits, visit_of
 from node.access.edit import TokenExists
 from node.access.records import RecordRefused
 from node.config import Config
@@ -34,18 +37,20 @@ class Edge:
     """Wraps one application. With ``rest``, the node's configuration, it is one that answers in JSON only: who accepts none is
     refused, and who calls the node by a strange name."""
 
-    def __init__(self, app: ASGIApp, *, rest: Config | None = None) -> None:
+    def __init__(self, app: ASGIApp, visits: Visits, route: str = "rest", *, rest: Config | None = None) -> None:
+        """``route``: what its requests count as, unless the application knows better."""
         self._app = app
+        self._visits = visits
+        self._route = route
         self._rest = rest
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return
-        request_id = request_id_of(scope["headers"])
-        state: MutableMapping[str, Any] = scope.setdefault("state", {})
-        state["request_id"] = request_id
-        answer = _Answer(send, request_id)
+        visit = Visit(request_id_of(scope["headers"]), "probe" if scope["path"] in PROBES else self._route, monotonic())
+        scope.setdefault("state", {}).update(request_id=visit.request_id, visit=visit)
+        answer = _Answer(send, visit)
         try:
             if self._rest is not None:
                 check_host(scope, self._rest)
@@ -54,34 +59,46 @@ class Edge:
                 check_accept(scope)
             await self._app(scope, receive, answer)
         except ClientDisconnect:
-            log.debug("client left", path=scope["path"], request_id=request_id)
+            visit.tell("left")
+        except asyncio.CancelledError:
+            visit.tell("failed", "this node is stopping")
+            raise
         except Exception as error:
-            if answer.started:
+            if visit.status:
+                visit.tell("failed", "the answer broke off")
                 raise  # half an answer is out: uvicorn logs, and cuts the connection
-            await self._explain(error, scope, receive, answer)
-
-    async def _explain(self, error: Exception, scope: Scope, receive: Receive, send: Send) -> None:
-        what = as_problem(error)
-        request_id = scope["state"]["request_id"]
-        if what.kind.slug == "internal-error":
-            log.error("internal error", path=scope["path"], request_id=request_id, exc_info=error)
-        await what.response(path=scope["path"], request_id=request_id)(scope, receive, send)
+            await explained(error, scope)(scope, receive, answer)
+        finally:
+            self._visits.end(visit, scope)
 
 
 class _Answer:
-    """``send``, with the request id put on the answer, and a memory of whether it began."""
+    """``send``, with the request id put on the answer. The visit learns how and when the answer began."""
 
-    def __init__(self, send: Send, request_id: str) -> None:
+    def __init__(self, send: Send, visit: Visit) -> None:
         self._send = send
-        self._request_id = request_id.encode("ascii")
-        self.started = False
+        self._visit = visit
 
     async def __call__(self, message: Message) -> None:
         if message["type"] == "http.response.start":
-            self.started = True
+            visit = self._visit
+            visit.status, visit.answered_at = message["status"], visit.answered_at or monotonic()
+            if visit.status == HTTPStatus.ACCEPTED:
+                visit.accept(dict(message["headers"]).get(b"location", b"").decode("latin-1"))
             headers = [pair for pair in message.get("headers", ()) if pair[0].lower() != _HEADER]
-            message = {**message, "headers": [*headers, (_HEADER, self._request_id)]}
+            message = {**message, "headers": [*headers, (_HEADER, visit.request_id.encode("ascii"))]}
         await self._send(message)
+
+
+def explained(error: Exception, scope: Scope) -> Response:
+    """The answer to a request that ended with this exception."""
+    what, visit = as_problem(error), visit_of(scope)
+    if what.kind.slug == "internal-error":
+        log.error("internal error", path=scope["path"], request_id=visit.request_id, exc_info=error)
+    elif isinstance(error, StorageError):
+        log.error("storage failed", error=str(error), request_id=visit.request_id)
+    visit.refuse(what)
+    return what.response(path=scope["path"], request_id=visit.request_id)
 
 
 def as_problem(error: Exception) -> Problem:
@@ -105,7 +122,6 @@ def as_problem(error: Exception) -> Problem:
         case Busy():
             return problem("busy", f"{_sentence(str(error))}.")
         case StorageError():
-            log.error("storage failed", error=str(error))
             return problem("storage-failed")
         case _:
             return problem("internal-error")

@@ -36,7 +36,7 @@ async def serve(
     app: Any,
     config: Config,
     *,
-    limits: Limits | None = None,
+    connections: Connections | None = None,
     certificate: ServerCertificate | None = None,
     sockets: Sequence[socket.socket] | None = None,
     on_started: Callable[[], None] = lambda: None,
@@ -49,9 +49,9 @@ async def serve(
     Raises:
         OSError: the address cannot be listened on.
     """
-    limits = limits or Limits.of(config)
+    connections = connections or Connections(Limits.of(config))
     listening = list(sockets) if sockets is not None else [listen(config.host, config.port)]
-    server = FrontServer(app, limits, certificate, on_started)
+    server = FrontServer(app, connections, certificate, on_started)
     watchers = [
         asyncio.create_task(ends(event), name="serve-stop")
         for event, ends in ((stop, server.stop_when), (cut, server.cut_when))
@@ -77,8 +77,10 @@ def listen(host: str, port: int) -> socket.socket:
 class FrontServer(uvicorn.Server):
     """uvicorn's server with our connections, our clock for them and our signals."""
 
-    def __init__(self, app: Any, limits: Limits, certificate: ServerCertificate | None, on_started: Callable[[], None]) -> None:
-        self._connections = Connections(limits)
+    def __init__(
+        self, app: Any, connections: Connections, certificate: ServerCertificate | None, on_started: Callable[[], None]
+    ) -> None:
+        self._connections, limits = connections, connections.limits
         self._certificate = certificate
         self._on_started = on_started
         self._exits = asyncio.Event()

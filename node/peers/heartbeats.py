@@ -47,6 +47,10 @@ class _Peer:
     suspected: bool = True
     answers: bool = False
     """Whether it answers at all, with or without a broker: enough for reads, which need no broker."""
+    answered_at: float | None = None
+    """When that was last so."""
+    heard: bool = False
+    """Whether it answers heartbeats. A node that is not a member answers nothing else."""
     reason: str = "not reached yet"
     booted_ms: float | None = None
     """Time by its clock when this machine's monotonic clock was 0: a jump of this machine's own clock does not change it."""
@@ -81,6 +85,7 @@ class Heartbeats:
         self._seen = seen
         self._peers = peers
         self._clock = clock
+        self._started_at = clock.now()
         self._table = {node: _Peer(url) for node, url in urls}
         self._heartbeat_s = heartbeat_s
         self._suspect_after_s = suspect_after_s
@@ -100,6 +105,17 @@ class Heartbeats:
     @property
     def alive(self) -> tuple[NodeId, ...]:
         return tuple(node for node, peer in self._table.items() if not peer.suspected)
+
+    @property
+    def heard(self) -> tuple[NodeId, ...]:
+        """Peers that answer heartbeats, also if they are rejoining or have no broker."""
+        return tuple(node for node, peer in self._table.items() if peer.heard)
+
+    def unheard_s(self, count: int) -> float:
+        """For how long fewer than ``count`` peers have been worth asking."""
+        now = self._clock.now()
+        ages = sorted(0.0 if peer.answers else now - (peer.answered_at or self._started_at) for peer in self._table.values())
+        return ages[count - 1] if count else 0.0
 
     def wall_ms(self) -> int:
         """The median of the members' clocks, as far as they have answered; of an even number, the earlier. One clock that
@@ -194,7 +210,7 @@ class Heartbeats:
         if not isinstance(pong, Pong):
             return
         peer.last_seen_at = self._clock.now()
-        peer.answers = True
+        peer.answers = peer.heard = True
         peer.booted_ms = pong.at_ms - 1000 * peer.last_seen_at
         if pong.member_record is not None and pong.member_record.state is not MemberState.MEMBER:
             peer.answers = False
@@ -204,18 +220,20 @@ class Heartbeats:
         elif peer.suspected:
             peer.suspected, peer.reason = False, ""
             self._on_change()
+        if peer.answers:
+            peer.answered_at = peer.last_seen_at
         self._on_pong(node, pong)
 
     def _not_answered(self, peer: _Peer, error: TransportError) -> None:
         if isinstance(error, PeerUnreachable):
-            peer.answers = False
+            peer.answers = peer.heard = False
             self._suspect(peer, str(error))
         else:
             self._unheard(peer, str(error))
 
     def _unheard(self, peer: _Peer, reason: str) -> None:
         if peer.last_seen_at is None or self._clock.now() - peer.last_seen_at >= self._suspect_after_s:
-            peer.answers = False
+            peer.answers = peer.heard = False
             self._suspect(peer, reason)
 
     def _suspect(self, peer: _Peer, reason: str) -> None:

@@ -135,6 +135,10 @@ class ShortOfMemory(Busy):
         super().__init__("this node is short of memory for git; try again later")
 
 
+class TooSlow(Busy):
+    """A client read its answer so slowly that its turn went to another one."""
+
+
 class AccessRefused(NodeError):
     """The caller may not do this, or this node cannot tell. ``decision`` has what the caller may be told."""
 

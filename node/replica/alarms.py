@@ -10,6 +10,9 @@ class Alarms:
     def __init__(self) -> None:
         self._reasons = Latest[RepoId, str](ALARMS_MAX)
 
+    def __len__(self) -> int:
+        return len(self._reasons)
+
     def tell(self, repository: RepoId, reason: str) -> None:
         """An empty reason clears the alarm."""
         if reason:

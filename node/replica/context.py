@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from node.config import Config
+from node.counts import WriteCounts
 from node.faults import Faults
 from node.peers.majority import Majority
 from node.peers.peers import Peers
@@ -32,3 +33,4 @@ class Context:
     alarms: Alarms
     faults: Faults
     damage_signs: DamageSigns
+    counts: WriteCounts

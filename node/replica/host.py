@@ -87,6 +87,8 @@ class ReplicaHost:
         self.repository = repository
         self.readers = 0
         """Reads under way, which wait for this object."""
+        self.accepted_at = context.clock.now()
+        """When the change in doubt was first accepted here, or loaded."""
         self._context = context
         config = context.config
         self.voter, self.coordinator = machines(
@@ -426,6 +428,9 @@ class ReplicaHost:
         verdict, record = writing.result()
         if isinstance(op, AcceptOp) and verdict is WriteVerdict.DONE:
             self._context.faults.hit(FaultPoint.AFTER_ACCEPT)
+            before = self.voter.record.in_doubt
+            if before is None or op.change is None or before.position != op.change.position:
+                self.accepted_at = self._context.clock.now()
         self._feed(Written(op, verdict, record, certificate))
 
     def _not_written(self, op: Op, error: BaseException) -> None:

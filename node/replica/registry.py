@@ -62,6 +62,12 @@ class Registry:
         """Whether this node speaks for repositories now."""
         return not self._context.voice.refusal
 
+    @property
+    def doubt_s(self) -> float:
+        """The age of the oldest change in doubt. A replica that has one stays in memory."""
+        now = self._context.clock.now()
+        return now - min((replica.accepted_at for replica in self._replicas.values() if replica.in_doubt), default=now)
+
     def check(self) -> None:
         """Raises ``NotAMember``."""
         self._context.voice.check()

@@ -65,6 +65,7 @@ class Access:
         self._today = float("-inf"), date.min
         self._version = 0
         self._unread: frozenset[RefName] = frozenset()
+        self._started_at = context.clock.now()
         self._known_at = float("-inf")
         self._asked_at = float("-inf")
         self._asking, self._taking = asyncio.Lock(), asyncio.Lock()
@@ -116,6 +117,11 @@ class Access:
     def known(self) -> bool:
         """Whether the records are new enough to decide by."""
         return self.open or self._context.clock.now() - self._known_at <= self._context.config.access_max_age_s
+
+    @property
+    def age_s(self) -> float:
+        """The time since a majority confirmed the records; since the start, if none has."""
+        return self._context.clock.now() - max(self._known_at, self._started_at)
 
     @property
     def problem(self) -> str:

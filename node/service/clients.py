@@ -2,9 +2,10 @@
 known of repositories and transactions, are here."""
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, suppress
 
+from node.counts import Load
 from node.ports.errors import FetchBroke, ReadUnavailable, RepositoryAbsent, TransportError
 from node.ports.journal import TransactionRecord
 from node.ports.objects import Stored
@@ -64,6 +65,10 @@ class ClientService:
         self.create, self.delete = edits.create, edits.delete
         self.edit_access, self.create_token = edits.edit, edits.create_token
         self.access_log = AccessLogReader(context, registry, reads).page
+
+    @property
+    def loads(self) -> Mapping[str, Load]:
+        return {"writes": self.writes.gate.load, "reads": self.reads.gate.load, "fetches": self._fetches.load}
 
     async def close(self) -> None:
         """When the front end has ended: nobody holds a fetch any more."""

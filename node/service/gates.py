@@ -20,6 +20,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import TypeVar
 
+from node.counts import Load
 from node.ports.errors import Busy
 from node.protocol.ids import RepoId
 
@@ -55,6 +56,10 @@ class Gate:
 
     def __repr__(self) -> str:
         return f"<Gate {self._what}: {self._working}/{self._at_once} work, {len(self._waiters)} wait, {self.refused} refused>"
+
+    @property
+    def load(self) -> Load:
+        return Load(self._working, len(self._waiters), self._at_once, self.refused)
 
     def check(self, key: RepoId, client: str = "") -> None:
         """Raises ``Busy`` if a request would be refused now, so that the caller does not read it in vain."""

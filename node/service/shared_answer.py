@@ -19,7 +19,7 @@ from operator import attrgetter, itemgetter
 
 import structlog
 
-from node.ports.errors import Busy, DiskRefused
+from node.ports.errors import DiskRefused, TooSlow
 from node.ports.objects import Spool, Stored
 from node.ports.service import Waiting
 from node.ports.surroundings import Clock
@@ -236,7 +236,7 @@ class AnswerReader:
 
     async def __anext__(self) -> bytes | Stored | Waiting:
         if self._gave_way:
-            raise Busy("read too slowly while other fetches waited for their turn")
+            raise TooSlow("read too slowly while other fetches waited for their turn")
         self._behind_s, self._lately_bytes = self.behind_s, self.bytes_per_s * LATELY_S
         self._held_since = None
         piece = await self._answer.read(self.at)

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from functools import partial
 from operator import itemgetter
 
+from node.counts import Load
 from node.latest import Latest
 from node.ports.errors import Busy
 from node.ports.objects import ObjectStore
@@ -59,7 +60,8 @@ class Turns:
     """Limits how many answers are made at once. A shared answer's turn is charged to its client that holds the fewest."""
 
     def __init__(self, at_once: int, clock: Clock) -> None:
-        self._free = at_once
+        self._at_once = self._free = at_once
+        self._refused = 0
         self._clock = clock
         self._held: Counter[str] = Counter()
         """By client."""
@@ -69,6 +71,10 @@ class Turns:
         """When a slow reader was last dropped."""
         self._places: dict[SharedAnswer, int] = {}
         self._places_until = 0.0
+
+    @property
+    def load(self) -> Load:
+        return Load(self._at_once - self._free, len(self._waiting), self._at_once, self._refused)
 
     def before(self, answer: SharedAnswer) -> int | None:
         """How many answers are ahead of this one, as of a moment ago; ``None`` if it is not waiting."""
@@ -124,6 +130,7 @@ class Turns:
             else:
                 self._waiting.remove(waiter)
             if isinstance(error, TimeoutError):
+                self._refused += 1
                 raise Busy(f"no turn came free within {WAIT_S / 60:.0f} minutes; try again later") from error
             raise
         finally:
@@ -166,6 +173,10 @@ class Fetches:
 
     def __repr__(self) -> str:
         return f"<Fetches {len(self._alive)} answers, {len(self._kept)} of them kept>"
+
+    @property
+    def load(self) -> Load:
+        return self._turns.load
 
     def fetch(
         self,

@@ -32,13 +32,24 @@ class NodeStatus:
         self._lasting = lasting
         self._certificate = certificate
 
+    def ready(self, role: str) -> bool:
+        """Whether this node serves (``read``), or has a quorum in reach as well (``write``)."""
+        serves = self.started and not self._context.voice.refusal and not self._disk.failed
+        return serves and (role == "read" or (self._in_reach >= self._context.config.write_quorum and not self._disk.short))
+
+    def takes(self, role: str) -> bool:
+        """The same for a load balancer: a node that does not know who may do what refuses everybody."""
+        return self.ready(role) and self._access.known
+
+    @property
+    def _in_reach(self) -> int:
+        return len(self._context.config.members) - len(self._context.peers.suspected)
+
     def state(self) -> NodeState:
         context, disk = self._context, self._disk
         config, identity, peers = context.config, context.journal.identity, context.peers
         view = self._membership.view()
-        ready = self.started and not context.voice.refusal
-        in_reach = len(config.members) - len(peers.suspected)
-        write_ready = ready and in_reach >= config.write_quorum and not disk.problem
+        write_ready = self.ready("write")
         return NodeState(
             config.me,
             config.cluster,
@@ -49,9 +60,9 @@ class NodeStatus:
             peers.transport.name,
             peers.transport.up,
             peers.transport.detail,
-            ready and not disk.failed,
+            self.ready("read"),
             write_ready,
-            "; ".join(filter(None, (self._problem(in_reach, write_ready), self._lasting.problem))),
+            "; ".join(filter(None, (self._problem(write_ready), self._lasting.problem))),
             bool(disk.failed),
             view.standing,
             view.reason,
@@ -60,7 +71,7 @@ class NodeStatus:
             self._scrub.last_repair,
         )
 
-    def _problem(self, in_reach: int, write_ready: bool) -> str:
+    def _problem(self, write_ready: bool) -> str:
         """The worst one; the others follow from it, or can wait."""
         context, refusal = self._context, self._context.voice.refusal
         transport = context.peers.transport
@@ -75,5 +86,5 @@ class NodeStatus:
         if not transport.up:
             return f"{transport.name} is not in reach: {transport.detail}"
         if not write_ready:
-            return f"a write needs {context.config.write_quorum} nodes, {in_reach} are in reach"
+            return f"a write needs {context.config.write_quorum} nodes, {self._in_reach} are in reach"
         return context.alarms.last or self._access.problem or (self._certificate.problem if self._certificate else "")

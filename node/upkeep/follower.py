@@ -11,8 +11,10 @@ from dataclasses import dataclass, field
 
 import structlog
 
+from node.latest import Latest
 from node.peers.peers import Peers
 from node.ports.errors import NodeError, NotAMember
+from node.ports.surroundings import Clock
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.messages import Pong, Summaries, Summary
 from node.replica.registry import Registry
@@ -25,6 +27,8 @@ ASK_TIMEOUT_S = 5.0
 PAGE_TIMEOUT_S = 30.0
 """How long to wait for the repositories of one page, so that a node does not download all of a long absence at once."""
 
+LATE_MAX = 1024
+
 log = structlog.get_logger()
 
 
@@ -34,6 +38,8 @@ class _Seen:
     """The journal's id and its incarnation."""
     sequence: int = 0
     following: bool = False
+    ahead: tuple[int, float] | None = None
+    """(a sequence of the peer that this node has not read up to, since when it knows that)"""
     missed: dict[RepoId, Summary] = field(default_factory=dict)
     """Summaries whose repository could not be read on this node; tried again at every heartbeat."""
 
@@ -41,17 +47,32 @@ class _Seen:
 class Follower:
     """Follows every peer's journal from the last position that was read."""
 
-    def __init__(self, peers: Peers, registry: Registry, tasks: Tasks) -> None:
+    def __init__(self, peers: Peers, registry: Registry, clock: Clock, tasks: Tasks) -> None:
+        self._clock = clock
         self._peers = peers
         self._registry = registry
         self._tasks = tasks
         self._seen: dict[NodeId, _Seen] = {}
+        self._late = Latest[RepoId, tuple[int, float]](LATE_MAX)
+        """Repositories that did not catch up in time: (the version that they lack, since when)."""
+
+    @property
+    def behind_s(self) -> float:
+        """For how long this node has known that it may lack a change. What a silent peer has, the others have too."""
+        now, silent = self._clock.now(), self._peers.silent
+        for repository, (version, _) in list(self._late.items()):
+            if (replica := self._registry.peek(repository)) is None or replica.applied >= version:
+                del self._late[repository]
+        unread = [seen.ahead for peer, seen in self._seen.items() if seen.ahead and peer not in silent]
+        return now - min((since for _, since in (*unread, *self._late.values())), default=now)
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
         """Handles an answered heartbeat: asks for summaries if the peer's journal has grown or was replaced."""
         seen = self._seen.setdefault(peer, _Seen())
         if seen.life != (pong.journal, pong.incarnation):
             seen = self._seen[peer] = _Seen((pong.journal, pong.incarnation))  # the old journal's task ends by itself
+        if seen.ahead is None and pong.sequence > seen.sequence:
+            seen.ahead = pong.sequence, self._clock.now()
         if (pong.sequence > seen.sequence or seen.missed) and not seen.following:
             seen.following = True
             self._tasks.spawn(self._follow(peer, seen))
@@ -63,9 +84,12 @@ class Follower:
             while True:
                 page = await self._peers.ask(peer, Summaries(seen.sequence), timeout_s=ASK_TIMEOUT_S)
                 if page.journal != seen.life[0] or page.sequence <= seen.sequence:
+                    seen.ahead = None
                     return
                 await asyncio.gather(*(self._catch_up(peer, seen, each) for each in page.summaries if not self._has(each)))
                 seen.sequence = page.sequence
+                if seen.ahead and seen.ahead[0] <= seen.sequence:
+                    seen.ahead = None
         except NodeError as error:
             log.debug("asked again at the next heartbeat, from the same place", peer=peer, error=str(error))
         finally:
@@ -78,13 +102,14 @@ class Follower:
     async def _catch_up(self, peer: NodeId, seen: _Seen, summary: Summary) -> None:
         """Returns when the repository has caught up, or after a timeout while catch-up continues: after a long absence,
         repositories are downloaded page by page. A repository that cannot be read does not stop the others."""
-        repository = summary.repository
+        repository, since = summary.repository, seen.ahead[1] if seen.ahead else self._clock.now()
         try:
             replica = await self._registry.get(repository)
             if replica.in_doubt and summary.position.version == replica.register.position.version + 1:
                 await replica.wait_applied(summary.position.version, GRACE_S)  # its commit is most likely on the way
             replica.catch_up(summary.position.version, (peer,), summary.position)
-            await replica.wait_applied(summary.position.version, PAGE_TIMEOUT_S)
+            if not await replica.wait_applied(summary.position.version, PAGE_TIMEOUT_S) and repository not in self._late:
+                self._late[repository] = summary.position.version, since
         except NotAMember:
             raise
         except Exception as error:

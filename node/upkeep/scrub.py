@@ -52,6 +52,8 @@ class Scrub:
         self._registry = registry
         self._state = ScrubState(0, False, "", 0, 0, 0, 0, 0, 0, 0, ())
         self._reports: deque[RepairReport] = deque(maxlen=REPORTS_MAX)
+        self.looked_at_ms = context.clock.wall_ms()
+        """When a pass last checked a repository, or ended. A whole pass may take a week."""
         self._wanted: set[RepoId] = set()
         self._opened = False
         """The node has begun to speak for its repositories since the list of replicas that are set aside was last read."""
@@ -245,13 +247,16 @@ class Scrub:
         for damage in self._context.journal.damages:
             if damage.repository is None:
                 self._context.journal.repaired(damage)  # the pass has found the cause by now, and its repository
-        self._state = replace(self._state, ended_at_ms=self._context.clock.wall_ms())
+        self.looked_at_ms = self._context.clock.wall_ms()
+        self._state = replace(self._state, ended_at_ms=self.looked_at_ms)
         log.info("scrubbed", repositories=self._state.repositories, bytes=self._examiner.pace.bytes)
 
     async def _counted(self, repository: RepoId) -> None:
         """One repository of a pass."""
         self._state = replace(self._state, repository=repository, repositories=self._state.repositories + 1)
-        if not await self._guarded(repository):
+        if await self._guarded(repository):
+            self.looked_at_ms = self._context.clock.wall_ms()
+        else:
             self._state = replace(self._state, skipped=self._state.skipped + 1)
 
     async def _guarded(self, repository: RepoId) -> bool:

@@ -25,6 +25,7 @@ import psutil
 
 from node.command.client import NodeAnswer, NodeSilent, request
 from node.command.local import docker
+from node.command.local.home import METRICS_ABOVE
 from tests.cluster.given_broker import GivenVhost
 from tests.cluster.sources import Source
 
@@ -405,6 +406,9 @@ class Cluster:
         base = f"http://127.0.0.1:{self.base_port + node - 1}"
         return f"{base}/{name}.git" if name else base
 
+    def metrics_url(self, node: int) -> str:
+        return f"http://127.0.0.1:{self.base_port + METRICS_ABOVE + node - 1}"
+
     def get(self, node: int, path: str, **headers: str) -> NodeAnswer:
         return request(self.url(node), "GET", path, headers={k.replace("_", "-"): v for k, v in headers.items()}, timeout_s=15)
 
@@ -562,12 +566,14 @@ def tail(path: Path, lines_max: int) -> str:
 
 
 def free_port_range(count_: int) -> int:
-    """The first of ``count_`` consecutive free ports, below the range from which the kernel picks."""
+    """The first of ``count_`` consecutive free ports, below the range from which the kernel picks.
+
+    Nodes get ports in even thousands. So their metrics ports, a thousand higher, are no other test's nodes."""
     chance = random.SystemRandom()
     while True:
-        first = chance.randrange(12_000, 30_000)
+        first = chance.randrange(12_000, 30_000, 2 * METRICS_ABOVE) + chance.randrange(METRICS_ABOVE - count_)
         with suppress(OSError):
-            for port in range(first, first + count_):
+            for port in (first + above + number for above in (0, METRICS_ABOVE) for number in range(count_)):
                 with socket.socket() as probe:
                     probe.bind(("127.0.0.1", port))
             return first

@@ -10,8 +10,8 @@ import pytest
 
 from node.command.local import processes
 from node.command.local.home import Home, NodePlace
-from node.command.local.sockets import free_ports, is_free
 from node.command.output import Output
+from tests.cluster.harness import free_port_range
 
 FAKE = Path(__file__).with_name("fake_node.py")
 
@@ -37,10 +37,7 @@ def fake_command(node: NodePlace) -> list[str]:
 
 def base_port(count: int = 3) -> int:
     """The first of ``count`` adjacent free ports, below the range that the kernel picks from for others."""
-    for start in range(20_000 + free_ports(1)[0] % 9_000, 32_000, count):
-        if all(is_free(start + number) for number in range(count)):
-            return start
-    raise AssertionError("no free ports")
+    return free_port_range(count)
 
 
 def fake_home(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Home]:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from api.app import create_app
+from api.server.connection import Connections
 from api.server.limits import Limits
 from api.server.server import listen, serve
 from node.tls import ServerCertificate
@@ -82,7 +83,15 @@ async def serving(
     port = listener.getsockname()[1]
     app = app or create_app(service, config)
     certificate = ServerCertificate.of(config)
-    serving = serve(app, config, limits=limits, certificate=certificate, sockets=[listener], on_started=started.set, stop=stop)
+    serving = serve(
+        app,
+        config,
+        connections=limits and Connections(limits),
+        certificate=certificate,
+        sockets=[listener],
+        on_started=started.set,
+        stop=stop,
+    )
     task = asyncio.create_task(serving)
     try:
         async with asyncio.timeout(10):

@@ -41,6 +41,10 @@ def test_the_table_of_settings_is_in_step() -> None:
     run(sys.executable, "docs/generate_settings.py", "--check")
 
 
+def test_the_table_of_metrics_is_in_step() -> None:
+    run(sys.executable, "docs/generate_metrics.py", "--check")
+
+
 def test_the_asyncapi_document_is_in_step() -> None:
     run(sys.executable, "docs/generate_asyncapi.py", "--check")
 

@@ -10,7 +10,7 @@
         node.toml               its configuration (``node.config``)
         key.pem                 its private key
         data/                   repositories and journal
-        log  log.1              its output, this time and the time before
+        log  log.1              its output: the latest, and the 16 MiB before
         process.json            pid and start time of its last process
 
 ``cluster.json`` is replaced by rename, so a reader without the lock (``status``) sees the old one or the new one.
@@ -37,6 +37,9 @@ FOLDER = ".gitquorum"
 LOCK_WAIT_S = 120.0
 """Longer than an ``up`` may take, so that a second ``up`` finds the cluster running instead of an error."""
 
+METRICS_ABOVE = 1000
+"""A node serves its metrics so far above its port."""
+
 _FORMAT = 1
 
 
@@ -53,6 +56,10 @@ class NodePlace:
     @property
     def url(self) -> str:
         return self.address or f"http://127.0.0.1:{self.port}"
+
+    @property
+    def metrics_port(self) -> int:
+        return self.port + METRICS_ABOVE
 
     @property
     def config(self) -> Path:

@@ -11,7 +11,7 @@ import shutil
 import tomllib
 from pathlib import Path
 
-from node.command.local.home import BrokerChoice, Cluster, Home, NodePlace, write_private_text
+from node.command.local.home import METRICS_ABOVE, BrokerChoice, Cluster, Home, NodePlace, write_private_text
 from node.command.output import CommandError, Exit
 from node.keys import write_private
 
@@ -37,8 +37,11 @@ def init(
     """
     if not 1 <= nodes <= NODES_MAX:
         raise CommandError(f"a local cluster has 1 to {NODES_MAX} nodes, not {nodes}", Exit.USAGE)
-    if not 1024 <= base_port <= 65_535 - nodes:
-        raise CommandError(f"ports are between 1024 and 65535; --base-port {base_port} does not fit", Exit.USAGE)
+    if not 1024 <= base_port <= 65_535 - METRICS_ABOVE - nodes:
+        raise CommandError(
+            f"--base-port {base_port} does not fit: ports are between 1024 and 65535, and metrics need {METRICS_ABOVE} more",
+            Exit.USAGE,
+        )
     check_name(name)
     places = tuple(home.place(f"node-{number}", base_port + number - 1) for number in range(1, nodes + 1))
     _make_room(home, places, force)
@@ -84,6 +87,7 @@ def node_toml(place: NodePlace, cluster: str, places: tuple[NodePlace, ...], key
         f"cluster = {toml_string(cluster)}",
         'host = "127.0.0.1"',
         f"port = {place.port}",
+        f"metrics_port = {place.metrics_port}",
         f"data_dir = {toml_string(place.data.name)}",
         f"private_key = {toml_string(place.key.name)}",
         f"access = {toml_string(access)}",

@@ -20,15 +20,24 @@ from node.command.local.home import NodePlace, write_private_text
 from node.command.local.sockets import wait_for
 from node.command.output import CommandError
 
-LOG_BYTES_MAX = 16 * 1024 * 1024
-"""A larger log is renamed at the next start. One old log is kept."""
-
 START_TIME_TOLERANCE_S = 2.0
 """The kernel reports start times relative to boot, and the wall clock that they are added to may be corrected meanwhile."""
 
 EXEC_TIMEOUT_S = 5.0
 
-_PER_NODE = ("NODE_ID", "CLUSTER", "MEMBERS", "DATA_DIR", "PRIVATE_KEY", "HOST", "PORT", "TRANSPORT", "AMQP_URL", "ACCESS")
+_PER_NODE = (
+    "NODE_ID",
+    "CLUSTER",
+    "MEMBERS",
+    "DATA_DIR",
+    "PRIVATE_KEY",
+    "HOST",
+    "PORT",
+    "METRICS_PORT",
+    "TRANSPORT",
+    "AMQP_URL",
+    "ACCESS",
+)
 """Settings that belong into each node's file. In the environment they would affect all nodes, or only those started with it."""
 _SECRET = ("TOKEN",)
 """Of the user who runs this command. A node has no use for it."""
@@ -73,10 +82,9 @@ def start(node: NodePlace, command: Sequence[str] | None = None, environ: Mappin
     alive = running(node)
     if alive is not None:
         return alive
-    _set_aside(node.log)
     with open(node.log, "ab") as log:
         child = subprocess.Popen(
-            command or node_command(node),
+            command or [*node_command(node), "--log", str(node.log)],
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=subprocess.STDOUT,
@@ -93,11 +101,6 @@ def start(node: NodePlace, command: Sequence[str] | None = None, environ: Mappin
     # The node is meant to outlive this command. Without this, Popen would warn about it when it is collected.
     child.returncode = 0
     return process
-
-
-def _set_aside(log: Path) -> None:
-    if log.exists() and log.stat().st_size > LOG_BYTES_MAX:
-        log.replace(log.with_name(log.name + ".1"))
 
 
 def kill(node: NodePlace) -> int | None:

@@ -6,6 +6,7 @@ nodes are checked before the first node is started, so that a conflict leaves no
 """
 
 import time
+import tomllib
 from dataclasses import dataclass
 from typing import Any
 
@@ -140,9 +141,19 @@ def check_ports(nodes: list[NodePlace], or_else: str = "") -> None:
     ``or_else`` is another solution, for a cluster that has no repositories yet. One that has repositories keeps its ports.
     """
     for node in nodes:
-        if not sockets.is_free(node.port):
-            way_out = f"; or use other ports: {or_else}" if or_else else ""
-            raise CommandError(f"{node.id} cannot start: {sockets.who_holds(node.port)}{way_out}")
+        for port in _ports(node):
+            if not sockets.is_free(port):
+                way_out = f"; or use other ports: {or_else}" if or_else else ""
+                raise CommandError(f"{node.id} cannot start: {sockets.who_holds(port)}{way_out}")
+
+
+def _ports(node: NodePlace) -> list[int]:
+    """The user may have moved or removed the metrics port. If the file is broken, the node says so when it starts."""
+    try:
+        metrics = tomllib.loads(node.config.read_text()).get("metrics_port")
+    except (OSError, ValueError):
+        metrics = node.metrics_port
+    return [node.port, metrics] if isinstance(metrics, int) and 0 < metrics < 65_536 else [node.port]
 
 
 def wait_ready(nodes: tuple[NodePlace, ...], timeout_s: float) -> None:

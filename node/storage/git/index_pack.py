@@ -113,7 +113,9 @@ class IndexPack:
         arguments = ["index-pack", "--stdin", "--fix-thin", _STRICT, f"--max-input-size={git.limits.pack_bytes_max}"]
         environment = git.environment(_SETTINGS, {"GIT_DIR": str(git.home), "GIT_OBJECT_DIRECTORY": self.folder})
         self._spawned = git.spawn(arguments, environment, git.home)
-        if repository is not None:
+        if repository is None:
+            self._spawned.began_at = None
+        else:
             git.memory.add(self._spawned)
         return self._spawned
 
@@ -121,6 +123,7 @@ class IndexPack:
         """Tells a git that has waited whose push it is, before the first byte."""
         assert self._spawned is not None
         self._name(repository)
+        self._spawned.began_at = time.monotonic()
         self._git.memory.add(self._spawned)
 
     def _name(self, repository: Path) -> None:

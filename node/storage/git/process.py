@@ -28,6 +28,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO, ParamSpec
 
+from node.counts import Histogram, histograms
 from node.ports.errors import ShortOfMemory, StorageError
 from node.storage.git.memory import MemoryWatch, machine_bytes
 from node.storage.threads import Threads, outlast
@@ -81,7 +82,9 @@ class Git:
         found = shutil.which("git")
         if found is None:
             raise StorageError("git is not installed; install it, for example with: apt-get install git")
-        _check_version(found)
+        self.version = _checked_version(found)
+        self.seconds = histograms()
+        """How long its processes ran, by command."""
         self.home = home
         """The empty HOME of every git process, and a git directory without refs for processes that need only objects."""
         self._binary = found
@@ -142,7 +145,7 @@ class Git:
         except BaseException:
             errors.close()
             raise
-        spawned = Spawned(process, errors)
+        spawned = Spawned(process, errors, self.seconds["pre-receive" if binary else args[0]])
         try:
             self._limit(process.pid)
             if nice:
@@ -182,10 +185,13 @@ class Git:
 class Spawned:
     """A running process whose pipes are not on the loop yet; used in worker threads only."""
 
-    def __init__(self, process: "subprocess.Popen[bytes]", errors: IO[bytes]) -> None:
+    def __init__(self, process: "subprocess.Popen[bytes]", errors: IO[bytes], seconds: Histogram) -> None:
         self.process = process
         self._errors = errors
         self.killed = False
+        self._seconds = seconds
+        self.began_at: float | None = time.monotonic()
+        """``None``: its time does not count. It waits for its work, or is counted already."""
 
     @property
     def group(self) -> int | None:
@@ -212,6 +218,9 @@ class Spawned:
                 _await_exit(process.pid, grace_s)
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()
+        began_at, self.began_at = self.began_at, None
+        if began_at is not None:
+            self._seconds.add(time.monotonic() - began_at)
         for pipe in (process.stdin, process.stdout, self._errors):
             if pipe is not None:
                 pipe.close()
@@ -324,7 +333,7 @@ def _await_exit(pid: int, timeout_s: float) -> None:
         time.sleep(EXIT_LOOK_S)
 
 
-def _check_version(binary: str) -> None:
+def _checked_version(binary: str) -> str:
     """Once per start. Raises ``StorageError``."""
     try:
         said = subprocess.run([binary, "--version"], capture_output=True, text=True, timeout=10, check=True).stdout.strip()
@@ -334,3 +343,4 @@ def _check_version(binary: str) -> None:
     if version is None or version < VERSION_MIN:
         wanted = ".".join(map(str, VERSION_MIN))
         raise StorageError(f"{binary} says {said!r}; a node needs git {wanted} or newer (clients may be older)")
+    return said.split()[2]

@@ -13,6 +13,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from types import TracebackType
 
+from node.counts import Load
 from node.ports.errors import Busy, DiskFull, PackRefused
 from node.ports.objects import EMPTY_PACK, Ground
 from node.protocol.change import PackRef, RefUpdate
@@ -53,28 +54,38 @@ class IntakeTurns:
         self.spare_bytes = spare_bytes
         self._small = asyncio.Semaphore(limits.pushes_max)
         self._large = asyncio.Semaphore(limits.pushes_max)
-        self._waiting = 0
+        self._waiting = {True: 0, False: 0}
+        """By whether the pack is small."""
+        self._running = self._refused = 0
+
+    @property
+    def load(self) -> Load:
+        """Small and large packs together."""
+        return Load(self._running, sum(self._waiting.values()), 2 * self.limits.pushes_max, self._refused)
 
     @property
     def crowded(self) -> bool:
         """Whether a large pack is waiting for its turn."""
-        return self._waiting > 0
+        return self._waiting[False] > 0
 
     @asynccontextmanager
     async def turn(self, *, small: bool) -> AsyncIterator[None]:
         """Raises ``Busy``. Small packs are whole before they need git, and never wait for a client that types."""
         turns = self._small if small else self._large
-        self._waiting += not small
+        self._waiting[small] += 1
         try:
             async with asyncio.timeout(TURN_WAIT_S if turns.locked() else None):
                 await turns.acquire()
         except TimeoutError as error:
+            self._refused += 1
             raise Busy(f"{self.limits.pushes_max} packs are being indexed; try again later") from error
         finally:
-            self._waiting -= not small
+            self._waiting[small] -= 1
+        self._running += 1
         try:
             yield
         finally:
+            self._running -= 1
             turns.release()
 
 

@@ -19,6 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
+from node.counts import Histogram, Load
 from node.ports.errors import DiskFailed, DiskRefused, StorageError
 from node.ports.objects import NEW_GROUND, Finding, Ground, Spend, Suspicion
 from node.protocol.change import Change, ChangeKind, PackRef
@@ -61,6 +62,19 @@ class DiskObjects:
         self._repositories = Repositories(self._data_dir)
         self._stage = DiskStage(self._data_dir / STAGE, self._threads, self._spare_bytes)
         self._shared = IntakeTurns(self._data_dir / QUARANTINE, self._git, self._stage, self._spare_bytes)
+
+    @property
+    def load(self) -> Load:
+        """The packs that git judges."""
+        return self._shared.load
+
+    @property
+    def git_version(self) -> str:
+        return self._git.version
+
+    @property
+    def git_seconds(self) -> Mapping[str, Histogram]:
+        return self._git.seconds
 
     def path(self, name: str) -> Path:
         return self._repositories.path(name)

@@ -37,6 +37,7 @@ from queue import Empty, SimpleQueue
 from threading import Lock, Thread
 from typing import Any, TypeVar
 
+from node.counts import Histogram
 from node.ports.errors import DiskRefused, StorageError
 from node.storage.journal.deferred import Deferred, Notes
 from node.storage.journal.errors import is_fatal, is_systemic, storage_error
@@ -91,6 +92,7 @@ class GroupCommit:
         durable, and may still fail it. ``closing`` may write last, if nothing has failed. ``moved`` returns why written data
         could not be read again, or an empty string. ``copy_back`` is called when the callers have been told."""
         self.commits = 0
+        self.sync_seconds = Histogram()
         self.failure: str | None = None
         self.gone = ""
         self._connection = connection
@@ -273,10 +275,13 @@ class GroupCommit:
             results = [self._perform(write) for write in writes]
         if notes:
             self._keep(connection, notes)
+        began_at = time.monotonic()
         connection.execute("COMMIT")
+        synced_s = time.monotonic() - began_at
         self._check_place()
         if connection.total_changes != changes:
             self.commits += 1
+            self.sync_seconds.add(synced_s)
             self._committed(connection)
         return results
 

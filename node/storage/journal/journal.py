@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
+from node.counts import Histogram
 from node.latest import Latest
 from node.ports.errors import DamagedPart, JournalDamaged, StorageError
 from node.ports.journal import Identity, Loaded, TransactionRecord
@@ -160,6 +161,11 @@ class SqliteJournal:
     def commits(self) -> int:
         """Transactions written since the journal was opened. Each cost one fsync, not counting checkpoints."""
         return self._writer.commits
+
+    @property
+    def sync_seconds(self) -> Histogram:
+        """How long each of them took to become durable."""
+        return self._writer.sync_seconds
 
     @property
     def failed(self) -> str:

@@ -321,8 +321,8 @@ async def logged(
             with suppress(NotReached):
                 await ask(app_of(service, folder), method, target, b"0000" if method == "POST" else b"", headers=given)
     assert secret not in str(logs)
-    assert {line["log_level"] for line in logs if line["event"] == "request"} <= {"info"}
-    return [(line["actor"], line["what"], line["repository"]) for line in logs if line["event"] == "request"]
+    assert {line["log_level"] for line in logs if line["event"] == "access"} <= {"info"}
+    return [(line["account"], line["what"], line["repository"]) for line in logs if line["event"] == "access"]
 
 
 async def test_the_log_says_who_reads_what_is_not_public(service: FakeService, tmp_path: Path) -> None:

@@ -12,6 +12,7 @@ from node.protocol.messages import Pong, Summaries, SummaryPage
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
+from node.system import SystemClock
 from node.tasks import Tasks
 from node.upkeep.follower import Follower
 from tests.kit.runtime import NAME, A, B, Cluster, simulated
@@ -38,7 +39,7 @@ class Peer:
 async def test_a_peer_that_has_rejoined_is_followed_from_the_beginning() -> None:
     """[its journal dropped rows and gave their numbers to other changes: nothing seemed to have grown]"""
     peer, nobody_is_loaded = Peer(), None
-    follower = Follower(peer, nobody_is_loaded, Tasks())  # type: ignore[arg-type]
+    follower = Follower(peer, nobody_is_loaded, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
     follower.on_pong(A, peer.pong(1))
     await asyncio.sleep(10)
@@ -54,7 +55,7 @@ async def test_a_peer_that_has_rejoined_is_followed_from_the_beginning() -> None
 @simulated
 async def test_an_answer_of_the_old_life_is_not_taken_for_one_of_the_new_one() -> None:
     peer, nobody_is_loaded = Peer(), None
-    follower = Follower(peer, nobody_is_loaded, Tasks())  # type: ignore[arg-type]
+    follower = Follower(peer, nobody_is_loaded, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
     follower.on_pong(A, peer.pong(1))
     await asyncio.sleep(0.5)

@@ -71,12 +71,3 @@ def test_a_node_is_detached_and_logs_to_its_file(node: NodePlace) -> None:
     child = processes.start(node, [sys.executable, "-c", script, str(node.config)])
     os.waitid(os.P_PID, child.pid, os.WEXITED)
     assert processes.last_lines(node.log) == ["session True", f"cwd {node.folder}"]
-
-
-def test_a_big_log_is_set_aside_at_the_next_start(node: NodePlace, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(processes, "LOG_BYTES_MAX", 10)
-    node.log.write_text("x" * 11)
-    child = processes.start(node, [sys.executable, "-c", "print('new')", str(node.config)])
-    os.waitid(os.P_PID, child.pid, os.WEXITED)
-    assert node.log.read_text() == "new\n"
-    assert node.log.with_name("log.1").read_text() == "x" * 11

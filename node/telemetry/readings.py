@@ -1,0 +1,114 @@
+"""Reads the figures that the parts of a running node keep. Nothing here waits, asks a peer, or wakes an idle node (W2).
+
+The figures of the adapters are read in ``node/serve.py``, which alone knows them.
+"""
+
+import time
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import TypeVar
+
+from node import logs
+from node.counts import Histogram, Load
+from node.membership.membership import Membership
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.service.access import Access
+from node.service.clients import ClientService
+from node.service.disk import Disk
+from node.service.status import NodeStatus
+from node.telemetry.text import Reading
+from node.tls import ServerCertificate
+from node.upkeep.follower import Follower
+from node.upkeep.scrub import Scrub
+from node.upkeep.usage import Usage
+
+Labels = TypeVar("Labels", str, tuple[str, str])
+
+
+@dataclass(frozen=True, slots=True)
+class Readings:
+    """The parts that are read."""
+
+    context: Context
+    status: NodeStatus
+    membership: Membership
+    registry: Registry
+    follower: Follower
+    access: Access
+    service: ClientService
+    disk: Disk
+    scrub: Scrub
+    usage: Usage
+    certificate: ServerCertificate | None
+
+    def __call__(self) -> Iterator[Reading]:
+        for part in (self._writes, self._standing, self._peers, self._trouble, self._disk, self._sizes):
+            yield from part()
+
+    def _writes(self) -> Iterator[Reading]:
+        counts = self.context.counts
+        yield from each("writes_total", counts.outcomes)
+        yield Reading("write_seconds", counts.seconds)
+        yield from each("phase_seconds", counts.phase_seconds)
+        for gate, load in self.service.loads.items():
+            yield from of_gate(gate, load)
+
+    def _standing(self) -> Iterator[Reading]:
+        ready = self.status.ready("read")
+        yield from each("ready", {"read": ready, "write": self.status.ready("write")})
+        yield Reading("member", 1, (self.membership.view().standing,))
+        yield Reading("behind_seconds", self._behind_s() if ready else 0)
+        yield Reading("doubt_seconds", self.registry.doubt_s)
+        yield Reading("clock_seconds", time.time())
+        if not self.access.open:
+            yield Reading("access_age_seconds", self.access.age_s)
+        if self.certificate is not None:
+            yield Reading("certificate_end_timestamp_seconds", self.certificate.ends_at.timestamp())
+
+    def _behind_s(self) -> float:
+        """A node that is cut off knows of nothing that it lacks. So the time without a majority counts too."""
+        config = self.context.config
+        behind_s = max(self.follower.behind_s, self.context.peers.heartbeats.unheard_s(config.voters.majority - 1))
+        return behind_s if behind_s >= config.suspect_after_s else 0
+
+    def _peers(self) -> Iterator[Reading]:
+        counts, peers = self.context.counts, self.context.peers
+        yield from each("peer_up", dict.fromkeys(peers.heartbeats.heard, 1))
+        yield from each("asked_total", counts.asked)
+        yield from each("votes_total", counts.votes)
+        yield from each("peer_delay_seconds", counts.vote_seconds)
+        yield Reading("broker_up", peers.transport.up)
+
+    def _trouble(self) -> Iterator[Reading]:
+        yield Reading("alarms", len(self.context.alarms) + len(self.access.snapshot.unreadable))
+        yield Reading("fault_timestamp_seconds", logs.TALLY.fault_at)
+        yield Reading("dropped_total", logs.TALLY.dropped, ("log lines",))
+
+    def _disk(self) -> Iterator[Reading]:
+        config, scrub = self.context.config, self.scrub.state()
+        yield Reading("disk_reserve_bytes", config.free_bytes_min)
+        yield Reading("disk_failed", bool(self.disk.failed))
+        yield Reading("looked_timestamp_seconds", self.scrub.looked_at_ms / 1000)
+        yield Reading("look_interval_seconds", config.scrub_interval_s)
+        yield from each("damage_total", {"repaired": scrub.repaired, "not": scrub.found - scrub.repaired})
+
+    def _sizes(self) -> Iterator[Reading]:
+        if (sizes := self.usage.sizes()) is not None:
+            yield Reading("repositories", sizes.repositories)
+            yield Reading("repositories_bytes", sizes.bytes)
+            if self.context.config.metrics_names:  # W3
+                yield from each("repository_bytes", sizes.largest)
+
+
+def each(name: str, values: Mapping[Labels, float | Histogram]) -> Iterator[Reading]:
+    """One series for each key. A thread may add a key meanwhile."""
+    for labels, value in list(values.items()):
+        yield Reading(name, value, (labels,) if isinstance(labels, str) else labels)
+
+
+def of_gate(gate: str, load: Load) -> Iterator[Reading]:
+    yield Reading("gate_running", load.running, (gate,))
+    yield Reading("gate_waiting", load.waiting, (gate,))
+    yield Reading("gate_limit", load.limit, (gate,))
+    yield Reading("gate_refused_total", load.refused, (gate,))

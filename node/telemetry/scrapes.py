@@ -1,0 +1,98 @@
+"""Answers Prometheus: reads the node's parts on the event loop, and makes the text in a thread.
+
+A scrape asks no other node, and waits for the disk only a moment (W2). What costs time is measured only while somebody scrapes:
+a node that nobody watches stays idle.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+
+from node.config import Config
+from node.counts import Histogram
+from node.telemetry.hardware import hardware
+from node.telemetry.text import Reading, Text
+
+Source = Callable[[], Iterable[Reading]]
+"""Called on the event loop. It never waits."""
+
+KEEP_S = 1.0
+"""One text serves all scrapes of this time."""
+DISK_WAIT_S = 1.0
+"""If the disk takes longer to tell its size, the scrape has the figures of the last one."""
+
+SLEEP_S = 0.25
+WATCHED_S = 600.0
+"""The event loop's delay is measured for so long after a scrape."""
+
+
+class Scrapes:
+    """``close`` ends its timer and its threads."""
+
+    def __init__(self, config: Config, sources: Sequence[Source]) -> None:
+        self._config = config
+        self._loop = asyncio.get_running_loop()
+        self._delay = LoopDelay(self._loop)
+        self._sources = (*sources, self._delay.read)
+        self._threads = ThreadPoolExecutor(2, "scrape")
+        """Its own, because all others may wait for a disk."""
+        self._making = asyncio.Lock()
+        self._text, self._made_at = b"", -KEEP_S
+        self._looking: asyncio.Future[list[Reading]] | None = None
+        self._hardware: list[Reading] = []
+
+    async def text(self) -> bytes:
+        async with self._making:
+            if self._loop.time() - self._made_at >= KEEP_S:
+                await self._look_at_hardware()
+                readings = [_frozen(reading) for source in self._sources for reading in source()]
+                self._text = await self._loop.run_in_executor(self._threads, self._write, [*readings, *self._hardware])
+                self._made_at = self._loop.time()
+            return self._text
+
+    def close(self) -> None:
+        self._delay.close()
+        self._threads.shutdown(wait=False, cancel_futures=True)
+
+    async def _look_at_hardware(self) -> None:
+        looking = self._looking = self._looking or self._loop.run_in_executor(self._threads, hardware, self._config.data_dir)
+        await asyncio.wait((looking,), timeout=DISK_WAIT_S)
+        if looking.done():
+            self._looking = None
+            self._hardware = looking.result()
+
+    def _write(self, readings: list[Reading]) -> bytes:
+        return bytes(Text(readings, self._config.voters.others(self._config.me)))
+
+
+class LoopDelay:
+    """Sleeps again and again, and measures how late it wakes up."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._seconds = Histogram()
+        self._until = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+
+    def read(self) -> Iterator[Reading]:
+        self._until = self._loop.time() + WATCHED_S
+        if self._timer is None:
+            self._sleep(self._loop.time())
+        yield Reading("loop_delay_seconds", self._seconds)
+
+    def close(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _sleep(self, now: float) -> None:
+        self._timer = self._loop.call_at(now + SLEEP_S, self._wake, now + SLEEP_S) if now < self._until else None
+
+    def _wake(self, due_at: float) -> None:
+        now = self._loop.time()
+        self._seconds.add(max(0.0, now - due_at))
+        self._sleep(now)
+
+
+def _frozen(reading: Reading) -> Reading:
+    """The node counts on while the thread writes."""
+    return reading._replace(value=reading.value.copy()) if isinstance(reading.value, Histogram) else reading
