@@ -180,6 +180,17 @@ class Unsettled(BaseModel):
     votes: list["NodeVote"]
 
 
+TIMED_VOTE = {
+    "node_id": "node-2",
+    "vote": "yes",
+    "reason": "",
+    "after_ms": 2.1,
+    "held_ms": 1.4,
+    "disk_ms": 1.1,
+    "after_decision": False,
+}
+
+
 class NodeVote(BaseModel):
     """One voter's part in a transaction."""
 
@@ -187,6 +198,16 @@ class NodeVote(BaseModel):
     node_id: str
     vote: str = Field(description="yes, no, no answer, lagging …")
     reason: str
+
+
+class TimedVote(NodeVote):
+    """One voter's part in a transaction, and where its time went. A time is null if it is not known."""
+
+    model_config = _example(TIMED_VOTE)
+    after_ms: float | None = Field(description="From when it was first asked until its answer came.")
+    held_ms: float | None = Field(description="How much of that the voter had the request. The rest was the way.")
+    disk_ms: float | None = Field(description="How much of held_ms it waited for its journal.")
+    after_decision: bool = Field(description="Its answer came when the change was decided or given up already.")
 
 
 class Listed(BaseModel):
@@ -411,9 +432,9 @@ class TransactionState(BaseModel):
             "digest": DIGEST,
             "ballot": "3.node-1.1",
             "quorum": 2,
-            "votes": [{"node_id": "node-2", "vote": "yes", "reason": ""}],
+            "votes": [TIMED_VOTE],
             "rejections": [],
-            "phases_ms": {"queue": 1.1, "prepare": 3.2},
+            "phases_ms": {"judge": 0.6, "stage": 0.1, "queue": 0.1, "prepare": 3.2, "decide": 0.2, "answer": 0.4},
             "retry_of": None,
             "settled_at": TIME,
             "settled_by": "",
@@ -431,9 +452,11 @@ class TransactionState(BaseModel):
     digest: str | None
     ballot: str
     quorum: int
-    votes: list[NodeVote]
+    votes: list[TimedVote]
     rejections: list[Rejection]
-    phases_ms: dict[str, float] = Field(description="How long each phase took.")
+    phases_ms: dict[str, float] = Field(
+        description="How long each phase took, in their order: judge, stage, queue, prepare, then decide and answer, or abort."
+    )
     retry_of: str | None = Field(description="The aborted transaction that this one tried again.")
     settled_at: datetime | None
     settled_by: str = Field(description="Who found or made the decision of a doubtful one, and how.")

@@ -9,14 +9,14 @@ from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, pos
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.openapi import READ_PROBLEMS, documented
-from api.rest.outcomes import votes_of
 from api.rest.parameters import TXN_PATTERN, only
-from api.rest.schemas import Rejection, TransactionState, at
+from api.rest.schemas import Rejection, TimedVote, TransactionState, at
 from node.access.rules import Credential, Right, Ruling
 from node.ports.errors import AccessRefused
 from node.ports.journal import TransactionRecord
 from node.ports.service import Consistency, Service
 from node.protocol.names import check_txn_id
+from node.protocol.outcome import VoterReport
 
 TxnPath = Annotated[str, Path(examples=["tx-01jd6w0v9k"], json_schema_extra={"pattern": TXN_PATTERN, "maxLength": 128})]
 
@@ -56,6 +56,18 @@ class TransactionRoutes:
         return decision.answer is Ruling.ALLOWED or decision.who.name == record.actor
 
 
+def _timed(vote: VoterReport) -> TimedVote:
+    return TimedVote(
+        node_id=vote.node,
+        vote=vote.vote,
+        reason=vote.reason,
+        after_ms=vote.after_ms,
+        held_ms=vote.held_ms,
+        disk_ms=vote.disk_ms,
+        after_decision=vote.after_decision,
+    )
+
+
 def state_of(record: TransactionRecord) -> TransactionState:
     return TransactionState(
         transaction_id=record.txn,
@@ -70,7 +82,7 @@ def state_of(record: TransactionRecord) -> TransactionState:
         digest=record.position.digest if record.position is not None else None,
         ballot=record.ballot,
         quorum=record.quorum,
-        votes=votes_of(record.votes),
+        votes=[_timed(vote) for vote in record.votes],
         rejections=[Rejection(ref=ref, reason=reason) for ref, reason in record.rejections],
         phases_ms=dict(record.phases_ms),
         retry_of=record.retry_of,

@@ -1,10 +1,13 @@
-"""``gitquorum tx show``: the outcome of a push, each node's vote, the time of each phase, and which node settled it."""
+"""``gitquorum tx show``: the outcome of a push, each node's vote, where its time went, and which node settled it."""
 
 from typing import Any
 from urllib.parse import quote
 
 from rich.console import Group
+from rich.table import Table
+from rich.text import Text
 
+from node.command import story
 from node.command.client import get, refuse
 from node.command.output import CommandError, Exit, Output, facts, table
 from node.protocol.names import BadIdentifier, check_txn_id
@@ -31,10 +34,22 @@ def _human(body: dict[str, Any]) -> Group:
     votes = body.get("votes")
     if isinstance(votes, list) and votes:
         parts += ["", table(("voter", "vote", "reason"), [(v.get("node_id"), v.get("vote"), v.get("reason")) for v in votes])]
-    phases = body.get("phases_ms")
-    if isinstance(phases, dict) and phases:
-        parts += ["", table(("phase", "ms"), [(name, f"{ms:.1f}") for name, ms in phases.items()])]
     rejections = body.get("rejections")
     if isinstance(rejections, list) and rejections:
         parts += ["", table(("ref", "reason"), [(each.get("ref"), each.get("reason")) for each in rejections])]
+    if body.get("phases_ms"):
+        parts += ["", _picture(body)]
+        if sentences := story.causes(body):
+            parts += ["", *map(Text, sentences)]
     return Group(*parts)
+
+
+def _picture(body: dict[str, Any]) -> Table:
+    made = Table(box=None, pad_edge=False, header_style="bold")
+    made.add_column("phase", no_wrap=True)
+    made.add_column("time", justify="right", no_wrap=True)
+    made.add_column(no_wrap=True, min_width=story.BAR_WIDTH)
+    made.add_column(overflow="fold")
+    for row in story.picture(body):
+        made.add_row(*map(Text, row))
+    return made

@@ -74,6 +74,8 @@ class MemoryJournal:
         self._transactions: dict[TxnId, TransactionRecord] = {}
         self._deferred = Deferred(WAITING_MAX)
         self._queue: list[_Write] = []
+        self.write_s = 0.0
+        """How long a write takes."""
         self.linger_s = LINGER_S
 
     @property
@@ -127,7 +129,7 @@ class MemoryJournal:
     ) -> "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]":
         write = _Write(partial(self._write, op, at_ms, certificate, packs), asyncio.Future(), op.repository, later)
         self._queue.append(write)
-        asyncio.get_running_loop().call_later(self.linger_s if later else 0, self._work_off, write)
+        asyncio.get_running_loop().call_later(self.linger_s if later else self.write_s, self._work_off, write)
         return write.future
 
     def _work_off(self, last: _Write | None = None) -> None:

@@ -157,6 +157,10 @@ class Mail:
         if not isinstance(request, Commit):
             self.reply(to, number, refused(request, reason))
 
+    def arrived_at(self, sender: NodeId, number: str) -> float:
+        """When a request came that is not answered yet; now, if it is not known."""
+        return self._owed.get((sender, number)) or self._clock.now()
+
     def reply(self, to: NodeId, number: str, message: TransportReply) -> None:
         """M1: what the reply promises is durable."""
         if self._owed.pop((to, number), None) is not None:

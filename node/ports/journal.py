@@ -64,7 +64,7 @@ class TransactionRecord:
     votes: tuple[VoterReport, ...] = ()
     rejections: tuple[tuple[RefName, str], ...] = ()
     phases_ms: Mapping[str, float] = field(default_factory=dict)
-    """How long each phase took: queue, prepare, and decide or abort."""
+    """How long each phase took: ``replica/times.py`` has their names."""
     retry_of: TxnId | None = None
     """The aborted transaction that this one retries."""
     settled_at_ms: int | None = None

@@ -143,6 +143,10 @@ class Vote:
     """Whether this answers an abort."""
     reason: str = ""
     signature: bytes = b""
+    held_ms: float | None = None
+    """How long the voter had the request. For people only, as is ``disk_ms``; nodes of an older version leave both out."""
+    disk_ms: float | None = None
+    """How much of that time it waited for its journal."""
 
     @property
     def statement(self) -> Statement:

@@ -28,6 +28,14 @@ class VoterReport:
     node: NodeId
     vote: str
     reason: str = ""
+    after_ms: float | None = None
+    """From when it was first asked until its answer came. The runtime adds the times (``replica/times.py``)."""
+    held_ms: float | None = None
+    """How much of that the voter had the request. The rest was the way there and back."""
+    disk_ms: float | None = None
+    """How much of ``held_ms`` it waited for its journal."""
+    after_decision: bool = False
+    """Its answer came when the change was decided or given up already."""
 
     def __str__(self) -> str:
         return f"{self.node} {self.vote}" + (f": {self.reason}" if self.reason else "")

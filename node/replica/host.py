@@ -57,7 +57,7 @@ from node.protocol.events import (
     Written,
 )
 from node.protocol.ids import Digest, NodeId, Oid, Position, RepoId
-from node.protocol.messages import Commit, HistoryEntry, InlinePack, Status, TransportReply, TransportRequest, refused
+from node.protocol.messages import Commit, HistoryEntry, InlinePack, Promise, Status, TransportReply, TransportRequest, refused
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
 from node.protocol.replica import Replica, machines
@@ -67,6 +67,7 @@ from node.replica.catch_up import CatchingUp
 from node.replica.context import Context
 from node.replica.letters import Letters
 from node.replica.packs import Packs
+from node.replica.times import Stopwatch
 from node.replica.waiting_clients import WaitingClients
 from node.tasks import Tasks
 
@@ -188,9 +189,11 @@ class ReplicaHost:
         if not self._letters.genuine(sender, message):
             log.warning("reply refused", peer=sender, repository=self.repository, kind=type(message).__name__)
             return
+        if not isinstance(message, Promise):
+            self._context.transactions.heard(sender, message)
         self._feed(Received(sender, message, self._context.peers.lives.incarnations))
 
-    async def submit(self, submitted: Submitted) -> Outcome:
+    async def submit(self, submitted: Submitted, watch: Stopwatch | None = None) -> Outcome:
         """Submit a client's request. Returns its outcome, at the latest at its deadline plus the time for an abort.
 
         Raises:
@@ -201,7 +204,7 @@ class ReplicaHost:
         txn = submitted.request.txn
         answer = self._answers.expect(txn)
         try:
-            self._context.transactions.begin(self.repository, submitted.kind, submitted.request)
+            self._context.transactions.begin(self.repository, submitted.kind, submitted.request, watch)
             self._feed(submitted)
         except BaseException:
             self._answers.forget(txn)
@@ -395,7 +398,11 @@ class ReplicaHost:
 
     def _write(self, op: Op, certificate: Certificate | None) -> None:
         """One conditional write, whose result is an event. An acceptance is written with its small packs."""
-        change = op.change if isinstance(op, AcceptOp) else None
+        change = None
+        if isinstance(op, AcceptOp):
+            change = op.change
+            if op.ballot.node == self.voter.me:
+                self._context.transactions.proposed(op)
         if change is None or not change.packs:
             self._write_with(op, certificate, ())
         elif (packs := self._context.store.at_hand(change)) is not None:
@@ -416,22 +423,29 @@ class ReplicaHost:
     def _write_with(self, op: Op, certificate: Certificate | None, packs: tuple[InlinePack, ...]) -> Writing:
         context = self._context
         writing = context.journal.write(op, at_ms=context.clock.wall_ms(), certificate=certificate, packs=packs)
-        writing.add_done_callback(partial(self._written, op, certificate))
+        writing.add_done_callback(partial(self._written, op, certificate, context.clock.now()))
         self._writing += 1
         return writing
 
-    def _written(self, op: Op, certificate: Certificate | None, writing: Writing) -> None:
+    def _written(self, op: Op, certificate: Certificate | None, began_at: float, writing: Writing) -> None:
         self._writing -= 1
         if (error := writing.exception()) is not None:
             self._not_written(op, error)
             return
         verdict, record = writing.result()
         if isinstance(op, AcceptOp) and verdict is WriteVerdict.DONE:
-            self._context.faults.hit(FaultPoint.AFTER_ACCEPT)
-            before = self.voter.record.in_doubt
-            if before is None or op.change is None or before.position != op.change.position:
-                self.accepted_at = self._context.clock.now()
+            self._accepted(op, began_at)
         self._feed(Written(op, verdict, record, certificate))
+
+    def _accepted(self, op: AcceptOp, began_at: float) -> None:
+        self._context.faults.hit(FaultPoint.AFTER_ACCEPT)
+        before, now = self.voter.record.in_doubt, self._context.clock.now()
+        if before is None or op.change is None or before.position != op.change.position:
+            self.accepted_at = now
+        if op.ballot.node == self.voter.me:
+            self._context.transactions.accepted(op, now - began_at)
+        else:
+            self._letters.accepted(op.ballot, now - began_at)
 
     def _not_written(self, op: Op, error: BaseException) -> None:
         """This node will never say that it promised anything here: for the machine this is a refusal."""
@@ -465,13 +479,13 @@ class ReplicaHost:
     def _decide(self, decision: Decide) -> None:
         """C4: make the certificate."""
         context = self._context
-        context.transactions.mark("prepare", decision.change.requests)
+        context.transactions.decided(self.repository, decision.ballot)
         context.faults.hit(FaultPoint.BEFORE_DECISION)
         self._next.append(Decided(decision.change, self._letters.certificate(decision, self.register.voters.digest)))
 
     def _apply(self, change: Change, register: Register, certificate: Certificate | None) -> None:
         context, me = self._context, self._context.config.me
-        context.transactions.mark("decide", change.requests)
+        context.transactions.committed(change.requests)
         if certificate is not None:
             self._certified = certificate.position
             if certificate.ballot.node == me:

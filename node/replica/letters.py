@@ -1,7 +1,8 @@
 """The letters between one replica and the other voters, complete and signed.
 
 The machine writes only what it decides. Here a prepare gets its small packs, a promise says whether the objects of the accepted
-change are on this node, and votes and decisions are signed. Letters travel by ``peers/mail.py``.
+change are on this node, and votes and decisions are signed. A vote says how long it took. Letters travel by
+``peers/mail.py``.
 
 A request of a peer stays here until it is answered. The machine knows it by a number of its own.
 """
@@ -34,13 +35,15 @@ from node.tasks import Tasks
 log = structlog.get_logger()
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _PeerRequest:
     """A peer's request that is not answered yet. ``number`` is the peer's."""
 
     sender: NodeId
     number: str
     message: Claim | Prepare | Abort
+    disk_s: float = 0.0
+    """How long its acceptance took in the journal."""
 
 
 class Letters:
@@ -86,7 +89,6 @@ class Letters:
         once."""
         if self._prepare[0] is not prepare:
             context = self._context
-            context.transactions.mark("queue", prepare.change.requests)
             packs, holders = context.store.inline(prepare.change.packs), (context.config.me, *prepare.holders)
             self._prepare = (prepare, replace(prepare, packs=packs, holders=holders))
         assert self._prepare[1] is not None
@@ -115,9 +117,23 @@ class Letters:
         if isinstance(message, Promise) and message.accepted is not None and message.accepted.change is not None:
             self._tasks.spawn(self._reply_promise(request, message, message.accepted.change))
             return
-        if isinstance(message, Vote) and message.kind is VoteKind.YES:
-            message = replace(message, signature=self._context.signer.sign(message.statement.encode()))
+        if isinstance(message, Vote) and (waiting := self._requests.get(request)) is not None:
+            message = self._complete_vote(message, waiting)
         self._post(request, message)
+
+    def accepted(self, ballot: Ballot, disk_s: float) -> None:
+        """The journal took so long for a peer's proposal."""
+        for request in self._requests.values():
+            if request.message.ballot == ballot:
+                request.disk_s = disk_s
+
+    def _complete_vote(self, vote: Vote, request: _PeerRequest) -> Vote:
+        """A yes is signed. Every vote says where this node's time went."""
+        context = self._context
+        signature = context.signer.sign(vote.statement.encode()) if vote.kind is VoteKind.YES else b""
+        held_s = context.clock.now() - context.peers.mail.arrived_at(request.sender, request.number)
+        disk_s = request.disk_s if request.disk_s < held_s else held_s  # a repeated prepare came during the write
+        return replace(vote, signature=signature, held_ms=round(held_s * 1000, 3), disk_ms=round(disk_s * 1000, 3))
 
     def refuse_all(self, reason: str) -> None:
         for number, request in list(self._requests.items()):

@@ -5,19 +5,24 @@ every node. These records have the others too, but only on the node that receive
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 
 import structlog
 
+from node.latest import Latest
 from node.ports.errors import StorageError
 from node.ports.journal import Journal, TransactionRecord
 from node.ports.surroundings import Clock
+from node.protocol.acceptor import AcceptOp
 from node.protocol.change import Change, ChangeKind, Request
-from node.protocol.ids import RepoId, TxnId
-from node.protocol.messages import HistoryEntry
+from node.protocol.ids import Ballot, NodeId, RepoId, TxnId
+from node.protocol.messages import HistoryEntry, Refused, Vote
 from node.protocol.outcome import Outcome, OutcomeKind, VoterReport
+from node.replica.times import BallotTimes, Stopwatch, with_times
 
 RUNNING_MAX = 100_000
+BALLOTS_MAX = 1024
+"""The latest ballots of this node whose votes are timed."""
 
 log = structlog.get_logger()
 
@@ -25,12 +30,9 @@ log = structlog.get_logger()
 @dataclass(slots=True)
 class _Running:
     record: TransactionRecord
-    marked_at: float
-    phases_ms: dict[str, float] = field(default_factory=dict)
-
-    def mark(self, phase: str, now: float) -> None:
-        self.phases_ms[phase] = round(self.phases_ms.get(phase, 0.0) + (now - self.marked_at) * 1000, 3)
-        self.marked_at = now
+    watch: Stopwatch
+    times: BallotTimes | None = None
+    """Of the last ballot that had it."""
 
 
 class Transactions:
@@ -40,61 +42,107 @@ class Transactions:
         self._journal = journal
         self._clock = clock
         self._running: dict[TxnId, _Running] = {}
+        self._ballots: Latest[tuple[RepoId, int, int], BallotTimes] = Latest(BALLOTS_MAX)
+        """By repository, round and attempt."""
 
     def running(self, txn: TxnId) -> TransactionRecord | None:
         running = self._running.get(txn)
-        return replace(running.record, phases_ms=dict(running.phases_ms)) if running else None
+        return replace(running.record, phases_ms=dict(running.watch.phases_ms)) if running else None
 
-    def begin(self, repository: RepoId, kind: ChangeKind, request: Request) -> None:
-        """A client's request is about to be submitted."""
+    # ------------------------------------------------------------ while it runs, in this order
+
+    def begin(self, repository: RepoId, kind: ChangeKind, request: Request, watch: Stopwatch | None = None) -> None:
+        """A client's request is about to be submitted. ``watch`` has its phases so far."""
         record = _record(repository, kind, request)
         self._journal.keep_transaction(record)
         if len(self._running) < RUNNING_MAX:
-            self._running[request.txn] = _Running(record, self._clock.now())
+            self._running[request.txn] = _Running(record, watch or Stopwatch("queue", self._clock.now()))
 
-    def mark(self, phase: str, requests: Iterable[Request]) -> None:
-        """``phase`` of these requests ends now."""
-        if not self._running:
+    def proposed(self, op: AcceptOp) -> None:
+        """This node begins to write its own proposal. "No change" gives up the attempt before it."""
+        ballot, now = op.ballot, self._clock.now()
+        if op.change is None:
+            if (given_up := self._ballots.get((op.repository, ballot.round, ballot.attempt - 1))) is not None:
+                given_up.close("abort", now)
             return
-        now = self._clock.now()
-        for request in requests:
+        times = self._ballots[op.repository, ballot.round, ballot.attempt] = BallotTimes([], now)
+        for request in op.change.requests:
             if (running := self._running.get(first_try(request.txn))) is not None:
-                running.mark(phase, now)
+                running.watch.enter("prepare", now)
+                running.times = times
+                times.watches.append(running.watch)
 
-    def end(self, submitted: TxnId, outcome: Outcome) -> bool:
-        """The client gets ``outcome``. False if the transaction is not running any more: then call ``end_again``."""
+    def accepted(self, op: AcceptOp, disk_s: float) -> None:
+        """This node has written its own proposal."""
+        if (times := self._ballots.get((op.repository, op.ballot.round, op.ballot.attempt))) is not None:
+            times.accepted(op.ballot.node, disk_s, self._clock.now())
+
+    def heard(self, peer: NodeId, reply: Vote | Refused) -> VoterReport | None:
+        """Every reply to a prepare passes here, also after the decision and after the end of its transactions. Returns the
+        peer's part; ``None`` for a repeated reply, and for one to a claim or an abort."""
+        times = self._ballots.get((reply.repository, reply.ballot.round, reply.ballot.attempt))
+        if times is None or (report := times.hear(peer, reply, self._clock.now())) is None:
+            return None
+        for record in times.incomplete:
+            self._keep(replace(record, votes=with_times(record.votes, times.heard)))
+        return report
+
+    def decided(self, repository: RepoId, ballot: Ballot) -> None:
+        """This node has counted a quorum."""
+        if (times := self._ballots.get((repository, ballot.round, ballot.attempt))) is not None:
+            times.close("decide", self._clock.now())
+
+    def committed(self, requests: Iterable[Request]) -> None:
+        """Only the answer is left, whoever decided them."""
+        if self._running:
+            for request in requests:
+                if (running := self._running.get(first_try(request.txn))) is not None:
+                    running.watch.enter("answer", self._clock.now())
+
+    def end(self, submitted: TxnId, outcome: Outcome) -> TransactionRecord | None:
+        """The client gets ``outcome``: every record ends here, once. ``None`` if the transaction is not running any more: then
+        call ``end_again``."""
         running = self._running.pop(submitted, None)
-        if running is not None:
-            if outcome.sent and outcome.kind is not OutcomeKind.COMMITTED:
-                running.mark("abort", self._clock.now())
-            self._end(running.record, running.phases_ms, outcome)
-        return running is not None
+        if running is None:
+            return None
+        running.watch.enter("", self._clock.now())
+        times = running.times
+        record = self._end(running.record, dict(running.watch.phases_ms), times.heard if times else {}, outcome)
+        if times and len(times.heard) < outcome.voters and _awaits_a_vote(record):
+            times.incomplete.append(record)
+        return record
+
+    # ------------------------------------------------------------ afterwards
 
     async def end_again(self, submitted: TxnId, outcome: Outcome) -> None:
         """The client got ``unknown``, and now the outcome is settled."""
         if (record := await self._journal.transaction(submitted)) is not None:
-            self._end(record, record.phases_ms, outcome)
+            self._end(record, record.phases_ms, {v.node: v for v in record.votes if v.after_ms is not None}, outcome)
 
-    def _end(self, record: TransactionRecord, phases_ms: Mapping[str, float], outcome: Outcome) -> None:
+    def _end(
+        self, record: TransactionRecord, phases_ms: Mapping[str, float], heard: Mapping[NodeId, VoterReport], outcome: Outcome
+    ) -> TransactionRecord:
+        """Returns the record under the id that the client is told."""
         submitted = record.txn
         was_unknown = record.outcome is OutcomeKind.UNKNOWN
-        record = replace(
+        told = record = replace(
             record,
             outcome=outcome.kind,
             reason=outcome.reason,
             position=outcome.position,
             ballot=str(outcome.certificate.ballot) if outcome.certificate else record.ballot,
             quorum=outcome.quorum,
-            votes=outcome.votes,
+            votes=with_times(outcome.votes, heard),
             rejections=outcome.rejections,
             phases_ms=phases_ms,
             settled_at_ms=self._clock.wall_ms() if was_unknown and outcome.settled else record.settled_at_ms,
             settled_by="its coordinator" if was_unknown and outcome.settled else record.settled_by,
         )
         if outcome.txn != submitted:
-            self._keep(replace(record, txn=outcome.txn, retry_of=submitted))
+            self._keep(told := replace(record, txn=outcome.txn, retry_of=submitted))
             record = replace(record, reason=f"{record.reason or outcome.kind.value}; tried again as {outcome.txn}")
         self._keep(record)
+        return told
 
     async def settle(self, change: Change, kind: OutcomeKind, by: str, entry: HistoryEntry | None = None) -> None:
         """Record the outcome of transactions whose clients no longer wait, from history or from a settled doubt.
@@ -147,6 +195,11 @@ class Transactions:
 def certain(record: TransactionRecord) -> bool:
     """Whether its outcome is final."""
     return record.outcome not in (None, OutcomeKind.UNKNOWN)
+
+
+def _awaits_a_vote(record: TransactionRecord) -> bool:
+    silent = any(vote.vote == "no answer" and not vote.reason for vote in record.votes)
+    return silent and record.outcome is OutcomeKind.COMMITTED
 
 
 def _record(repository: RepoId, kind: ChangeKind, request: Request) -> TransactionRecord:

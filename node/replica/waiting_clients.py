@@ -53,7 +53,7 @@ class WaitingClients:
         answer = self._waiting.pop(txn, None)
         if answer is not None and not answer.done():
             answer.set_result(outcome)
-        if not self._context.transactions.end(txn, outcome):
+        if self._context.transactions.end(txn, outcome) is None:
             self._tasks.spawn(self._context.transactions.end_again(txn, outcome))
 
     async def give_up(self, reason: str, voters: VoterSet) -> None:
@@ -66,8 +66,10 @@ class WaitingClients:
 
     def close(self, reason: str, voters: VoterSet) -> None:
         for txn, answer in self._waiting.items():
+            outcome = self._unknown(txn, reason, voters)
+            self._context.transactions.end(txn, outcome)
             if not answer.done():
-                answer.set_result(self._unknown(txn, reason, voters))
+                answer.set_result(outcome)
 
     def _unknown(self, txn: TxnId, reason: str, voters: VoterSet) -> Outcome:
         told = f"{reason}; the transaction is settled by the others, or when it is back"

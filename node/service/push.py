@@ -22,6 +22,7 @@ from node.access.rules import Credential, Decision, Right, Ruling, Who
 from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused
 from node.ports.objects import Ground, Quarantine
 from node.ports.service import Command
+from node.ports.surroundings import Clock
 from node.protocol.change import ChangeKind, RefUpdate, Request
 from node.protocol.ids import Oid, RefName, TxnId
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
@@ -31,6 +32,7 @@ from node.replica.context import Context
 from node.replica.distribute import Distributor
 from node.replica.host import ReplicaHost
 from node.replica.registry import Registry
+from node.replica.times import Stopwatch
 from node.service.access import Access
 from node.service.bad_refs import select
 from node.service.disk import Disk
@@ -129,8 +131,9 @@ class Pushes:
 
         replica = await self._admit(name)
         look = SecondLook(self._reads, self._healing, name, replica.applied_register)
+        watch = Stopwatch("judge", 0.0)
         try:
-            quarantine = await self._receive(name, txn, pack, shallow, look)
+            quarantine = await self._receive(name, txn, pack, shallow, look, watch)
         except PackRefused:
             await admit()  # git's reason tells which objects exist
             raise
@@ -148,7 +151,7 @@ class Pushes:
 
             config, at_ms = self._context.config, self._context.clock.wall_ms()
             request = Request(txn, actor, config.me, at_ms, tuple(updates), packs=quarantine.packs)
-            outcome = await self._submit(name, request, quarantine, atomic, admit, head, look.judged_after, progress)
+            outcome = await self._submit(name, request, quarantine, atomic, admit, head, look.judged_after, progress, watch)
         return replace(outcome, rejections=(*refusals.items(), *outcome.rejections)) if refusals else outcome
 
     async def _admit(self, name: RepositoryName) -> ReplicaHost:
@@ -170,7 +173,13 @@ class Pushes:
             await self._healing.whole(replica.placed_register, lately=True)
 
     async def _receive(
-        self, name: RepositoryName, txn: TxnId, pack: AsyncIterator[bytes], shallow: Sequence[Oid], look: SecondLook
+        self,
+        name: RepositoryName,
+        txn: TxnId,
+        pack: AsyncIterator[bytes],
+        shallow: Sequence[Oid],
+        look: SecondLook,
+        watch: Stopwatch,
     ) -> Quarantine:
         """Keeps a small pack, so that git can check it again. A large one cannot be kept, so this node catches up first."""
 
@@ -181,10 +190,11 @@ class Pushes:
             return await self._context.store.receive(name, txn, head, rest, shallow, urgent=name == REGISTER, ground=ground)
 
         head, small = await _beginning(pack)
+        watch.since = self._context.clock.now()
         if not small:
             await look.moved()
         try:
-            return await receive(None if small else pack)
+            return await receive(None if small else _Arriving(pack, watch, self._context.clock))
         except PackRefused as error:
             if not await look.helped(str(error)):
                 raise PackRefused(f"{error}{look.excuse}") from error
@@ -215,12 +225,14 @@ class Pushes:
         head: RefName | None,
         after: int,
         progress: Callable[[str], None],
+        watch: Stopwatch,
     ) -> Outcome:
+        watch.enter("stage", self._context.clock.now())
         small = {pack.sha256: pack for pack in quarantine.inline}
         large = tuple(pack for pack in request.packs if pack.sha256 not in small)
         problem = ""
         try:
-            if large and (stale := await self._writes.stale(name, request, atomic)):
+            if large and (stale := await self._writes.stale(name, request, atomic, watch)):
                 return stale
             await quarantine.promote()
             await self._context.store.stage_inline([(pack, small[pack.sha256]) for pack in request.packs if pack not in large])
@@ -228,6 +240,7 @@ class Pushes:
                 problem = await self._distributor.on_peers(name, large, progress)
             if not problem:
                 size = sum(len(pack.pack) + len(pack.index) for pack in small.values())
+                watch.enter("queue", self._context.clock.now())
                 return await self._writes.submit(
                     ChangeKind.UPDATE,
                     name,
@@ -237,12 +250,27 @@ class Pushes:
                     inline_bytes=size,
                     after=after,
                     judged_head=head,
+                    watch=watch,
                 )
         except (Busy, AccessRefused):
             raise
         except NodeError as error:
             problem = str(error)
         return Outcome(OutcomeKind.ABORTED, request.txn, self._context.config.write_quorum, reason=problem, sent=False)
+
+
+class _Arriving(AsyncIterator[bytes]):
+    """The rest of a large pack. The watch starts at its last byte: the client's line is not this node's time."""
+
+    def __init__(self, pack: AsyncIterator[bytes], watch: Stopwatch, clock: Clock) -> None:
+        self._pack = pack
+        self._watch = watch
+        self._clock = clock
+
+    async def __anext__(self) -> bytes:
+        chunk = await anext(self._pack)
+        self._watch.since = self._clock.now()
+        return chunk
 
 
 def _rejected(txn: TxnId, refusals: Refusals) -> Outcome:

@@ -18,6 +18,7 @@ from node.protocol.proposal import refusal
 from node.replica.context import Context
 from node.replica.records import Records
 from node.replica.registry import Registry
+from node.replica.times import Stopwatch
 from node.service.access import Access
 from node.service.disk import Disk
 from node.service.gates import Gate
@@ -155,10 +156,12 @@ class Writes:
         inline_bytes: int = 0,
         after: int | None = None,
         judged_head: RefName | None = None,
+        watch: Stopwatch | None = None,
     ) -> Outcome:
-        """``admit`` is called when the turn has come: the client may have lost the right while waiting. A ``NodeError`` means
-        that nothing was submitted."""
+        """``admit`` is called when the turn has come: the client may have lost the right while waiting. ``watch`` has the
+        phases of a push, and is in ``queue``. A ``NodeError`` means that nothing was submitted."""
         config = self._context.config
+        watch = watch or Stopwatch("queue", self._context.clock.now())
         await self._healing.back(name.key)
         replica = await self._registry.get(name.key)
         register = replica.register
@@ -179,12 +182,13 @@ class Writes:
                 patient_until = deadline_at + config.prepare_timeout_s
                 replica = await self._registry.get(name.key)  # again: it may have been closed while the request waited
                 return await replica.submit(
-                    Submitted(kind, request, deadline_at, atomic, created, inline_bytes, patient_until, after, judged_head)
+                    Submitted(kind, request, deadline_at, atomic, created, inline_bytes, patient_until, after, judged_head),
+                    watch,
                 )
             finally:
                 self._waves.ended(wave)
 
-    async def stale(self, name: RepositoryName, request: Request, atomic: bool) -> Outcome | None:
+    async def stale(self, name: RepositoryName, request: Request, atomic: bool, watch: Stopwatch) -> Outcome | None:
         """The outcome of a large push that cannot succeed on what is committed already; else ``None``. Its pack is then not
         copied to any node. This node may be behind, so a majority has to confirm it."""
         context = self._context
@@ -201,6 +205,6 @@ class Writes:
             return None
         (_, reason), *_ = batch.rejected
         outcome = refusal(OutcomeKind.REJECTED, pending, reason, register.voters, context.config.write_quorum)
-        context.transactions.begin(name.key, ChangeKind.UPDATE, request)
+        context.transactions.begin(name.key, ChangeKind.UPDATE, request, watch)
         context.transactions.end(request.txn, outcome)
         return outcome

@@ -134,6 +134,7 @@ def test_the_next_page_is_read_from_the_link_header(link: str | None, path: str 
 def test_tx_show_returns_what_the_node_knows(server: Server) -> None:
     record: dict[str, Any] = {
         "transaction_id": "tx-1",
+        "node_id": "node-1",
         "outcome": "committed",
         "votes": [{"node_id": "node-2", "vote": "yes", "reason": ""}],
         "phases_ms": {"prepare": 3.2},

@@ -27,6 +27,7 @@ class Node:
         mail = SimpleNamespace(
             send=lambda to, message, wait_s: self.sent.append((to, message)),
             reply=lambda to, number, message: self.replies.append((to, number, message)),
+            arrived_at=lambda sender, number: 10.0,
         )
         context = SimpleNamespace(
             config=SimpleNamespace(me=A, prepare_timeout_s=2.0),
@@ -34,7 +35,7 @@ class Node:
             signer=SimpleNamespace(node=A, sign=lambda message: sign(A, message), verify=genuine),
             store=SimpleNamespace(inline=lambda packs: (SMALL,) if packs else ()),
             journal=SimpleNamespace(identity=SimpleNamespace(incarnation=1)),
-            transactions=SimpleNamespace(mark=lambda stage, txns: None),
+            clock=SimpleNamespace(now=lambda: 10.007),
         )
         self.letters = Letters(context, REPOSITORY, packs=None, tasks=None)  # type: ignore[arg-type]
 
@@ -82,10 +83,11 @@ def test_a_request_is_answered_once_and_a_yes_is_signed(node: Node) -> None:
     request = node.letters.receive(B, "7", prepare(change("t1")))
     assert node.letters.owed == 1
     yes = vote(change("t1"))
+    node.letters.accepted(yes.ballot, 0.005)
     node.letters.reply(request, yes)
     node.letters.reply(request, yes)
     node.letters.refuse_all("stopping")
-    assert (node.replies, node.letters.owed) == ([(B, "7", signed(yes, A))], 0)
+    assert (node.replies, node.letters.owed) == ([(B, "7", replace(signed(yes, A), held_ms=7.0, disk_ms=5.0))], 0)
 
 
 def test_a_decision_is_certified_so_that_others_believe_it(node: Node) -> None:

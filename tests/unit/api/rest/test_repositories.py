@@ -73,7 +73,7 @@ async def test_an_unknown_outcome_is_202_and_points_to_its_transaction(app: Any,
     record = await ask(app, "GET", answer.headers["location"])
     assert record.status == 200
     assert record.json["outcome"] == "unknown"
-    assert record.json["votes"][1] == {"node_id": "node-2", "vote": "no answer", "reason": ""}
+    assert record.json["votes"][1].items() >= {"node_id": "node-2", "vote": "no answer", "after_ms": None}.items()
     assert record.json["phases_ms"] == {"prepare": 3.25}
 
 

@@ -1,0 +1,112 @@
+"""Where the time of a transaction went, for people: a picture of its phases and voters, and what made it slow, in words.
+
+Pure. It reads the answer to ``GET /transactions/{id}``. Nodes of an older version leave out the times of votes.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+SLOW_MS = 20.0
+"""A wait is named from this length on: a small push takes less as a whole."""
+BAR_WIDTH = 30
+
+_SLOW_PHASES = {
+    "judge": "{node} took {ms} ms to check the pack and what protects its refs.",
+    "stage": "{node} took {ms} ms to store the pack, and to copy it to a quorum if it is large.",
+    "queue": "It waited {ms} ms for its turn at {node}: other changes came first, or {node} had to claim the repository.",
+    "decide": "{node} took {ms} ms to sign the decision: its processor is busy.",
+    "abort": "The abort took {ms} ms.",
+}
+
+Body = Mapping[str, Any]
+Row = tuple[str, str, str, str]
+
+
+def picture(body: Body) -> Iterator[Row]:
+    """Name, time, bar and remark: a row for each phase, and below ``prepare`` one for each voter that answered."""
+    phases: Mapping[str, float] = body["phases_ms"]
+    total_ms, at_ms = sum(phases.values()), 0.0
+    for phase, ms in phases.items():
+        yield phase, f"{ms:.1f} ms", _bar(at_ms, ms, total_ms), ""
+        if phase == "prepare":
+            yield from _voters(body, at_ms, total_ms)
+        at_ms += ms
+    yield "together", f"{total_ms:.1f} ms", "", ""
+
+
+def _voters(body: Body, at_ms: float, total_ms: float) -> Iterator[Row]:
+    """The coordinator writes the change before it asks its peers."""
+    own, peers = _own_and_peers(body)
+    for vote in own:
+        yield f"  {vote['node_id']}", f"{vote['after_ms']:.1f} ms", _bar(at_ms, vote["after_ms"], total_ms), _remark(vote, body)
+        at_ms += vote["after_ms"]
+    for vote in peers:
+        yield f"  {vote['node_id']}", f"{vote['after_ms']:.1f} ms", _bar(at_ms, vote["after_ms"], total_ms), _remark(vote, body)
+
+
+def _own_and_peers(body: Body) -> tuple[list[Body], list[Body]]:
+    """The votes that have times; those of the peers as they came."""
+    timed = sorted((vote for vote in body.get("votes", ()) if vote.get("after_ms") is not None), key=lambda v: v["after_ms"])
+    return [v for v in timed if v["node_id"] == body["node_id"]], [v for v in timed if v["node_id"] != body["node_id"]]
+
+
+def _bar(at_ms: float, ms: float, total_ms: float) -> str:
+    scale = BAR_WIDTH / total_ms if total_ms else 0.0
+    first = min(round(at_ms * scale), BAR_WIDTH - 1)
+    return " " * first + "█" * max(1, min(round((at_ms + ms) * scale), BAR_WIDTH) - first)
+
+
+def _remark(vote: Body, body: Body) -> str:
+    parts = ", ".join(f"{name} {ms:.1f} ms" for name, ms in _parts(vote, body).items())
+    late = ("decided without it" if body["outcome"] == "committed" else "too late") if vote["after_decision"] else ""
+    return "; ".join(filter(None, (parts, late)))
+
+
+def _parts(vote: Body, body: Body) -> dict[str, float]:
+    """What a voter's time consists of; empty if it does not say."""
+    if vote["held_ms"] is None:
+        return {}
+    disk_ms = vote["disk_ms"] or 0.0
+    way = {} if vote["node_id"] == body["node_id"] else {"way": max(0.0, vote["after_ms"] - vote["held_ms"])}
+    return {**way, "disk": disk_ms, "work": max(0.0, vote["held_ms"] - disk_ms)}
+
+
+def causes(body: Body) -> list[str]:
+    """One sentence for each long wait, the longest first; then one for each voter that refused."""
+    waits = [*_slow_phases(body), *_slow_voters(body)]
+    refusals = [vote for vote in body.get("votes", ()) if vote["vote"] == "refused"]
+    return [
+        *(sentence for ms, sentence in sorted(waits, reverse=True) if ms >= SLOW_MS),
+        *(f"{vote['node_id']} refused it: {vote['reason'] or 'another node has claimed the repository'}." for vote in refusals),
+    ]
+
+
+def _slow_phases(body: Body) -> Iterator[tuple[float, str]]:
+    for phase, ms in body["phases_ms"].items():
+        if phase in _SLOW_PHASES:
+            yield ms, _SLOW_PHASES[phase].format(node=body["node_id"], ms=f"{ms:.0f}")
+
+
+def _slow_voters(body: Body) -> Iterator[tuple[float, str]]:
+    """The client waits for the coordinator's own write, and then for the last of its peers."""
+    own, peers = _own_and_peers(body)
+    left_ms = sum(body["phases_ms"].get(phase, 0.0) for phase in ("prepare", "decide", "answer"))
+    for vote in (*own, *peers[-1:]):
+        ms = min(vote["after_ms"], left_ms)  # a vote may come after the answer
+        yield ms, f"It waited {ms:.0f} ms for {vote['node_id']}{_cause(vote, body)}."
+        left_ms -= ms if vote in own else 0.0
+    silent = [vote["node_id"] for vote in body.get("votes", ()) if vote["vote"] == "no answer" and not vote["reason"]]
+    if silent and own:
+        yield left_ms, f"It waited {left_ms:.0f} ms for {' and '.join(silent)}, and got no answer."
+
+
+def _cause(vote: Body, body: Body) -> str:
+    parts, node = _parts(vote, body), vote["node_id"]
+    if not parts:
+        return ", which does not say where its time went"
+    name, ms = max(parts.items(), key=lambda part: part[1])
+    if name == "disk":
+        return f": its disk took {ms:.0f} ms"
+    if name == "way":
+        return f": the way to {node} and back took {ms:.0f} ms (network, broker, or a node too busy to read its mail)"
+    return f": its own work took {ms:.0f} ms (it was catching up, fetching objects, or short of processor time)"

@@ -1,0 +1,160 @@
+"""A record says where the time of a push went, and ``tx show`` names the voter and the cause. Time is simulated, so exact."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from api.rest.transactions import state_of
+from node.access.rules import Credential
+from node.command import story
+from node.ports.service import Command
+from node.protocol.ids import ZERO_OID, NodeId
+from node.protocol.messages import Message, Prepare, Vote
+from node.protocol.outcome import Outcome, OutcomeKind
+from node.replica.letters import Letters
+from node.replica.times import PHASES
+from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated
+
+QUICK = 0.001
+
+
+async def shown(cluster: Cluster, outcome: Outcome) -> dict[str, Any]:
+    """As another node's API gives it."""
+    return state_of(await cluster[B].service.transaction(outcome.txn)).model_dump()
+
+
+async def ready(cluster: Cluster) -> None:
+    cluster.network.rule = lambda sender, to, message: QUICK
+    await cluster.create(A)
+    await cluster.settle(1)
+
+
+@pytest.mark.parametrize("slow", [A, B, C])
+@simulated
+async def test_a_slow_disk_is_named_for_each_of_twenty_pushes(slow: NodeId) -> None:
+    async with Cluster() as cluster:
+        await ready(cluster)
+        cluster[slow].journal.write_s = 0.05
+        for number in range(20):
+            body = await shown(cluster, await cluster.push(A, number + 1, number, content=b"%d" % number))
+            assert story.causes(body) == [f"It waited {50 if slow == A else 52} ms for {slow}: its disk took 50 ms."]
+
+
+@simulated
+async def test_a_slow_line_is_named_for_each_of_twenty_pushes() -> None:
+    async with Cluster() as cluster:
+        await ready(cluster)
+        cluster.network.rule = lambda sender, to, message: 0.025 if C in (sender, to) else QUICK
+        for number in range(20):
+            body = await shown(cluster, await cluster.push(A, number + 1, number, content=b"%d" % number))
+            (cause,) = story.causes(body)
+            assert cause.startswith("It waited 50 ms for node-3: the way to node-3 and back took 50 ms")
+
+
+@simulated
+async def test_the_picture_has_every_phase_and_they_add_up_to_the_clients_wait() -> None:
+    async with Cluster() as cluster:
+        await ready(cluster)
+        cluster[A].journal.write_s, cluster[B].journal.write_s, cluster[C].journal.write_s = 0.003, 0.005, 0.025
+        began_at = cluster[A].clock.now()
+        outcome = await cluster.push(A, 1, content=b"x")
+        assert cluster[A].clock.now() - began_at == pytest.approx(0.030)
+        body = await shown(cluster, outcome)
+        assert list(body["phases_ms"]) == list(PHASES[:-1])
+        assert list(story.picture(body))[3:] == [
+            ("prepare", "10.0 ms", "█" * 10, ""),
+            ("  node-1", "3.0 ms", "█" * 3, "disk 3.0 ms, work 0.0 ms"),
+            ("  node-2", "7.0 ms", " " * 3 + "█" * 7, "way 2.0 ms, disk 5.0 ms, work 0.0 ms"),
+            ("  node-3", "27.0 ms", " " * 3 + "█" * 27, "way 2.0 ms, disk 25.0 ms, work 0.0 ms; decided without it"),
+            ("decide", "0.0 ms", " " * 10 + "█", ""),
+            ("answer", "20.0 ms", " " * 10 + "█" * 20, ""),
+            ("together", "30.0 ms", "", ""),
+        ]
+
+
+@simulated
+async def test_a_vote_that_comes_after_the_answer_is_added_to_the_record() -> None:
+    async with Cluster() as cluster:
+        await ready(cluster)
+        cluster[C].journal.write_s = 0.3
+        outcome = await cluster.push(A, 1, content=b"x")
+        assert outcome.confirmed == 2
+        assert story.causes(await shown(cluster, outcome)) == ["It waited 102 ms for node-3, and got no answer."]
+        await cluster.settle(1)
+        assert story.causes(await shown(cluster, outcome)) == ["It waited 102 ms for node-3: its disk took 300 ms."]
+
+
+@pytest.mark.parametrize("way_s", [QUICK / 2, QUICK * 4])
+@simulated
+async def test_a_full_disk_is_named_also_if_its_no_comes_after_the_decision(way_s: float) -> None:
+    async with Cluster() as cluster:
+        await ready(cluster)
+        cluster[C].store.free = 0
+        cluster.network.rule = lambda sender, to, message: way_s if C in (sender, to) else QUICK
+        body = await shown(cluster, await cluster.push(A, 1, content=b"x"))
+        assert body["votes"][2]["after_decision"] == (way_s > QUICK)
+        assert story.causes(body) == ["node-3 refused it: disk full."]
+
+
+@simulated
+async def test_an_aborted_push_has_the_time_of_its_prepare_and_of_its_abort() -> None:
+    async with Cluster() as cluster:
+        await ready(cluster)
+        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare) else QUICK
+        outcome = await cluster.push(A, 1, content=b"x")
+        assert outcome.kind is OutcomeKind.ABORTED
+        body = await shown(cluster, outcome)
+        assert body["phases_ms"] == {"judge": 0, "stage": 0, "queue": 0, "prepare": 2000, "abort": 2}
+        assert story.causes(body) == ["It waited 2000 ms for node-2 and node-3, and got no answer."]
+
+
+@simulated
+async def test_a_prepare_that_is_lost_counts_as_the_way() -> None:
+    async with Cluster(quorum="all") as cluster:
+        await ready(cluster)
+        lost: list[Message] = []
+
+        def rule(sender: NodeId, to: NodeId, message: Message) -> float | None:
+            if isinstance(message, Prepare) and to == C and not lost:
+                lost.append(message)
+                return None
+            return QUICK
+
+        cluster.network.rule = rule
+        (cause,) = story.causes(await shown(cluster, await cluster.push(A, 1, content=b"x")))
+        assert cause.startswith("It waited 502 ms for node-3: the way to node-3 and back took 502 ms")
+
+
+@simulated
+async def test_a_voter_of_an_older_version_has_one_number(monkeypatch: pytest.MonkeyPatch) -> None:
+    complete = Letters._complete_vote
+
+    def older(letters: Letters, vote: Vote, request: Any) -> Vote:
+        return replace(complete(letters, vote, request), held_ms=None, disk_ms=None)
+
+    monkeypatch.setattr(Letters, "_complete_vote", older)
+    async with Cluster() as cluster:
+        await ready(cluster)
+        cluster[C].journal.write_s = 0.05
+        body = await shown(cluster, await cluster.push(A, 1, content=b"x"))
+        assert story.causes(body) == ["It waited 52 ms for node-3, which does not say where its time went."]
+        assert ("  node-3", "52.0 ms", "█" * 30, "decided without it") in story.picture(body)
+
+
+@pytest.mark.parametrize("size", [10, 100_000])
+@simulated
+async def test_the_clients_line_is_not_counted(size: int) -> None:
+    async def slowly() -> AsyncIterator[bytes]:
+        for piece in (b"a", b"b", b"c"):
+            await asyncio.sleep(1)
+            yield piece * size
+
+    async with Cluster() as cluster:
+        await ready(cluster)
+        outcome = await cluster[A].service.push(NAME, [Command(MAIN, ZERO_OID, oid(1))], slowly(), by=Credential())
+        phases = (await shown(cluster, outcome))["phases_ms"]
+        assert phases["judge"] == 0
+        assert (phases["stage"] > 0) == (size > 10), "a large pack is copied before the vote"
