@@ -210,6 +210,21 @@ def status(context: typer.Context, as_json: Json = False) -> None:
 
 
 @app.command()
+def logs(
+    context: typer.Context,
+    follow: Annotated[bool, typer.Option("--follow", "-f", help="Go on printing new lines until Ctrl-C.")] = False,
+    tx: Annotated[str, typer.Option(metavar="ID", help="Only the lines of this transaction, or of this request id.")] = "",
+    node: Annotated[list[str] | None, typer.Option(help="Only this node: node-2, or 2. May be repeated.")] = None,
+    lines: Annotated[int | None, typer.Option("--lines", "-n", min=0, help="How many of the last lines. Default: 100.")] = None,
+    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object a line.")] = False,
+) -> None:
+    """Show the logs of the nodes on this machine, merged by time."""
+    from node.command.local.logs import Wanted, show
+
+    show(home_of(context), Wanted(node or (), tx, lines, follow), Output(as_json))
+
+
+@app.command()
 def kill(context: typer.Context, node: NodeName, as_json: Json = False) -> None:
     """Kill a node with SIGKILL."""
     from node.command.local.faults import kill_node

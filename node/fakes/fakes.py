@@ -587,6 +587,8 @@ class FakeObjects:
         self.repositories[name].packs[pack.sha256] = self.staged.pop(pack.sha256)
 
     async def size_bytes(self, name: str) -> int:
+        if name not in self.repositories:
+            raise RepositoryAbsent(f"{name} is not on this disk")
         return sum(len(inline.pack) for inline in self.repositories[name].packs.values())
 
     def free_bytes(self) -> int:

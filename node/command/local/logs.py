@@ -1,0 +1,144 @@
+"""``gitquorum logs``: the logs of this machine's nodes, merged by time, one readable line each.
+
+A log has words that clients chose. So nothing is printed that a terminal would take as a command.
+"""
+
+import heapq
+import json
+import os
+import sys
+import time
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass
+from itertools import chain
+from operator import itemgetter
+from typing import IO, Any
+
+from node.command.local.home import Home, NodePlace
+from node.command.output import CommandError, Exit, Output
+
+LINES = 100
+POLL_S = 0.2
+
+Line = dict[str, Any]
+
+_BY_TIME = itemgetter("timestamp")
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    """The options of the command. ``lines``: how many of the last; without it ``LINES``, or all of a transaction."""
+
+    nodes: Sequence[str] = ()
+    transaction: str = ""
+    lines: int | None = None
+    follow: bool = False
+
+
+def show(home: Home, wanted: Wanted, output: Output) -> None:
+    """With ``follow`` it ends at Ctrl-C. Raises ``CommandError``."""
+    about = wanted.transaction.partition(".")[0]  # its later tries too
+    with ExitStack() as stack:
+        logs = [stack.enter_context(closing(NodeLog(node, about))) for node in _nodes(home, wanted.nodes)]
+        count = LINES if wanted.lines is None and not about else wanted.lines
+        last = deque(heapq.merge(*(log.whole() for log in logs), key=_BY_TIME), maxlen=count)
+        if about and not last and not wanted.follow:
+            raise CommandError(
+                f'no line names {about}. A push that succeeds is logged only with log_level = "debug"; '
+                f"try: gitquorum tx show {about}",
+                Exit.NOT_FOUND,
+            )
+        _print(last, output)
+        while wanted.follow:
+            time.sleep(POLL_S)
+            _print(sorted(chain.from_iterable(log.new() for log in logs), key=_BY_TIME), output)
+
+
+def _nodes(home: Home, names: Sequence[str]) -> Sequence[NodePlace]:
+    cluster = home.load()
+    if not home.exists:
+        raise CommandError(
+            "this node logs to standard error: read it with docker compose logs, or journalctl",
+            Exit.USAGE,
+        )
+    return list(dict.fromkeys(map(cluster.node, names))) or cluster.nodes
+
+
+class NodeLog:
+    """Reads the lines of one node that contain ``about``, also across a rotation."""
+
+    def __init__(self, node: NodePlace, about: str) -> None:
+        self._node = node
+        self._about = about.encode(errors="replace")
+        self._file: IO[bytes] | None = None
+        self._timestamp = ""
+
+    def whole(self) -> Iterator[Line]:
+        with suppress(FileNotFoundError), open(f"{self._node.log}.1", "rb") as older:
+            yield from self._read(older)
+        yield from self.new()
+
+    def new(self) -> Iterator[Line]:
+        """The lines since the last call."""
+        replaced = self._replaced()
+        if self._file is not None:
+            yield from self._read(self._file)
+        if replaced:
+            with suppress(FileNotFoundError):
+                following = open(self._node.log, "rb")  # noqa: SIM115 - ``close`` closes it
+                self.close()
+                self._file = following
+                yield from self._read(following)
+
+    def close(self) -> None:
+        if self._file is not None:
+            self._file.close()
+
+    def _replaced(self) -> bool:
+        try:
+            return self._file is None or not os.path.samestat(os.fstat(self._file.fileno()), self._node.log.stat())
+        except FileNotFoundError:
+            return False
+
+    def _read(self, file: IO[bytes]) -> Iterator[Line]:
+        while text := file.readline():
+            if not text.endswith(b"\n"):  # the node is writing it
+                file.seek(-len(text), os.SEEK_CUR)
+                return
+            if self._about in text and text.strip():
+                yield self._parse(text)
+
+    def _parse(self, text: bytes) -> Line:
+        """What Python prints at a crash is no JSON. It gets the time of the line before."""
+        try:
+            line = json.loads(text)
+        except ValueError:
+            line = None
+        if not (isinstance(line, dict) and isinstance(line.get("timestamp"), str)):
+            line = {"timestamp": self._timestamp, "level": "error", "event": text.decode(errors="replace").rstrip()}
+        self._timestamp = line["timestamp"]
+        return {**line, "node": self._node.id}
+
+
+def _print(lines: Iterable[Line], output: Output) -> None:
+    sys.stdout.writelines(f"{json.dumps(line) if output.as_json else readable(line)}\n" for line in lines)
+    sys.stdout.flush()
+
+
+def readable(line: Line) -> str:
+    """Time (UTC), node, level, event, the other fields; a traceback on lines of its own."""
+    fields = dict(line)
+    at, node, level, event, trace = (str(fields.pop(name, "")) for name in ("timestamp", "node", "level", "event", "exception"))
+    head = f"{at[:23].replace('T', ' '):23} {node} {level:7} {event}"
+    first = "  ".join((head, *(f"{name}={_value(value)}" for name, value in fields.items() if value != "")))
+    return "\n    ".join(map(_harmless, (first, *trace.splitlines())))
+
+
+def _value(value: object) -> str:
+    return value if isinstance(value, str) and " " not in value else json.dumps(value, ensure_ascii=False)
+
+
+def _harmless(text: str) -> str:
+    return text if text.isprintable() else "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)

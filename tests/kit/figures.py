@@ -1,0 +1,36 @@
+"""Metrics as Prometheus reads them, by the parser of its own library."""
+
+from urllib.request import urlopen
+
+from prometheus_client.parser import text_string_to_metric_families
+
+from node.runtime import Runtime
+from node.telemetry.metrics import PREFIX
+from node.telemetry.text import Text
+
+
+class Figures:
+    """One scrape."""
+
+    def __init__(self, text: bytes) -> None:
+        self.text = text.decode()
+        self.samples = [sample for family in text_string_to_metric_families(self.text) for sample in family.samples]
+
+    @classmethod
+    def of(cls, runtime: Runtime) -> "Figures":
+        config = runtime.readings.context.config
+        return cls(bytes(Text(runtime.readings(), config.voters.others(config.me))))
+
+    @classmethod
+    def at(cls, url: str) -> "Figures":
+        with urlopen(f"{url}/metrics", timeout=15) as answer:
+            return cls(answer.read())
+
+    def __call__(self, name: str, **labels: str) -> float:
+        """The sum of the series that have these labels. There must be one."""
+        found = [each.value for each in self.samples if each.name == PREFIX + name and labels.items() <= each.labels.items()]
+        assert found, f"no series {name} {labels}"
+        return sum(found)
+
+    def __contains__(self, name: str) -> bool:
+        return any(each.name == PREFIX + name for each in self.samples)

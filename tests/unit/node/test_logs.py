@@ -1,0 +1,50 @@
+"""The log of a process: its level, its rotation, and a disk that refuses it."""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+PRELUDE = "import logging, sys, structlog; from pathlib import Path; from node import logs; log = structlog.get_logger()\n"
+
+
+def run(script: str, *, to: str = "") -> subprocess.CompletedProcess[str]:
+    """In a process of its own, because the log is the process's."""
+    command = ["sh", "-c", f'exec "$0" -c "$1" {to}', sys.executable, PRELUDE + script]
+    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
+
+
+def events(text: str) -> list[str]:
+    return [json.loads(line)["event"] for line in text.splitlines()]
+
+
+def test_the_level_chooses_the_lines_and_errors_are_always_written() -> None:
+    lines = "log.debug('d'); log.info('i'); log.warning('w'); log.error('e'); logging.getLogger('lib').info('noise')"
+    written = {level: events(run(f"logs.configure({level!r}); {lines}").stderr) for level in ("debug", "info", "warning")}
+    assert written == {"debug": [*"diwe"], "info": [*"iwe"], "warning": [*"we"]}
+
+
+def test_only_an_error_with_a_traceback_is_a_fault() -> None:
+    script = """logs.configure()
+log.error("disk failed", exc_info=False); log.warning("not followed", exc_info=ValueError()); print(logs.TALLY.fault_at)
+log.error("task failed", exc_info=ValueError()); print(logs.TALLY.fault_at > 0); logs.TALLY.fault_at = 0
+logging.getLogger("pika").error("callback failed", exc_info=ValueError()); print(logs.TALLY.fault_at > 0)"""
+    assert run(script).stdout.split() == ["0.0", "True", "True"]
+
+
+def test_a_log_that_cannot_be_written_costs_lines_and_nothing_else() -> None:
+    """W4."""
+    script = "logs.configure(); log.info('a'); logging.error('b'); print(logs.TALLY.dropped)"
+    assert run(script, to="2>/dev/full").stdout == "2\n"
+
+
+def test_a_large_log_is_renamed_while_the_process_runs(tmp_path: Path) -> None:
+    file = tmp_path / "log"
+    script = f"""logs.FILE_BYTES_MAX = 1000; logs.configure(file=Path({str(file)!r}))
+for number in range(100): log.info(str(number))
+print('{{"event": "printed"}}', file=sys.stderr)"""
+    assert run(script).stderr == ""
+    assert sorted(each.name for each in tmp_path.iterdir()) == ["log", "log.1"]
+    older, newer = events((tmp_path / "log.1").read_text()), events(file.read_text())
+    assert 1000 < (tmp_path / "log.1").stat().st_size < 1100
+    assert older + newer == [*map(str, range(int(older[0]), 100)), "printed"]

@@ -1,0 +1,49 @@
+"""The table of metrics agrees with the code that counts."""
+
+import re
+from pathlib import Path
+from typing import get_args
+
+from api.visits import TIMED, Told
+from broker.codec import OUTDATED
+from node.counts import Histogram
+from node.telemetry.metrics import GIT_COMMANDS, METRICS, REFUSALS, TIMED_ROUTES
+from node.telemetry.text import Reading, Text
+from tests.kit.figures import Figures
+
+ROOT = Path(__file__).parents[3]
+
+
+def found(folder: str, pattern: str) -> set[str]:
+    return {word for path in (ROOT / folder).rglob("*.py") for word in re.findall(pattern, path.read_text())}
+
+
+def test_every_value_of_a_label_is_known_from_the_start() -> None:
+    assert set(REFUSALS) == found("broker", r'EnvelopeRefused\(\s*"([^"]+)"') | {OUTDATED}
+    assert set(GIT_COMMANDS) == found("node/storage/git", r'(?:arguments = |git\.spawn\()\["([a-z][a-z-]+)"') | {"pre-receive"}
+    assert set(TIMED_ROUTES) == TIMED
+    assert METRICS["requests_total"].labels["told"] == get_args(Told)
+
+
+def test_a_node_of_three_has_at_most_800_series_and_30_for_each_further_peer() -> None:
+    def series(peers: int) -> int:
+        return len(Figures(bytes(Text((), [f"node-{number}" for number in range(peers)]))).samples)
+
+    assert series(2) + 20 + sum(metric.optional for metric in METRICS.values()) * 2 <= 800
+    assert 0 < series(3) - series(2) <= 30
+
+
+def test_a_duration_counts_in_its_bucket_and_all_above() -> None:
+    histogram = Histogram()
+    for seconds in (0.001, 0.0011, 0.3, 11):
+        histogram.add(seconds)
+    figures = Figures(bytes(Text([Reading("write_seconds", histogram)], ())))
+    assert [figures("write_seconds_bucket", le=le) for le in ("0.001", "0.0025", "0.25", "0.5", "10.0", "+Inf")] == [
+        1,
+        2,
+        2,
+        3,
+        3,
+        4,
+    ]
+    assert (figures("write_seconds_count"), round(figures("write_seconds_sum"), 4)) == (4, 11.3021)

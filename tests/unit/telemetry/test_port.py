@@ -1,0 +1,110 @@
+"""The metrics port, and the scrapes behind it."""
+
+import asyncio
+import threading
+import time
+from collections.abc import AsyncIterator, Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from node.command.local.sockets import free_ports
+from node.telemetry import port, scrapes
+from node.telemetry.port import MetricsPort
+from node.telemetry.scrapes import Scrapes
+from node.telemetry.text import Reading
+from tests.kit.fake_service import make_config
+from tests.kit.figures import Figures
+from tests.kit.front_end import Client
+
+
+async def text() -> bytes:
+    return b"figures\n"
+
+
+@pytest.fixture
+async def number() -> AsyncIterator[int]:
+    (free,) = free_ports(1)
+    async with MetricsPort(text, lambda role: role == "read").open("127.0.0.1", free):
+        yield free
+
+
+async def say(number: int, request: bytes) -> tuple[int, bytes]:
+    client = Client(*await asyncio.open_connection("127.0.0.1", number))
+    client.writer.write(request)
+    return await client.until_closed()
+
+
+@pytest.mark.parametrize(
+    ("line", "status", "end"),
+    [
+        (b"GET /metrics", 200, b"figures\n"),
+        (b"HEAD /metrics", 200, b"\r\n\r\n"),
+        (b"GET /livez", 200, b"alive\n"),
+        (b"GET /readyz", 200, b"\nready\n"),
+        (b"GET /readyz?role=write", 503, b"not ready\n"),
+        (b"GET /readyz?role=writ", 404, b"role=write\n"),
+        (b"GET /repos", 404, b"role=write\n"),
+        (b"POST /metrics", 405, b"use GET\n"),
+        (b"\xff\x00", 405, b"use GET\n"),
+    ],
+)
+async def test_the_port_serves_three_paths(number: int, line: bytes, status: int, end: bytes) -> None:
+    got, answer = await say(number, line + b" HTTP/1.1\r\nHost: a\r\n\r\n")
+    assert (got, answer[-len(end) :]) == (status, end)
+
+
+async def test_endless_headers_end_the_connection(number: int) -> None:
+    assert await say(number, b"GET /metrics HTTP/1.1\r\nX: " + b"a" * 100_000) == (0, b"")
+
+
+async def test_silent_clients_keep_no_scrape_out_and_are_ended(number: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(port, "CONNECTION_S", 2.0)
+    silent = [Client(*await asyncio.open_connection("127.0.0.1", number)) for _ in range(3 * port.CONNECTIONS_MAX)]
+    assert (await say(number, b"GET /metrics HTTP/1.1\r\n\r\n"))[0] == 200
+    assert await asyncio.gather(*(client.until_closed() for client in silent)) == [(0, b"")] * len(silent)
+
+
+async def test_a_port_that_is_taken_is_named(number: int) -> None:
+    with pytest.raises(OSError, match=f"127.0.0.1:{number}.*set another metrics_port"):
+        async with MetricsPort(text, bool).open("127.0.0.1", number):
+            pass
+
+
+async def test_scrapes_of_one_second_share_one_text(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scrapes, "KEEP_S", 60.0)
+    reads = []
+
+    def source() -> Iterator[Reading]:
+        reads.append(1)
+        yield Reading("alarms", 7)
+
+    with closing(Scrapes(make_config(tmp_path), [source])) as made:
+        (only,) = set(await asyncio.gather(*(made.text() for _ in range(20))))
+    assert (Figures(only)("alarms"), len(reads)) == (7, 1)
+
+
+async def test_a_disk_that_hangs_delays_a_scrape_only_a_moment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """W2."""
+    hangs, looks = threading.Event(), []
+    monkeypatch.setattr(scrapes, "hardware", lambda folder: (looks.append(1), hangs.wait(30), [])[2])
+    monkeypatch.setattr(scrapes, "DISK_WAIT_S", 0.05)
+    monkeypatch.setattr(scrapes, "KEEP_S", 0.0)
+    with closing(Scrapes(make_config(tmp_path), [lambda: [Reading("alarms", 7)]])) as made:
+        try:
+            for _ in range(3):
+                now = Figures(await made.text())
+                assert (now("alarms"), "disk_free_bytes" in now) == (7, False)
+        finally:
+            hangs.set()
+    assert len(looks) == 1, "one thread hangs, not one for each scrape"
+
+
+async def test_a_blocked_event_loop_shows_in_its_delay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scrapes, "KEEP_S", 0.0)
+    with closing(Scrapes(make_config(tmp_path), [])) as made:
+        await made.text()
+        time.sleep(scrapes.SLEEP_S + 0.3)  # noqa: ASYNC251
+        await asyncio.sleep(0.01)
+        assert Figures(await made.text())("loop_delay_seconds_sum") >= 0.3

@@ -1,0 +1,157 @@
+"""What a node's gauges say while things go wrong, on simulated time."""
+
+import asyncio
+
+from node.protocol.ids import NodeId
+from node.protocol.messages import Commit, History, Message, Ping, Query
+from node.protocol.names import RepositoryName
+from node.upkeep import usage
+from tests.kit.figures import Figures
+from tests.kit.runtime import NAME, A, B, C, Cluster, simulated
+
+
+def figures(cluster: Cluster, node: NodeId = A) -> Figures:
+    return Figures.of(cluster[node].runtime)
+
+
+@simulated
+async def test_a_node_that_is_well_says_so_also_after_an_idle_hour() -> None:
+    async with Cluster() as cluster:
+        await cluster.create()
+        await cluster.push(A, 1)
+        await asyncio.sleep(3600)
+        for _ in range(12):  # at each moment between two slow heartbeats
+            await asyncio.sleep(0.5)
+            now = figures(cluster)
+            assert (now("ready"), now("peer_up"), now("member", state="member"), now("broker_up")) == (2, 2, 1, 1)
+            assert (now("behind_seconds"), now("doubt_seconds"), now("alarms"), now("disk_failed")) == (0, 0, 0, 0)
+
+
+@simulated
+async def test_scrapes_ask_nobody_and_do_not_wake_an_idle_node() -> None:
+    async with Cluster() as cluster:
+        await asyncio.sleep(60)
+        before = cluster.network.sent[A, Ping.__name__]
+        for _ in range(10):
+            figures(cluster)
+            await asyncio.sleep(15)
+        assert cluster.network.sent[A, Ping.__name__] - before <= 2 * 150 / 5
+
+
+@simulated
+async def test_a_node_that_is_cut_off_says_how_old_it_may_be() -> None:
+    """W2. It knows of nothing that it lacks, and not who may do what."""
+    async with Cluster(access="tokens") as cluster:
+        cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
+        await asyncio.sleep(100)
+        alone, other = figures(cluster), figures(cluster, B)
+        assert 95 < alone("behind_seconds") < 102
+        assert 95 < alone("access_age_seconds") < 106
+        assert (alone("ready", role="read"), alone("ready", role="write"), alone("peer_up")) == (1, 0, 0)
+        assert not cluster[A].runtime.status.takes("read")
+        assert (other("behind_seconds"), other("peer_up", peer=A), other("peer_up", peer=C)) == (0, 0, 1)
+        cluster.network.cut = set()
+        await asyncio.sleep(10)
+        assert figures(cluster)("behind_seconds") == 0
+
+
+@simulated
+async def test_a_node_that_cannot_get_a_change_is_behind_until_it_has_it() -> None:
+    async with Cluster() as cluster:
+        await cluster.create()
+        await cluster[C].crash()
+        await cluster.push(A, 1)
+        cluster.network.rule = lambda sender, to, message: None if isinstance(message, History) else 0.001
+        await cluster[C].start()
+        for waited_s in range(20, 121, 20):  # the follower gives up waiting after 30 s
+            await asyncio.sleep(20)
+            assert waited_s - 2 < figures(cluster, C)("behind_seconds") <= waited_s
+        cluster.network.rule = lambda sender, to, message: 0.001
+        await asyncio.sleep(30)
+        assert figures(cluster, C)("behind_seconds") == 0
+
+
+@simulated
+async def test_a_node_that_keeps_up_with_lasting_load_is_not_behind_and_not_in_doubt() -> None:
+    async with Cluster() as cluster:
+        await cluster.create()
+        for number in range(1, 60):
+            await cluster.push(A, number, number - 1)
+            now = figures(cluster, B)
+            assert (now("behind_seconds"), now("doubt_seconds") < 1) == (0, True)
+            await asyncio.sleep(0.1)
+
+
+@simulated
+async def test_a_doubt_ages_until_it_is_settled() -> None:
+    def deaf(sender: NodeId, to: NodeId, message: Message) -> float | None:
+        return 0.001 if B not in (sender, to) or not isinstance(message, Commit | Query | History) else None
+
+    async with Cluster() as cluster:
+        await cluster.create()
+        await asyncio.sleep(100)
+        cluster.network.rule = deaf
+        await cluster.push(A, 1)
+        cluster.network.cut = {frozenset((B, A)), frozenset((B, C))}
+        await asyncio.sleep(70)
+        assert 69 < figures(cluster, B)("doubt_seconds") < 71
+        cluster.network.rule, cluster.network.cut = lambda sender, to, message: 0.001, set()
+        await asyncio.sleep(20)
+        assert figures(cluster, B)("doubt_seconds") == 0
+
+
+@simulated
+async def test_a_peer_without_its_broker_still_answers_heartbeats() -> None:
+    async with Cluster() as cluster:
+        cluster.network.without_broker(A)
+        await asyncio.sleep(5)
+        assert (figures(cluster)("broker_up"), figures(cluster)("ready", role="write")) == (0, 0)
+        assert figures(cluster, B)("peer_up", peer=A) == 1
+
+
+@simulated
+async def test_an_alarm_is_counted_without_the_name_of_its_repository() -> None:
+    """W3."""
+    async with Cluster() as cluster:
+        await cluster.create()
+        (await cluster[A].replica()).alarm("a test says so", set_aside=False)
+        figures(cluster)
+        await asyncio.sleep(1)
+        now = figures(cluster)
+        assert (now("alarms"), now("repositories")) == (1, 1)
+        assert NAME.owner not in now.text
+
+
+@simulated
+async def test_sizes_are_counted_only_for_a_scrape_and_named_only_by_wish() -> None:
+    async with Cluster(metrics_names=True) as cluster:
+        count = usage.PAGE + 5
+        for number in range(count):
+            await cluster.create(name=RepositoryName("alice", f"r{number}"))
+        asked: list[str] = []
+
+        async def size_bytes(name: str) -> int:
+            asked.append(name)
+            return int(name.removeprefix("alice/r"))
+
+        cluster[A].store.size_bytes = size_bytes
+        await asyncio.sleep(3600)
+        assert not asked
+        assert "repositories" not in figures(cluster), "0 would be wrong"
+        await asyncio.sleep(count / usage.PER_S / 2)
+        assert len(asked) < count
+        await asyncio.sleep(count / usage.PER_S)
+        now = figures(cluster)
+        assert (now("repositories"), now("repositories_bytes")) == (count, sum(range(count)))
+        assert now("repository_bytes") == sum(range(count - 20, count))
+        await asyncio.sleep(20)
+        assert len(asked) == count, "a count that took a second is good for a hundred"
+
+
+@simulated
+async def test_the_scrub_shows_when_it_last_looked() -> None:
+    async with Cluster(scrub_interval_s=1000) as cluster:
+        await cluster.create()
+        before = figures(cluster)("looked_timestamp_seconds")
+        await asyncio.sleep(3000)
+        assert figures(cluster)("looked_timestamp_seconds") > before + 1900
