@@ -5,6 +5,7 @@ break off after a 200. So the code that writes such an answer notes its meaning 
 """
 
 import re
+from collections import Counter, defaultdict
 from dataclasses import dataclass
 from time import monotonic
 from typing import Literal
@@ -13,7 +14,7 @@ import structlog
 from starlette.types import Scope
 
 from api.problems import DETAIL_LENGTH_MAX, Problem, request_id_of
-from node.counts import RequestCounts
+from node.counts import Histogram
 from node.logs import Throttle
 
 Told = Literal["ok", "refused", "failed", "unknown", "left"]
@@ -76,8 +77,10 @@ def visit_of(scope: Scope) -> Visit:
 class Visits:
     """Counts and logs the requests of one node."""
 
-    def __init__(self, counts: RequestCounts | None = None, *, debug: bool = False) -> None:
-        self._counts = counts or RequestCounts()
+    def __init__(self, *, debug: bool = False) -> None:
+        self.told: Counter[tuple[str, str]] = Counter()
+        """By route, and by what the client was told."""
+        self.seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
         self._debug = debug
         self._refusals = Throttle("request, info")
         self._failures = Throttle("request, warning")
@@ -89,9 +92,9 @@ class Visits:
             return  # git begins with such a request
         told = visit.told or ("left" if not status else "ok" if status < 400 else "refused" if status < 500 else "failed")
         seconds = (visit.answered_at or monotonic()) - visit.began_at
-        self._counts.told[route, told] += 1
+        self.told[route, told] += 1
         if route in TIMED and visit.answered_at:
-            self._counts.seconds[route].add(seconds)
+            self.seconds[route].add(seconds)
         if (self._debug or told != "ok" or seconds >= SLOW_S) and route not in UNLOGGED:
             self._log(visit, told, seconds)
 

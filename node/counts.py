@@ -4,8 +4,6 @@ Counting takes one call or none, and no lock: CPython switches threads only at c
 """
 
 from bisect import bisect_left
-from collections import Counter, defaultdict
-from dataclasses import dataclass, field
 from typing import NamedTuple
 
 BOUNDS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
@@ -37,32 +35,3 @@ class Load(NamedTuple):
     waiting: int
     limit: int
     refused: int
-
-
-def histograms() -> defaultdict[str, Histogram]:
-    return defaultdict(Histogram)
-
-
-@dataclass(frozen=True, slots=True)
-class RequestCounts:
-    """What the front end counts. No key is a word that a client chose (W3)."""
-
-    told: Counter[tuple[str, str]] = field(default_factory=Counter)
-    """By route, and by what the client was told."""
-    seconds: defaultdict[str, Histogram] = field(default_factory=histograms)
-    """By route."""
-
-
-@dataclass(frozen=True, slots=True)
-class WriteCounts:
-    """What a node counts of the writes that it coordinates."""
-
-    outcomes: Counter[str] = field(default_factory=Counter)
-    seconds: Histogram = field(default_factory=Histogram)
-    phase_seconds: defaultdict[str, Histogram] = field(default_factory=histograms)
-    asked: Counter[str] = field(default_factory=Counter)
-    """By peer."""
-    votes: Counter[tuple[str, str]] = field(default_factory=Counter)
-    """By peer and vote."""
-    vote_seconds: defaultdict[str, Histogram] = field(default_factory=histograms)
-    """By peer."""

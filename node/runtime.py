@@ -9,7 +9,6 @@ from contextlib import AsyncExitStack
 import structlog
 
 from node.config import Config
-from node.counts import WriteCounts
 from node.faults import Faults
 from node.membership.membership import Membership
 from node.peers.lives import SeenLives
@@ -30,6 +29,7 @@ from node.replica.damage_signs import DamageSigns
 from node.replica.distribute import Distributor
 from node.replica.records import Records
 from node.replica.registry import Registry
+from node.replica.report import Report
 from node.replica.transactions import Transactions
 from node.service.access import Access
 from node.service.clients import ClientService
@@ -81,6 +81,7 @@ class Runtime:
         """The journal is gone, and nothing speaks for it any more: ``serve.py`` starts over with another one."""
         self._disk = disk = Disk(config, journal, store)
         peers = Peers(config, clock, direct, transport, journal, lives, budget or RetryBudget(clock), lasting)
+        report = Report(debug=config.log_level == "debug")
         self._context = context = Context(
             config,
             clock,
@@ -91,11 +92,11 @@ class Runtime:
             peers,
             Majority(config.me, peers, clock),
             Voice(),
-            Transactions(journal, clock),
+            Transactions(journal, clock, report),
             Alarms(),
             Faults(config.fault_points),
             DamageSigns(),
-            WriteCounts(),
+            report,
         )
         self._registry = registry = Registry(context)
         self.membership = Membership(context, registry, self._tasks)

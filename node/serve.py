@@ -34,7 +34,6 @@ from broker.codec import Codec
 from broker.direct import DirectTransport, HttpPeers
 from broker.direct_server import DirectServer
 from node.config import Config, plain
-from node.counts import RequestCounts
 from node.keys import KeyRefused, Keyring, read_private
 from node.logs import configure
 from node.peers.lives import SeenLives
@@ -159,8 +158,7 @@ async def _live(
     if isolation is not None:
         direct = GatedEndpoint(direct, isolation)
     smart_http = SmartHttp(runtime.service, config)
-    requests = RequestCounts()
-    visits = Visits(requests, debug=config.log_level == "debug")
+    visits = Visits(debug=config.log_level == "debug")
     connections = Connections(Limits.of(config), visits)
     app = create_app(
         runtime.service,
@@ -172,7 +170,7 @@ async def _live(
         rejoins=runtime.membership,
         visits=visits,
     )
-    adapters = partial(_readings, config, requests, connections, codec, journal, store)
+    adapters = partial(_readings, config, visits, connections, codec, journal, store)
     cut = asyncio.Event()
 
     async def follow() -> SqliteJournal:
@@ -215,11 +213,11 @@ async def _metrics(config: Config, runtime: Runtime, adapters: Source) -> AsyncI
 
 
 def _readings(
-    config: Config, requests: RequestCounts, connections: Connections, codec: Codec, journal: SqliteJournal, store: DiskObjects
+    config: Config, visits: Visits, connections: Connections, codec: Codec, journal: SqliteJournal, store: DiskObjects
 ) -> Iterator[Reading]:
     """What the adapters have counted."""
-    yield from each("requests_total", requests.told)
-    yield from each("request_seconds", requests.seconds)
+    yield from each("requests_total", visits.told)
+    yield from each("request_seconds", visits.seconds)
     yield from each("connections", connections.by_side(REPLICATE_PATH))
     yield from of_gate("connections", connections.load)
     yield from of_gate("packs", store.load)

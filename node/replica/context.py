@@ -3,7 +3,6 @@
 from dataclasses import dataclass
 
 from node.config import Config
-from node.counts import WriteCounts
 from node.faults import Faults
 from node.peers.majority import Majority
 from node.peers.peers import Peers
@@ -13,6 +12,7 @@ from node.ports.objects import ObjectStore
 from node.ports.surroundings import Clock, Entropy, Signer
 from node.replica.alarms import Alarms
 from node.replica.damage_signs import DamageSigns
+from node.replica.report import Report
 from node.replica.transactions import Transactions
 
 
@@ -33,4 +33,4 @@ class Context:
     alarms: Alarms
     faults: Faults
     damage_signs: DamageSigns
-    counts: WriteCounts
+    report: Report

@@ -73,7 +73,9 @@ class Letters:
         if isinstance(message, Commit):
             context.peers.mail.tell(to, message)
             return
-        if self._repeats(to, message) and not context.peers.may_repeat():
+        if not self._repeats(to, message):
+            context.report.asked[to] += isinstance(message, Prepare)
+        elif not context.peers.may_repeat():
             log.debug("not sent again, the retry budget is spent", peer=to, repository=self._repository)
             return
         context.peers.mail.send(to, self._complete(message) if isinstance(message, Prepare) else message, message.deadline_s)
@@ -153,6 +155,8 @@ class Letters:
     def _post(self, request: int, message: TransportReply) -> None:
         if (waiting := self._requests.pop(request, None)) is not None:
             self._context.peers.mail.reply(waiting.sender, waiting.number, message)
+            if isinstance(waiting.message, Prepare) and not isinstance(message, Promise):
+                self._context.report.voted(waiting.sender, waiting.message, message)
 
     # ------------------------------------------------------------ decisions
 

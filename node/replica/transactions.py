@@ -18,6 +18,7 @@ from node.protocol.change import Change, ChangeKind, Request
 from node.protocol.ids import Ballot, NodeId, RepoId, TxnId
 from node.protocol.messages import HistoryEntry, Refused, Vote
 from node.protocol.outcome import Outcome, OutcomeKind, VoterReport
+from node.replica.report import Report
 from node.replica.times import BallotTimes, Stopwatch, with_times
 
 RUNNING_MAX = 100_000
@@ -38,7 +39,8 @@ class _Running:
 class Transactions:
     """Records of the transactions that this node received."""
 
-    def __init__(self, journal: Journal, clock: Clock) -> None:
+    def __init__(self, journal: Journal, clock: Clock, report: Report) -> None:
+        self._report = report
         self._journal = journal
         self._clock = clock
         self._running: dict[TxnId, _Running] = {}
@@ -83,6 +85,7 @@ class Transactions:
         times = self._ballots.get((reply.repository, reply.ballot.round, reply.ballot.attempt))
         if times is None or (report := times.hear(peer, reply, self._clock.now())) is None:
             return None
+        self._report.heard(peer, reply, report.after_ms or 0.0)
         for record in times.incomplete:
             self._keep(replace(record, votes=with_times(record.votes, times.heard)))
         return report
@@ -106,6 +109,7 @@ class Transactions:
         if running is None:
             return None
         running.watch.enter("", self._clock.now())
+        self._report.ended(running.record.repository, outcome, running.watch.phases_ms)
         times = running.times
         record = self._end(running.record, dict(running.watch.phases_ms), times.heard if times else {}, outcome)
         if times and len(times.heard) < outcome.voters and _awaits_a_vote(record):
@@ -173,7 +177,7 @@ class Transactions:
         try:
             self._journal.keep_transaction(record)
         except StorageError as error:
-            log.warning("outcome of a transaction not recorded", txn=record.txn, error=str(error))
+            log.warning("outcome of a transaction not recorded", transaction=record.txn, error=str(error))
 
     def _told(
         self, record: TransactionRecord, change: Change, kind: OutcomeKind, by: str, entry: HistoryEntry | None

@@ -8,6 +8,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
+from node.replica.times import PHASES
+
 PREFIX = "gitquorum_"
 
 PEERS = ("each other member",)
@@ -76,7 +78,7 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
         histogram(
             "phase_seconds",
             "Time of each phase of a write, as tx show names them.",
-            phase=("judge", "stage", "queue", "prepare", "decide", "abort"),
+            phase=PHASES,
         ),
         gauge("ready", "1 if this node serves reads; 1 if it has a write quorum in reach.", role=("read", "write")),
     ),
@@ -86,7 +88,7 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
         counter("asked_total", "Prepares sent to the peer, without repetitions.", peer=PEERS),
         counter(
             "votes_total",
-            "Votes of the peer, also those that came after the decision.",
+            "Votes of the peer, also those after the decision. late: one of the two nodes was behind.",
             peer=PEERS,
             vote=("yes", "no", "late", "committed"),
         ),

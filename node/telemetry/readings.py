@@ -47,7 +47,7 @@ class Readings:
             yield from part()
 
     def _writes(self) -> Iterator[Reading]:
-        counts = self.context.counts
+        counts = self.context.report
         yield from each("writes_total", counts.outcomes)
         yield Reading("write_seconds", counts.seconds)
         yield from each("phase_seconds", counts.phase_seconds)
@@ -73,7 +73,7 @@ class Readings:
         return behind_s if behind_s >= config.suspect_after_s else 0
 
     def _peers(self) -> Iterator[Reading]:
-        counts, peers = self.context.counts, self.context.peers
+        counts, peers = self.context.report, self.context.peers
         yield from each("peer_up", dict.fromkeys(peers.heartbeats.heard, 1))
         yield from each("asked_total", counts.asked)
         yield from each("votes_total", counts.votes)

@@ -36,5 +36,5 @@ def test_every_rule_that_is_cited_exists() -> None:
 
 
 def test_every_rule_is_cited_by_the_product_and_by_a_test() -> None:
-    assert defined() - cited("node").keys() == set()
+    assert defined() - (cited("node") | cited("api")).keys() == set()
     assert defined() - cited("tests").keys() == set()

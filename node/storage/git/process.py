@@ -21,6 +21,7 @@ import signal
 import subprocess
 import tempfile
 import time
+from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -28,7 +29,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO, ParamSpec
 
-from node.counts import Histogram, histograms
+from node.counts import Histogram
 from node.ports.errors import ShortOfMemory, StorageError
 from node.storage.git.memory import MemoryWatch, machine_bytes
 from node.storage.threads import Threads, outlast
@@ -83,7 +84,7 @@ class Git:
         if found is None:
             raise StorageError("git is not installed; install it, for example with: apt-get install git")
         self.version = _checked_version(found)
-        self.seconds = histograms()
+        self.seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
         """How long its processes ran, by command."""
         self.home = home
         """The empty HOME of every git process, and a git directory without refs for processes that need only objects."""

@@ -18,7 +18,6 @@ from api.server.limits import Limits
 from api.server.server import listen, serve
 from api.visits import Visits
 from node import logs
-from node.counts import RequestCounts
 from node.ports.errors import Busy, DiskRefused, FetchBroke, PackRefused, ReadUnavailable, TooSlow, VersionNotReached
 from node.ports.objects import EMPTY_PACK
 from node.protocol.ids import ZERO_OID, Position, TxnId, digest_of
@@ -38,12 +37,11 @@ FETCH = pkt(b"want " + b"1" * 40 + b" side-band-64k\n") + FLUSH_PKT + pkt(b"done
 class Front:
     node: GitNode
     app: Any
-    counts: RequestCounts
     visits: Visits
 
     @property
     def told(self) -> list[tuple[str, str]]:
-        return sorted(self.counts.told.elements())
+        return sorted(self.visits.told.elements())
 
     async def push(self, body: bytes = PUSH, **options: Any) -> Answer:
         return await ask(
@@ -63,9 +61,8 @@ class Front:
 
 
 def in_front_of(node: GitNode) -> Front:
-    counts = RequestCounts()
-    made = Visits(counts)
-    return Front(node, create_app(node, node.config, smart_http=SmartHttp(node, node.config), visits=made), counts, made)
+    made = Visits()
+    return Front(node, create_app(node, node.config, smart_http=SmartHttp(node, node.config), visits=made), made)
 
 
 @pytest.fixture
@@ -177,7 +174,7 @@ async def test_the_time_of_a_push_begins_at_the_end_of_its_pack(front: Front, mo
 
     front.node.push = push  # type: ignore[method-assign]
     await front.push()
-    assert front.counts.seconds["push"].sum_s == 0.25
+    assert front.visits.seconds["push"].sum_s == 0.25
 
 
 async def test_a_slow_answer_is_a_warning(front: Front, monkeypatch: pytest.MonkeyPatch) -> None:

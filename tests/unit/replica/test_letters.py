@@ -10,6 +10,7 @@ from node.protocol.effects import Decide
 from node.protocol.ids import NodeId
 from node.protocol.messages import InlinePack, TransportReply, TransportRequest, Vote
 from node.replica.letters import Letters
+from node.replica.report import Report
 from tests.kit.desk import abort, claim, prepare, refused, vote
 from tests.kit.machine_values import VOTERS, A, B, C, ballot, change
 from tests.scenarios.values import REPOSITORY, genuine, pack, sign
@@ -36,6 +37,7 @@ class Node:
             store=SimpleNamespace(inline=lambda packs: (SMALL,) if packs else ()),
             journal=SimpleNamespace(identity=SimpleNamespace(incarnation=1)),
             clock=SimpleNamespace(now=lambda: 10.007),
+            report=Report(),
         )
         self.letters = Letters(context, REPOSITORY, packs=None, tasks=None)  # type: ignore[arg-type]
 

@@ -2,8 +2,10 @@
 
 import asyncio
 
+from structlog.testing import capture_logs
+
 from node.protocol.ids import NodeId
-from node.protocol.messages import Commit, History, Message, Ping, Query
+from node.protocol.messages import Commit, History, Message, Ping, Prepare, Query, Vote
 from node.protocol.names import RepositoryName
 from node.upkeep import usage
 from tests.kit.figures import Figures
@@ -155,3 +157,44 @@ async def test_the_scrub_shows_when_it_last_looked() -> None:
         before = figures(cluster)("looked_timestamp_seconds")
         await asyncio.sleep(3000)
         assert figures(cluster)("looked_timestamp_seconds") > before + 1900
+
+
+@simulated
+async def test_writes_and_votes_are_counted_also_votes_after_the_answer() -> None:
+    async with Cluster() as cluster:
+        await cluster.create()
+        cluster.network.rule = lambda sender, to, message: 0.3 if sender == C and isinstance(message, Vote) else 0.001
+        await cluster.push(A, 1)
+        await cluster.push(A, 2, 7)
+        await asyncio.sleep(5)
+        now = figures(cluster)
+        assert [now("writes_total", outcome=kind) for kind in ("committed", "rejected", "aborted", "unknown")] == [2, 1, 0, 0]
+        assert (now("asked_total", peer=C), now("votes_total", peer=C, vote="yes"), now("votes_total")) == (2, 2, 4)
+        assert (now("write_seconds_count"), now("phase_seconds_count", phase="prepare")) == (3, 2)
+        assert now("peer_delay_seconds_sum", peer=B) < 0.05 < 0.3 < now("peer_delay_seconds_sum", peer=C)
+        assert figures(cluster, B)("writes_total") == 0
+
+
+@simulated
+async def test_a_prepare_that_is_repeated_is_counted_once_and_silence_is_no_vote() -> None:
+    async with Cluster() as cluster:
+        await cluster.create()
+        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare) else 0.001
+        outcome = await cluster.push(A, 1)
+        now = figures(cluster)
+        assert cluster.network.sent[A, Prepare.__name__] > now("asked_total") == 4
+        assert (now("votes_total"), now("writes_total", outcome=outcome.kind.value)) == (2, 1)
+        assert now("write_seconds_sum") >= 1
+
+
+@simulated
+async def test_a_no_is_counted_by_the_coordinator_and_logged_by_the_voter() -> None:
+    async with Cluster() as cluster:
+        await cluster.create()
+        cluster[C].store.free_bytes = lambda: 0
+        with capture_logs() as lines:
+            outcome = await cluster.push(A, 1)
+            await asyncio.sleep(1)
+        assert figures(cluster)("votes_total", peer=C, vote="no") == 1
+        voted = [(line["transaction"], line["vote"], line["reason"]) for line in lines if line["event"] == "voted"]
+        assert voted == [(outcome.txn, "no", "disk full")]

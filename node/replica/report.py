@@ -1,0 +1,67 @@
+"""What metrics and the log learn of transactions and votes. The id of a transaction is the same in the logs of all nodes."""
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping
+
+import structlog
+
+from node.counts import Histogram
+from node.logs import Throttle
+from node.protocol.messages import Prepare, Refused, Vote, VoteKind
+from node.protocol.outcome import Outcome
+
+_BEFORE_SUBMISSION = ("judge", "stage")
+
+_VOTES = {
+    VoteKind.YES: "yes",
+    VoteKind.NO: "no",
+    VoteKind.LAGGING: "late",
+    VoteKind.BEHIND_COORDINATOR: "late",
+    VoteKind.ALREADY_COMMITTED: "committed",
+}
+
+log = structlog.get_logger()
+
+
+class Report:
+    """One node's counts. With ``debug`` it also logs what went well."""
+
+    def __init__(self, *, debug: bool = False) -> None:
+        self.outcomes: Counter[str] = Counter()
+        self.seconds = Histogram()
+        self.phase_seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
+        self.asked: Counter[str] = Counter()
+        """Prepares, by peer."""
+        self.votes: Counter[tuple[str, str]] = Counter()
+        self.vote_seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
+        self._debug = debug
+        self._throttle = Throttle("voted")
+
+    def ended(self, repository: str, outcome: Outcome, phases_ms: Mapping[str, float]) -> None:
+        """A client gets this outcome. If that is bad news, the line ``request`` says so."""
+        self.outcomes[outcome.kind.value] += 1
+        submitted_ms = 0.0
+        for phase, ms in phases_ms.items():
+            self.phase_seconds[phase].add(ms / 1000)
+            if phase not in _BEFORE_SUBMISSION:
+                submitted_ms += ms
+        self.seconds.add(submitted_ms / 1000)
+        if self._debug:
+            about = {"transaction": outcome.txn, "repository": repository, "reason": outcome.reason}
+            log.debug("transaction ended", outcome=outcome.kind.value, ms=round(submitted_ms), **about)
+
+    def heard(self, peer: str, reply: Vote | Refused, after_ms: float) -> None:
+        """A peer's first reply to a prepare."""
+        self.votes[peer, _VOTES[reply.kind] if isinstance(reply, Vote) else "no"] += 1
+        self.vote_seconds[peer].add(after_ms / 1000)
+
+    def voted(self, peer: str, prepare: Prepare, vote: Vote | Refused) -> None:
+        """This node answers a peer's prepare."""
+        word = _VOTES[vote.kind] if isinstance(vote, Vote) else "no"
+        if self._debug or word != "yes":
+            for request in prepare.change.requests:
+                about = {"transaction": request.txn, "repository": prepare.repository, "peer": peer, "reason": vote.reason}
+                if word == "yes":
+                    log.debug("voted", vote=word, **about)
+                elif self._throttle.admits():
+                    log.info("voted", vote=word, **about)
