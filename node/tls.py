@@ -39,7 +39,7 @@ class ServerCertificate:
         """Raises ``CertificateRefused``."""
         self._certificate, self._key = certificate, key
         self._seen = self._state()
-        self._context, self.ends_at = self._load()
+        self._context, self._ends_at = self._load()
         self._refusal = ""
         self._looked_at = time.monotonic()
 
@@ -55,6 +55,12 @@ class ServerCertificate:
         """For the next connection."""
         self._look()
         return self._context
+
+    @property
+    def ends_at(self) -> datetime:
+        """Of the certificate that the next connection gets."""
+        self._look()
+        return self._ends_at
 
     @property
     def problem(self) -> str:
@@ -83,13 +89,13 @@ class ServerCertificate:
             return
         self._seen = seen
         try:
-            self._context, self.ends_at = self._load()
+            self._context, self._ends_at = self._load()
         except CertificateRefused as refused:
             self._refusal = str(refused)
             log.warning("new certificate refused", reason=str(refused))
         else:
             self._refusal = ""
-            log.info("new certificate in use", ends=self.ends_at.isoformat())
+            log.info("new certificate in use", ends=self._ends_at.isoformat())
 
     def _state(self) -> tuple[tuple[int, int, int] | None, ...]:
         return _state(self._certificate), _state(self._key)

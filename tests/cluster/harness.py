@@ -28,6 +28,7 @@ from node.command.local import docker
 from node.command.local.home import METRICS_ABOVE
 from tests.cluster.given_broker import GivenVhost
 from tests.cluster.sources import Source
+from tests.kit.log_fields import flaws
 
 DEADLINE_S = 2.0
 """``Config.prepare_timeout_s``, which the tests do not change."""
@@ -220,7 +221,7 @@ class Cluster:
         return docker.Container(self.home / "broker")
 
     def close(self) -> None:
-        """Ends everything; no process may be left."""
+        """Ends everything. No process may be left, and no log may have a secret, or a field of another type than usual."""
         try:
             self._end_processes()
         finally:
@@ -230,6 +231,8 @@ class Cluster:
                 left = self._container.exists()
                 self._container.remove()
                 assert not left, f"gitquorum down left the container {self._container.name}"
+        wrong = [flaw for node in NODES for flaw in flaws(self._log(node))]
+        assert not wrong, wrong[:5]
 
     def _end_processes(self) -> None:
         for pid in self.processes():

@@ -61,7 +61,7 @@ def _open_or_lose(data_dir: Path, node: NodeId, cluster: str) -> tuple[sqlite3.C
         return connection, identity
     try:
         if damaged := damaged_records(connection):
-            log.error("acceptor record lost", repositories=damaged)
+            log.error("acceptor record lost", found=damaged)
             lose(connection, f"acceptor records are not what was written: {', '.join(damaged[:3])}")
     except sqlite3.Error as error:
         abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)

@@ -1,13 +1,16 @@
 """What a node's gauges say while things go wrong, on simulated time."""
 
 import asyncio
+from pathlib import Path
 
+from cryptography import x509
 from structlog.testing import capture_logs
 
-from node.protocol.ids import NodeId
+from node.protocol.ids import NodeId, RefName
 from node.protocol.messages import Commit, History, Message, Ping, Prepare, Query, Vote
 from node.protocol.names import RepositoryName
 from node.upkeep import usage
+from tests.kit.certificates import certify
 from tests.kit.figures import Figures
 from tests.kit.runtime import NAME, A, B, C, Cluster, simulated
 
@@ -198,3 +201,35 @@ async def test_a_no_is_counted_by_the_coordinator_and_logged_by_the_voter() -> N
         assert figures(cluster)("votes_total", peer=C, vote="no") == 1
         voted = [(line["transaction"], line["vote"], line["reason"]) for line in lines if line["event"] == "voted"]
         assert voted == [(outcome.txn, "no", "disk full")]
+
+
+@simulated
+async def test_a_full_gate_shows_who_runs_who_waits_and_who_was_refused() -> None:
+    async with Cluster(writes_max=1, writes_waiting_max=4) as cluster:
+        await cluster.create()
+        cluster.network.rule = lambda sender, to, message: 0.2
+        pushes = asyncio.gather(
+            *(cluster.push(A, n, ref=RefName(f"refs/heads/{n}")) for n in range(1, 7)), return_exceptions=True
+        )
+        await asyncio.sleep(0.1)
+        now = figures(cluster)
+        assert [now(f"gate_{what}", gate="writes") for what in ("running", "waiting", "limit", "refused_total")] == [1, 2, 1, 3]
+        await pushes
+        assert figures(cluster)("gate_running") == 0
+
+
+@simulated
+async def test_a_disk_that_has_failed_is_shown() -> None:
+    async with Cluster() as cluster:
+        cluster[A].journal.fail("an I/O error")
+        assert (figures(cluster)("disk_failed"), figures(cluster)("ready")) == (1, 0)
+        await cluster[A].crash()
+
+
+@simulated
+async def test_the_end_of_the_certificate_is_shown_if_there_is_one(tmp_path: Path) -> None:
+    certificate, key = certify(tmp_path)
+    async with Cluster((A,), tls_certificate=certificate, tls_key=key) as cluster, Cluster((A,)) as plain:
+        ends_at = x509.load_pem_x509_certificate(certificate.read_bytes()).not_valid_after_utc
+        assert figures(cluster)("certificate_end_timestamp_seconds") == ends_at.timestamp()
+        assert "certificate_end_timestamp_seconds" not in figures(plain)

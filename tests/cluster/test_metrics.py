@@ -1,0 +1,79 @@
+"""Metrics and logs of real nodes, while stock git works on them."""
+
+import json
+import random
+import socket
+from collections.abc import Callable
+from contextlib import closing
+from http.client import HTTPConnection
+from urllib.parse import quote
+
+import pytest
+
+from tests.cluster.harness import NODES, Cluster, Work, wait
+from tests.kit.figures import Figures
+
+pytestmark = pytest.mark.cluster
+
+
+def scraped(cluster: Cluster, node: int, until: Callable[[Figures], bool]) -> Figures:
+    """One text serves the scrapes of a second."""
+    return wait(lambda: now if until(now := Figures.at(cluster.metrics_url(node))) else None, 20, "the metrics show it", 0.3)
+
+
+@pytest.mark.slow
+def test_no_request_makes_a_series_or_shows_in_one(direct: Cluster) -> None:
+    """W3."""
+    chance, before = random.Random(1), scraped(direct, 1, lambda now: "repositories" in now)
+    paths = (
+        "/{}",
+        "/repos/{}/{}",
+        "/{}/{}.git/info/refs?service={}",
+        "/{}/{}.git/git-receive-pack",
+        "/replicate/{}",
+        "/problems/{}",
+    )
+    with closing(HTTPConnection(direct.url(1).removeprefix("http://"), timeout=30)) as connection:
+        for _ in range(10_000):
+            word = quote(f"chosen{chance.getrandbits(40):x}{chance.choice(('', '', 'ü', ' '))}")
+            method = chance.choice(("GET", "GET", "POST", "PUT", "OPTIONS", "PROPFIND"))
+            headers = {f"X-{word}": word, "User-Agent": word, "X-Request-Id": word, "X-Gitquorum-Consistency": "local"}
+            connection.request(method, chance.choice(paths).format(word, word, word), headers=headers)
+            connection.getresponse().read()
+    after = scraped(
+        direct, 1, lambda now: now("requests_total", told="refused") >= before("requests_total", told="refused") + 10_000
+    )
+    assert [(each.name, each.labels) for each in after.samples] == [(each.name, each.labels) for each in before.samples]
+    assert len(after.samples) <= 800
+    assert "chosen" not in after.text
+    assert after("dropped_total", what="log lines") > before("dropped_total", what="log lines"), "W4"
+
+
+@pytest.mark.slow
+def test_metrics_answer_while_the_clients_port_is_full_and_the_peers_are_gone(direct: Cluster) -> None:
+    """W2."""
+    direct.start_with({"GITQUORUM_CONNECTIONS_MAX": "8"}, 1)
+    direct.kill(2, 3)
+    crowd = [socket.create_connection(("127.0.0.1", direct.base_port)) for _ in range(20)]
+    try:
+        now = scraped(direct, 1, lambda now: now("behind_seconds") > 0)
+    finally:
+        for each in crowd:
+            each.close()
+    assert now("gate_refused_total", gate="connections") == now("requests_total", route="unread", told="failed") >= 12
+    assert (now("peer_up"), now("ready", role="read"), now("ready", role="write")) == (0, 1, 0)
+
+
+@pytest.mark.slow
+def test_one_id_finds_the_lines_of_three_nodes(direct: Cluster, work: Work) -> None:
+    direct.start_with({"GITQUORUM_LOG_LEVEL": "debug"}, *NODES)
+    name = direct.create()
+    work.commit()
+    txn = work.git("push", direct.url(2, name), "main").transaction
+
+    def lines() -> set[tuple[str, str]]:
+        found = map(json.loads, direct.cli("logs", "--tx", txn, "--json").out.splitlines())
+        return {(line["node"], line["event"]) for line in found}
+
+    wanted = {("node-1", "voted"), ("node-3", "voted"), ("node-2", "transaction ended"), ("node-2", "request")}
+    wait(lambda: lines() == wanted, 20, f"the logs have {wanted}")
