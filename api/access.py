@@ -70,6 +70,10 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/access/log"): ANYBODY,  # changes of these
     ("PATCH", "/access"): ANYBODY,  # the body names the records
     ("POST", "/tokens"): ANYBODY,  # the body names the holder
+    ("GET", "/hooks"): ANYBODY,  # their own
+    ("POST", "/hooks"): ANYBODY,  # the body names the repositories
+    ("DELETE", "/hooks/{hook}"): ANYBODY,  # its record names the maker
+    ("POST", "/hooks/{hook}/test"): ANYBODY,
     ("GET", "/scrub"): ADMIN,
     ("POST", "/scrub"): ADMIN,
     ("POST", "/scrub/{owner}/{repo}"): ADMIN,

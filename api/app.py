@@ -24,6 +24,7 @@ from api.rest import openapi
 from api.rest.access import AccessRoutes
 from api.rest.drills import DrillRoutes
 from api.rest.health import HealthRoutes
+from api.rest.hooks import HookRoutes
 from api.rest.rejoin import RejoinRoutes
 from api.rest.repair import RepairRoutes
 from api.rest.repositories import RepositoryRoutes
@@ -73,6 +74,7 @@ def create_app(
         RepositoryRoutes(service, config).router,
         TransactionRoutes(service).router,
         AccessRoutes(service, config).router,
+        HookRoutes(service, config).router,
     ]
     if care is not None:
         routers.append(RepairRoutes(care).router)

@@ -53,11 +53,13 @@ KINDS = _catalogue(
     ProblemType(
         "transaction-absent", 404, "Transaction not known", "Check the id; old transactions are forgotten, history is not."
     ),
+    ProblemType("hook-absent", 404, "Hook does not exist", "Check the name: GET /hooks lists yours."),
     ProblemType("method-not-allowed", 405, "Method not allowed", "Use one of the methods in the Allow header."),
     ProblemType("not-acceptable", 406, "Not acceptable", "Accept application/json; it is the only form there is."),
     ProblemType("request-timeout", 408, "Request took too long", "Send the whole request without pausing."),
     ProblemType("repository-exists", 409, "Repository exists", "Use the one that exists, or choose another name."),
     ProblemType("token-exists", 409, "Token exists", "Choose another name, or replace it: rotate = true."),
+    ProblemType("hook-exists", 409, "Hook exists", "Choose another name, or remove that hook."),
     ProblemType("body-too-large", 413, "Request body too large", "Send a smaller body."),
     ProblemType("target-too-long", 414, "Request target too long", "Send a shorter path and query."),
     ProblemType("unsupported-media-type", 415, "Unsupported media type", "Send application/json, not compressed."),

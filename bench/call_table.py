@@ -20,7 +20,7 @@ ROWS = {
     "envelopes, keys, broker": "broker node.keys pika nacl base64 json secrets logging",
     "journal": "node.storage.journal",
     "the push through the node": """
-        node node.ports node.service node.replica node.peers node.membership node.upkeep""",
+        node node.ports node.service node.replica node.peers node.membership node.upkeep node.hooks""",
     "metrics and logs": "node.counts node.logs node.replica.report node.telemetry api.visits structlog",
     "objects and refs in the folder": "node.storage node.storage.git pathlib posixpath genericpath os shutil tempfile",
     "loop, threads, timeouts, contexts": "asyncio threading concurrent selectors socket contextlib weakref _weakrefset",

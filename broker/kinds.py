@@ -72,6 +72,7 @@ DIRECT_REPLIES = (
     Kind(m.TransactionReport, "transaction-report", 8 * _MIB),
     Kind(m.Enrolment, "enrolment", 16 * _KIB),
     Kind(m.AcceptorPage, "acceptor-page", PAGE_BYTES_MAX),
+    Kind(m.HookMarkPage, "hook-mark-page", 4 * _MIB),
 )
 DIRECT_REQUESTS = (
     Kind(m.Stage, "stage", 1 * _MIB, ("staged",)),
@@ -84,6 +85,7 @@ DIRECT_REQUESTS = (
     Kind(m.Download, "download", 64 * _KIB),
     Kind(m.Enrol, "enrol", 16 * _KIB, ("enrolment",)),
     Kind(m.AcceptorRecords, "acceptor-records", 16 * _KIB, ("acceptor-page",)),
+    Kind(m.HookMarks, "hook-marks", 16 * _KIB, ("hook-mark-page",)),
 )
 
 KINDS = (*TRANSPORT_REQUESTS, *TRANSPORT_REPLIES, *DIRECT_REQUESTS, *DIRECT_REPLIES)

@@ -14,7 +14,7 @@ from typing import Annotated, Any, Literal
 import typer
 
 from node.command import client
-from node.command.line import access, broker, group, repo, token, tx, user
+from node.command.line import access, broker, group, hook, repo, token, tx, user
 from node.command.line.options import Json, NodeName, RepoName, Settings, confirm, home_of
 from node.command.local.home import FOLDER, Home
 from node.command.output import CommandError, Exit, Output
@@ -29,7 +29,7 @@ app = typer.Typer(
     pretty_exceptions_enable=False,
     rich_markup_mode="rich",
 )
-for each in (repo, user, group, token, access, tx, broker):
+for each in (repo, user, group, token, access, hook, tx, broker):
     app.add_typer(each.app, name=each.__name__.rpartition(".")[2])
 
 Image = Annotated[str | None, typer.Option(envvar="GITQUORUM_RABBITMQ_IMAGE", hidden=True)]

@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 from pydantic import BaseModel, ConfigDict, Field, field_validator, model_validator
 from pydantic_settings import BaseSettings, PydanticBaseSettingsSource, SettingsConfigDict, TomlConfigSettingsSource
 
+from node.access.hooks import split_url
 from node.faults import FaultPoint
 from node.protocol.ids import NodeId
 from node.protocol.names import check_node_id, check_token_name
@@ -22,7 +23,7 @@ from node.protocol.timing import Timing
 
 Positive = Annotated[float, Field(gt=0, le=86_400)]
 
-PATHS = ("data_dir", "private_key", "pre_receive", "tls_certificate", "tls_key")
+PATHS = ("data_dir", "private_key", "pre_receive", "tls_certificate", "tls_key", "hook_key")
 """Settings that are relative to the folder of the file."""
 
 
@@ -201,6 +202,17 @@ class Config(BaseSettings):
         description="A program that may refuse pushes, called as git calls its hook pre-receive. The same on all nodes.",
     )
 
+    hook_targets: tuple[str, ...] = Field(
+        default=(),
+        description="Where webhooks may send: origins such as https://ci.example.org or http://10.0.0.5:8080. Every account "
+        "can then post events to any path there. The same on all nodes.",
+    )
+    hook_key: Path = Field(
+        default=Path("hook.key"),
+        description="File with the key from which the secrets of webhooks follow; init makes it. It is read if hook_targets "
+        "is set. The same on all nodes.",
+    )
+
     consistency: Literal["linearizable", "local"] = Field(
         default="linearizable", description="Consistency of reads that do not ask for one: linearizable or local."
     )
@@ -329,6 +341,14 @@ class Config(BaseSettings):
     @classmethod
     def _public(cls, value: str | None) -> str | None:
         return value and _http_url(value)
+
+    @field_validator("hook_targets")
+    @classmethod
+    def _origins(cls, value: tuple[str, ...]) -> tuple[str, ...]:
+        parts = [split_url(url) for url in value]
+        if any(path != "/" for _, path in parts):
+            raise ValueError("a target has no path: write https://host or https://host:port")
+        return tuple(sorted({target for target, _ in parts}))
 
     @field_validator("quorum", mode="before")
     @classmethod

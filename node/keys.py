@@ -24,6 +24,8 @@ from nacl.signing import VerifyKey
 
 from node.protocol.ids import NodeId
 
+HOOK_KEY_BYTES_MIN = 32
+
 
 class KeyRefused(ValueError):
     """A key file or a public key that cannot be used; the text says which and why."""
@@ -84,15 +86,9 @@ def read_private(path: Path) -> Ed25519PrivateKey:
     Raises:
         KeyRefused: missing, not an Ed25519 key, or readable by others.
     """
-    try:
-        mode, content = path.stat().st_mode, path.read_bytes()
-    except FileNotFoundError as error:
-        advice = "put this node's private key back, or make a new one (docs/operations.md, Rotate a node's key)"
-        raise KeyRefused(f"{path} is missing: {advice}") from error
-    except OSError as error:
-        raise KeyRefused(f"{path} cannot be read: {error.strerror}") from error
-    if mode & 0o077:
-        raise KeyRefused(f"{path} can be read by others; run: chmod 600 {path}")
+    content = _read_secret(
+        path, "put this node's private key back, or make a new one (docs/operations.md, Rotate a node's key)"
+    )
     try:
         key = load_pem_private_key(content, password=None)
     except ValueError as error:
@@ -100,6 +96,27 @@ def read_private(path: Path) -> Ed25519PrivateKey:
     if not isinstance(key, Ed25519PrivateKey):
         raise KeyRefused(f"{path} is not an Ed25519 key")
     return key
+
+
+def read_hook_key(path: Path) -> bytes:
+    """The key from which the secrets of webhooks follow. Raises ``KeyRefused``."""
+    advice = f"copy it from another node; if none has one, make it: (umask 077; openssl rand -hex 32 > {path})"
+    key = _read_secret(path, advice).strip()
+    if len(key) < HOOK_KEY_BYTES_MIN:
+        raise KeyRefused(f"{path} is too short for a key: {advice}")
+    return key
+
+
+def _read_secret(path: Path, advice: str) -> bytes:
+    try:
+        mode, content = path.stat().st_mode, path.read_bytes()
+    except FileNotFoundError as error:
+        raise KeyRefused(f"{path} is missing: {advice}") from error
+    except OSError as error:
+        raise KeyRefused(f"{path} cannot be read: {error.strerror}") from error
+    if mode & 0o077:
+        raise KeyRefused(f"{path} can be read by others; run: chmod 600 {path}")
+    return content
 
 
 def public_text(key: Ed25519PrivateKey) -> str:

@@ -10,12 +10,14 @@ import structlog
 
 from node.config import Config
 from node.faults import Faults
+from node.hooks.sender import Sender
 from node.membership.membership import Membership
 from node.peers.lives import SeenLives
 from node.peers.majority import Majority
 from node.peers.peers import Peers
 from node.peers.retry_budget import RetryBudget
 from node.peers.voice import Voice
+from node.ports.hooks import HookEdges
 from node.ports.journal import Journal
 from node.ports.objects import ObjectStore
 from node.ports.surroundings import Clock, Entropy, Signer
@@ -70,6 +72,7 @@ class Runtime:
         transport: Transport,
         direct: Direct,
         lives: SeenLives,
+        hooks: HookEdges,
         budget: RetryBudget | None = None,
         certificate: ServerCertificate | None = None,
     ) -> None:
@@ -107,12 +110,14 @@ class Runtime:
         self.anti_entropy = AntiEntropy(context, registry, self.membership, self._tasks)
         self._follower = Follower(peers, registry, clock, self._tasks)
         self._access = access = Access(context, registry, self.healing)
-        self.status = status = NodeStatus(context, self.membership, disk, self.care, access, lasting, certificate)
+        self.hooks = sender = Sender(context, registry, access, access.changed, hooks)
+        hook_key = sender.delivery.key_fingerprint
+        self.status = status = NodeStatus(context, self.membership, disk, self.care, access, lasting, certificate, hook_key)
         records, distributor = Records(context), Distributor(context)
         self.serving = PeerService(
-            context, disk, registry, records, distributor, self.membership, self.anti_entropy, self._tasks
+            context, disk, registry, records, distributor, self.membership, self.anti_entropy, sender, self._tasks
         )
-        self.service = ClientService(context, registry, records, distributor, disk, self.healing, access, status)
+        self.service = ClientService(context, registry, records, distributor, disk, self.healing, access, status, sender)
         usage = Usage(context, self._tasks)
         self.readings = Readings(
             context,
@@ -126,6 +131,7 @@ class Runtime:
             self.care,
             usage,
             certificate,
+            sender,
         )
         peers.on_pong = self._on_pong
         peers.on_change = lambda: registry.suspect(peers.suspected)
@@ -146,6 +152,7 @@ class Runtime:
         spawn(lasting("the look at signs of damage", self.healing.run))
         spawn(lasting("the scrub", self.care.run))
         spawn(lasting("the repairs", self.care.run_repairs))
+        spawn(lasting("the webhooks", self.hooks.run))
         await self.membership.start()
         self.status.started = True
         identity = self._context.journal.identity
@@ -165,6 +172,7 @@ class Runtime:
             stack.push_async_callback(self.service.close)
             stack.push_async_callback(self._access.close)
             stack.push_async_callback(context.majority.close)
+            stack.push_async_callback(self.hooks.close)
             stack.push_async_callback(self._tasks.end)
             await context.peers.mail.stop()
 
@@ -204,5 +212,6 @@ class Runtime:
 
     def _on_pong(self, peer: NodeId, pong: Pong) -> None:
         self.membership.met(peer, pong)
+        self.hooks.exchange.versions[peer] = pong.version
         self._follower.on_pong(peer, pong)
         self.anti_entropy.on_pong(peer, pong)

@@ -34,17 +34,20 @@ from broker.codec import Codec
 from broker.direct import DirectTransport, HttpPeers
 from broker.direct_server import DirectServer
 from node.config import Config, plain
-from node.keys import KeyRefused, Keyring, read_private
+from node.hooks.receivers import HttpReceivers
+from node.keys import KeyRefused, Keyring, read_hook_key, read_private
 from node.logs import configure
 from node.peers.lives import SeenLives
 from node.peers.partition import GatedEndpoint, GatedPeers, GatedTransport, Isolation
 from node.peers.retry_budget import RetryBudget
 from node.ports.errors import NodeError
+from node.ports.hooks import HookEdges
 from node.ports.transport import Direct, DirectEndpoint, Transport
 from node.protocol.ids import NodeId
 from node.runtime import Runtime
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
+from node.storage.hook_marks import SqliteMarks
 from node.storage.journal.anew import Open, another
 from node.storage.journal.journal import SqliteJournal
 from node.system import SystemClock, SystemEntropy
@@ -106,6 +109,7 @@ def take_descriptors() -> None:
 
 async def _serve(config: Config) -> None:
     signer, certificate = _keyring(config), ServerCertificate.of(config)
+    hook_key = read_hook_key(config.hook_key) if config.hook_targets else b""
 
     def open_(lost: str) -> SqliteJournal:
         return SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster, lost=lost)
@@ -114,7 +118,7 @@ async def _serve(config: Config) -> None:
     again = False
     while (journal := following) is not None:
         try:
-            following = await _live(config, signer, certificate, journal, open_)
+            following = await _live(config, signer, hook_key, certificate, journal, open_)
         except (NodeError, OSError) as error:
             if not again:
                 raise
@@ -125,7 +129,7 @@ async def _serve(config: Config) -> None:
 
 
 async def _live(
-    config: Config, signer: Keyring, certificate: ServerCertificate | None, journal: SqliteJournal, open_: Open
+    config: Config, signer: Keyring, hook_key: bytes, certificate: ServerCertificate | None, journal: SqliteJournal, open_: Open
 ) -> SqliteJournal | None:
     """Run the node as long as this journal lasts. Returns the next one, or ``None`` if the process was told to stop."""
     store = await asyncio.to_thread(DiskObjects, config.data_dir, _limits(config))
@@ -149,6 +153,7 @@ async def _live(
         transport=transport,
         direct=peers,
         lives=lives,
+        hooks=HookEdges(hook_key, HttpReceivers(), SqliteMarks(config.data_dir)),
         budget=budget,
         certificate=certificate,
     )

@@ -2,9 +2,13 @@
 
 import secrets
 import time
+from importlib.metadata import version
 from random import SystemRandom
 
 from node.protocol.ids import TxnId
+
+VERSION = version("gitquorum")
+"""Of this program."""
 
 
 class SystemClock:

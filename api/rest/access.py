@@ -28,8 +28,8 @@ from api.rest.schemas import (
     WhoAmI,
     at,
 )
-from node.access.log import RecordChange, concerns
-from node.access.records import REGISTER, Record, check_name, encode, tokens_of
+from node.access.log import RecordChange, concerns, makers_of
+from node.access.records import REGISTER, Record, as_json, check_name, encode, for_logs
 from node.access.records import Name as RecordName
 from node.access.rules import CLUSTER, Right, Who, right_of, roles_of
 from node.access.snapshot import Snapshot
@@ -190,7 +190,7 @@ class AccessRoutes:
         names = _fitting(records, found[:limit])
         all_ = right_of(access.snapshot, who, CLUSTER) >= Right.ADMIN
         following = write_cursor(names[-1]) if len(found) > len(names) else None
-        shown = AccessPage(records={name: _shown(records[name], hashes=all_) for name in names}, next=following)
+        shown = AccessPage(records={name: as_json(records[name], hashes=all_) for name in names}, next=following)
         return answer(shown, headers=link_next(request, cursor=following, limit=limit) if following else None)
 
     async def log(
@@ -204,6 +204,7 @@ class AccessRoutes:
         changes = [each for each in page.changes if about is None or concerns(each, about)]
         if not all_:
             changes = [each for each in changes if right_of(access.snapshot, request.state.who, each.name) >= Right.ADMIN]
+            changes = [each for each in changes if makers_of(each) <= {request.state.who.holder}]  # names of hooks are reused
             created = {name: await self._created_ms(name) for name in {each.name for each in changes}}
             changes = [each for each in changes if each.at_ms >= created[each.name]]
         shown = AccessLog(changes=[_change(each, hashes=all_) for each in changes], next=page.next)
@@ -231,19 +232,7 @@ class AccessRoutes:
     async def change(self, request: Request) -> Response:
         """Change accounts, groups, tokens and rights; answered when a quorum of nodes has it on disk."""
         patch = decode_json(await self._body(request), dict[str, Any])
-        outcome = await self._service.edit_access(by(request), patch)
-        if outcome is None:
-            return answer(AccessChanged(changed=False, version=0, transaction_id="", committed_on=[], quorum=0))
-        if refused := _unsettled(outcome):
-            return refused
-        shown = AccessChanged(
-            changed=True,
-            version=outcome.position.version if outcome.position else 0,
-            transaction_id=outcome.txn,
-            committed_on=[*committed_on(outcome)],
-            quorum=outcome.quorum,
-        )
-        return answer(shown)
+        return changed_answer(await self._service.edit_access(by(request), patch))
 
     async def create_token(self, request: Request) -> Response:
         """Make a token. Its secret is in this answer, and nowhere else."""
@@ -251,7 +240,7 @@ class AccessRoutes:
         days = (None if "/" in wish.holder else DAYS) if isinstance(wish.days, msgspec.UnsetType) else wish.days
         may = None if isinstance(wish.may, msgspec.UnsetType) else wish.may
         made = await self._service.create_token(by(request), TokenWish(wish.holder, wish.name, may, days, wish.rotate))
-        if refused := _unsettled(made.outcome):
+        if refused := not_committed(made.outcome):
             return refused
         return answer(TokenMade(token=made.secret, name=made.name, may=made.token.may, ends=made.token.ends), 201)
 
@@ -276,7 +265,23 @@ def _fitting(records: Mapping[str, Record], names: Sequence[str]) -> Sequence[st
     return names
 
 
-def _unsettled(outcome: Outcome) -> Response | None:
+def changed_answer(outcome: Outcome | None) -> Response:
+    """The answer for a change of records. ``None``: everything was so already."""
+    if outcome is None:
+        return answer(AccessChanged(changed=False, version=0, transaction_id="", committed_on=[], quorum=0))
+    if refused := not_committed(outcome):
+        return refused
+    shown = AccessChanged(
+        changed=True,
+        version=outcome.position.version if outcome.position else 0,
+        transaction_id=outcome.txn,
+        committed_on=[*committed_on(outcome)],
+        quorum=outcome.quorum,
+    )
+    return answer(shown)
+
+
+def not_committed(outcome: Outcome) -> Response | None:
     """The answer for a change that is not committed."""
     match outcome.kind:
         case OutcomeKind.COMMITTED:
@@ -296,16 +301,7 @@ def _change(change: RecordChange, *, hashes: bool) -> AccessChange:
         actor=change.actor,
         node_id=change.node,
         record=change.name,
-        before=None if change.before is None else _shown(change.before, hashes=hashes),
-        after=None if change.after is None else _shown(change.after, hashes=hashes),
+        before=None if change.before is None else for_logs(change.before, hashes=hashes),
+        after=None if change.after is None else for_logs(change.after, hashes=hashes),
         problem=change.problem,
     )
-
-
-def _shown(record: Record, *, hashes: bool) -> dict[str, Any]:
-    """As JSON. Hashes of tokens are for back-ups by admins of the cluster."""
-    shown: dict[str, Any] = msgspec.to_builtins(record)
-    if not hashes:
-        for token in tokens_of(record):
-            del shown["tokens"][token]["sha256"]
-    return shown

@@ -19,6 +19,7 @@ from api.rest.parameters import only
 from api.rest.schemas import Alive, Broker, Health, Peer, ProblemKind, Ready
 from node.machine import Sampler
 from node.ports.service import NodeState, Service
+from node.system import VERSION
 
 Role = Annotated[Literal["read", "write"], Query(description="read: this node serves; write: a quorum is in reach as well.")]
 
@@ -95,6 +96,9 @@ class HealthRoutes:
             last_repair=state.last_repair,
             encrypted=sample.encrypted,
             pre_receive=sample.pre_receive,
+            version=VERSION,
+            hook_key=state.hook_key,
+            hook_targets=list(state.hook_targets),
         )
         return answer(shown)
 

@@ -69,6 +69,9 @@ class Health(BaseModel):
             "last_repair": "",
             "encrypted": True,
             "pre_receive": "",
+            "version": "0.1.0",
+            "hook_key": "5b8e01c7d2a4f963",
+            "hook_targets": ["https://ci.example.org"],
         }
     )
     status: Literal["ok", "degraded", "starting"] = Field(description="degraded: a peer, the broker or the quorum is missing.")
@@ -99,6 +102,9 @@ class Health(BaseModel):
         default=None, description="Whether data_dir lies on an encrypted disk (LUKS, fscrypt). null: the node cannot tell."
     )
     pre_receive: str = Field(default="", description="SHA-256 of the program that may refuse pushes, or why it cannot be read.")
+    version: str = Field(default="", description="Of the program.")
+    hook_key: str = Field(default="", description="Fingerprint of the key of webhooks; empty without hook_targets.")
+    hook_targets: list[str] = Field(default=[], description="Where webhooks may send.")
 
 
 class Alive(BaseModel):
@@ -564,6 +570,51 @@ class RepositoryAccess(BaseModel):
     model_config = _example({"repo_id": "alice/project", "access": [{"who": "bob", "may": "write", "because": "granted"}]})
     repo_id: str
     access: list[Role]
+
+
+_HOOK = {"name": "ci", "target": "https://ci.example.org", "repos": ["alice/*"]}
+_HOOK_SHOWN = {**_HOOK, "by": "alice", "since": TIME, "waiting": 2, "waited_s": 41.5, "problem": "the receiver answered 502"}
+
+
+class HookMade(BaseModel):
+    """A new hook."""
+
+    model_config = _example({**_HOOK, "secret": "whsec_K5oZfzN95Z9UVu1EsfQmfVNQhnkZ2pj9o9NDN/H/pI4="})
+    name: str
+    target: str = Field(description="Scheme, host and port of its URL.")
+    repos: list[str]
+    secret: str = Field(description="For the receiver, which checks signatures with it. It is never shown again.")
+
+
+class HookShown(BaseModel):
+    """A hook, and how it is doing."""
+
+    model_config = _example(_HOOK_SHOWN)
+    name: str
+    target: str = Field(description="Scheme, host and port of its URL.")
+    repos: list[str]
+    by: str = Field(description="The account that made it, or operator. It hears only of what its maker may read.")
+    since: datetime
+    waiting: int = Field(description="Repositories whose event is not taken yet; counted up to 100.")
+    waited_s: float = Field(description="How long this node has known of the oldest of them.")
+    problem: str = Field(description="Why events are not sent or not taken; or empty.")
+
+
+class HookList(BaseModel):
+    """Hooks, by name."""
+
+    model_config = _example({"hooks": [_HOOK_SHOWN]})
+    hooks: list[HookShown]
+
+
+class HookTested(BaseModel):
+    """What the receiver did with a test event."""
+
+    model_config = _example({"name": "ci", "ok": True, "status": 204, "detail": "the receiver answered 204"})
+    name: str
+    ok: bool = Field(description="It answered 2xx in time.")
+    status: int | None = Field(description="Of its answer; null if there was none.")
+    detail: str
 
 
 class ProblemDocument(BaseModel):

@@ -21,7 +21,7 @@ from api.freshness import position_headers
 from api.hosts import check_host
 from api.problems import Problem, problem, request_id_of
 from api.visits import Visit, Visits, visit_of
-from node.access.edit import TokenExists
+from node.access.edit import HookAbsent, HookExists, TokenExists
 from node.access.records import RecordRefused
 from node.config import Config
 from node.ports.errors import AccessRefused, Busy, ReadUnavailable, RepositoryAbsent, StorageError, VersionNotReached
@@ -110,6 +110,8 @@ def as_problem(error: Exception) -> Problem:
             return refusal(error.decision)
         case TokenExists():
             return problem("token-exists", f"{_sentence(str(error))}.")
+        case HookExists() | HookAbsent():
+            return problem("hook-exists" if isinstance(error, HookExists) else "hook-absent", f"{_sentence(str(error))}.")
         case RecordRefused():
             return problem("bad-record", f"{_sentence(str(error))}.")
         case NameRefused():

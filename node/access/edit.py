@@ -14,6 +14,7 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
+from node.access.hooks import PREFIX, Hook, HookName
 from node.access.records import (
     RESERVED,
     Group,
@@ -42,6 +43,8 @@ CHANGED_MAX = 500
 CHANGED_BYTES_MAX = 256 * 1024
 """Of the records that one request changes: all nodes read them at the same moment."""
 RECORDS_MAX = 100_000
+HOOKS_MAX, MAKER_HOOKS_MAX = 500, 20
+"""Of the cluster, and of one maker."""
 
 Changed = dict[str, Record | None]
 """``None``: the tag is deleted."""
@@ -49,6 +52,17 @@ Changed = dict[str, Record | None]
 
 class TokenExists(RecordRefused):
     """A token of that name exists, and the request did not ask to replace it."""
+
+
+class HookExists(RecordRefused):
+    """A hook of that name exists, whoever has made it."""
+
+
+class HookAbsent(RecordRefused):
+    """There is no hook of that name, or it is somebody else's."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(f"there is no hook {name}, or it is not yours")
 
 
 class LoginTaken(RecordRefused):
@@ -71,7 +85,7 @@ def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
         before, unreadable = access.records.get(name), tag_of(name) in access.unreadable
         after: Record | None
         if wish is None:
-            after = Removed() if "/" not in name and (before or unreadable) else None
+            after = Removed() if _is_owner(name) and (before or unreadable) else None
         elif unreadable:
             raise RecordRefused(f"the record of {name} cannot be read: repair it, or remove it")
         else:
@@ -80,6 +94,18 @@ def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
             changed[name] = after
     _check(access, changed)
     return changed
+
+
+def new_hook(access: Snapshot, name: HookName, url: str, repos: Sequence[str], by: str, now_ms: int) -> Hook:
+    """The caller has asked ``rules.decide`` for ``ADMIN`` on all that ``repos`` names. Raises ``RecordRefused``."""
+    try:
+        hook = Hook(url, tuple(dict.fromkeys(repos)), by, now_ms)
+    except ValueError as error:
+        raise RecordRefused(str(error)) from error
+    if name in access.hooks or tag_of(name) in access.unreadable:
+        raise HookExists(f"a hook {name.removeprefix(PREFIX)} exists already: choose another name, or remove that one")
+    _check_hooks(access, {name: hook})
+    return hook
 
 
 def stamped(access: Snapshot, changed: Changed, by: str, *, cluster_admin: bool = False) -> Changed:
@@ -120,13 +146,14 @@ def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> 
 
 def takes_cluster_admin(access: Snapshot, changed: Changed) -> bool:
     """Whether ``ADMIN`` on the changed names is not enough: accounts and groups come, go or get power, an account gets a login,
-    a token's secret was not made by this node, or there is a new SSH key, which nothing checks yet."""
+    a token's secret was not made by this node, there is a new SSH key, which nothing checks yet, or a hook is written, which
+    could name any maker."""
     return any(_takes_cluster_admin(access.records.get(name), after) for name, after in changed.items())
 
 
 def _takes_cluster_admin(before: Record | None, after: Record | None) -> bool:
     match before, after:
-        case Group(), Group():
+        case (Group(), Group()) | (Hook(), None):
             return False
         case User(), User() if (before.admin, before.disabled) != (after.admin, after.disabled):
             return True
@@ -154,10 +181,14 @@ def merged(target: object, patch: object) -> object:
     return result
 
 
+def _is_owner(name: Name) -> bool:
+    return "/" not in name and not name.startswith(PREFIX)
+
+
 def _patched(name: Name, before: Record | None, wish: object) -> Record:
     if isinstance(before, Removed):
         raise RecordRefused(f"{name} was removed, and its name is never used again: choose another one")
-    if before is None and "/" not in name:
+    if before is None and _is_owner(name):
         if name in RESERVED:
             raise RecordRefused(f"{name} is reserved: choose another name")
         if not isinstance(wish, dict) or "kind" not in wish:
@@ -176,6 +207,7 @@ def _check(access: Snapshot, changed: Changed) -> None:
     after_all = {**access.records, **changed}
     if len(after_all) > max(RECORDS_MAX, len(access.records)):
         raise RecordRefused(f"more than {RECORDS_MAX} records are not possible")
+    _check_hooks(access, changed)
     secrets = Counter(token.sha256 for record in changed.values() for token in tokens_of(record).values())
     for name, after in changed.items():
         before = access.records.get(name)
@@ -190,6 +222,13 @@ def _check(access: Snapshot, changed: Changed) -> None:
         for other in sorted(mentioned(after) - mentioned(before)):
             if not isinstance(after_all.get(other), kinds):
                 raise RecordRefused(f"{name} cannot name {other}, because there is no such {words}: check the spelling")
+
+
+def _check_hooks(access: Snapshot, changed: Changed) -> None:
+    makers = Counter(hook.by for hook in {**access.hooks, **changed}.values() if isinstance(hook, Hook))
+    for hook in changed.values():
+        if isinstance(hook, Hook) and (makers.total() > HOOKS_MAX or makers[hook.by] > MAKER_HOOKS_MAX):
+            raise RecordRefused(f"an account has {MAKER_HOOKS_MAX} hooks at most, and a cluster {HOOKS_MAX}: remove one")
 
 
 def _check_links(access: Snapshot, changed: Changed, name: str, subjects: set[tuple[str, str]]) -> None:

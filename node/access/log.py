@@ -6,6 +6,7 @@ The changes are the register's history, and old records stay in its packs. The c
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from node.access.hooks import Hook
 from node.access.records import Group, Name, Record, RecordRefused, RepositoryRecord, decode, name_of
 from node.protocol.change import Change, RefUpdate
 from node.protocol.ids import ZERO_OID, NodeId, Oid
@@ -63,8 +64,15 @@ def concerns(change: RecordChange, account: str) -> bool:
     return _given(change.before, account) != _given(change.after, account)
 
 
+def makers_of(change: RecordChange) -> set[str]:
+    """Of a hook, before and after."""
+    return {record.by for record in (change.before, change.after) if isinstance(record, Hook)}
+
+
 def _given(record: Record | None, account: str) -> object:
     match record:
+        case Hook(by=by) if by == account:
+            return [record]
         case Group(members=members):
             return [members.get(account)]
         case RepositoryRecord(grants=grants, protect=protect):

@@ -1,16 +1,17 @@
-"""The records of ``gitquorum/access``: accounts, groups, and what is set for repositories.
+"""The records of ``gitquorum/access``: accounts, groups, webhooks, and what is set for repositories.
 
-A record is a tag that points to a JSON blob. It has the name of what it describes: ``ada``, ``acme`` or ``acme/web``. A node
-reads only what it knows completely, because a field that it ignored could be one that forbids something.
+A record is a tag that points to a JSON blob. It has the name of what it describes: ``ada``, ``acme``, ``acme/web`` or
+``hook:ci``. A node reads only what it knows completely, because a field that it ignored could be one that forbids something.
 """
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from datetime import date
-from typing import Literal
+from typing import Any, Literal
 
 import msgspec
 
+from node.access.hooks import PREFIX, Hook, HookName, hook_name
 from node.access.tokens import Token
 from node.protocol.ids import OwnerId, RefName, RepoId
 from node.protocol.names import (
@@ -33,8 +34,8 @@ REGISTER = RepositoryName(SYSTEM, "access")
 
 RESERVED = frozenset(
     f"""{SYSTEM} operator anonymous everybody all read write admin
-    access drill health livez openapi.json problems readyz rejoin repair replicate repos scrub tokens transactions whoami
-    robots.txt favicon.ico""".split()
+    access drill health hooks livez openapi.json problems readyz rejoin repair replicate repos scrub tokens transactions
+    whoami robots.txt favicon.ico""".split()
 )
 """No account or group has these names: they mean something else in records, in history or in addresses."""
 
@@ -151,13 +152,15 @@ class RepositoryRecord(_Strict, frozen=True):
             raise ValueError("a repository's token may read or write; for settings use an account's token")
 
 
-Record = User | Group | Removed | RepositoryRecord
+Record = User | Group | Removed | RepositoryRecord | Hook
 
-Name = OwnerId | RepoId
+Name = OwnerId | RepoId | HookName
 """Of a record. Only a repository's has a slash."""
 
 
 def tag_of(name: str) -> RefName:
+    if name.startswith(PREFIX):
+        return RefName(f"refs/tags/hook/{name.removeprefix(PREFIX)}")
     return RefName(f"refs/tags/{'repo' if '/' in name else 'owner'}/{name}")
 
 
@@ -167,7 +170,8 @@ def name_of(tag: str) -> Name:
     Raises:
         NameRefused: the tag is no record's.
     """
-    name = tag.removeprefix("refs/tags/").partition("/")[2]
+    folder, _, name = tag.removeprefix("refs/tags/").partition("/")
+    name = PREFIX + name if folder == "hook" else name
     if tag_of(name) != tag:
         raise NameRefused(f"{tag} is no record")
     return check_name(name)
@@ -175,16 +179,21 @@ def name_of(tag: str) -> Name:
 
 def check_name(text: str) -> Name:
     """Raises ``NameRefused`` unless a record can have this name."""
+    if text.startswith(PREFIX):
+        return hook_name(text.removeprefix(PREFIX))
     return check_repo_id(text) if "/" in text else check_owner(text)
 
 
 _REPOSITORY = msgspec.json.Decoder(RepositoryRecord)
 _OWNER = msgspec.json.Decoder(User | Group | Removed)
+_HOOK = msgspec.json.Decoder(Hook)
 
 
 def decode(name: str, blob: bytes) -> Record:
     """Raises ``RecordRefused`` for everything that is not exactly a record of this name's kind."""
     try:
+        if name.startswith(PREFIX):
+            return _HOOK.decode(blob)
         return _REPOSITORY.decode(blob) if "/" in name else _OWNER.decode(blob)
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
         raise RecordRefused(f"{name}: {error}") from error
@@ -192,6 +201,21 @@ def decode(name: str, blob: bytes) -> Record:
 
 def encode(record: Record) -> bytes:
     return msgspec.json.encode(record)
+
+
+def for_logs(record: Record, *, hashes: bool = False) -> dict[str, Any]:
+    """As JSON, without what opens something: the path of a hook's URL, and the hashes of tokens unless they are asked for."""
+    shown = as_json(record, hashes=hashes)
+    return {**shown, "url": record.target} if isinstance(record, Hook) else shown
+
+
+def as_json(record: Record, *, hashes: bool) -> dict[str, Any]:
+    """Hashes of tokens are for back-ups by admins of the cluster."""
+    shown: dict[str, Any] = msgspec.to_builtins(record)
+    if not hashes:
+        for token in tokens_of(record):
+            del shown["tokens"][token]["sha256"]
+    return shown
 
 
 def tokens_of(record: Record | None) -> Mapping[str, Token]:

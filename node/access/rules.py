@@ -12,6 +12,7 @@ from enum import Enum, IntEnum
 from shlex import quote
 from typing import NamedTuple
 
+from node.access.hooks import OPERATOR, PREFIX
 from node.access.records import REGISTER, RESERVED, SYSTEM, Name
 from node.access.snapshot import Snapshot
 from node.access.tokens import sha256_of
@@ -52,8 +53,8 @@ RIGHTS = {"read": Right.READ, "write": Right.WRITE, "admin": Right.ADMIN, "all":
 
 
 def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str]]:
-    """Every right of an account on a repository, an account, a group or the cluster, and why. A ``holder`` can also be a
-    repository, which its tokens act for, or the cluster, which operators act for."""
+    """Every right of an account on a repository, an account, a group, a hook or the cluster, and why. A ``holder`` can also be
+    a repository, which its tokens act for, or the cluster, which operators act for."""
     owner, user, settings = on.partition("/")[0], access.user(holder), access.repository(on)
     if on == SELF:
         yield (Right.ADMIN if holder else Right.NONE), "yourself"
@@ -64,6 +65,8 @@ def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str
         yield Right.ADMIN, "cluster admin"
     if holder in (owner, on):
         yield Right.ADMIN, "owner"
+    if on in access.hooks and access.hooks[on].by == holder:
+        yield Right.ADMIN, "maker"
     if role := access.members(owner).get(holder):
         yield RIGHTS[role], f"member of {owner}"
     for name in (holder, *access.groups.get(holder, ())):
@@ -109,6 +112,8 @@ class Credential:
     """Why what was shown cannot be a credential, and what to do."""
     unsure: str = ""
     """Why this node cannot say now whether it is one."""
+    maker: str = ""
+    """No client can show this: a webhook reads in its maker's name."""
 
     @classmethod
     def of(cls, secret: str) -> "Credential":
@@ -149,7 +154,7 @@ def identify(access: Snapshot, credential: Credential, today: date, on: Name = C
     if credential.login:
         return _signed_in(access, credential.login, on)
     if not credential.sha256:
-        return ANONYMOUS
+        return _hook_of(access, credential.maker) if credential.maker else ANONYMOUS
     held = access.tokens.get(credential.sha256)
     if held is None:
         return Who("unknown", Right.NONE, problem="this token is unknown or was revoked: use another one")
@@ -163,6 +168,13 @@ def identify(access: Snapshot, credential: Credential, today: date, on: Name = C
 def _disabled(access: Snapshot, holder: str) -> str:
     user = access.user(holder)
     return f"the account {holder} is disabled: ask a cluster admin" if user and user.disabled else ""
+
+
+def _hook_of(access: Snapshot, maker: str) -> Who:
+    if maker == OPERATOR:
+        return Who(f"{maker}/hook", Right.READ, CLUSTER)
+    problem = _disabled(access, maker) if access.user(maker) else f"there is no account {maker}"
+    return Who(f"{maker}/hook", Right.NONE if problem else Right.READ, maker, problem=problem)
 
 
 def _signed_in(access: Snapshot, login: Login, on: Name) -> Who:
@@ -226,7 +238,7 @@ def decide(access: Snapshot, credential: Credential, today: date, right: Right, 
         return Decision(Ruling.UNKNOWN, who, "this node cannot read every access record: try again, or ask another node")
     if who.problem:
         return Decision(Ruling.UNIDENTIFIED, who, who.problem)
-    if has < Right.FETCH and "/" in on:
+    if has < Right.FETCH and ("/" in on or on.startswith(PREFIX)):
         return hidden(who, on)
     if closed:
         return Decision(Ruling.FORBIDDEN, who, closed)

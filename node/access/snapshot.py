@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from node.access.hooks import Hook
 from node.access.records import (
     KEYS_TAG,
     Group,
@@ -52,6 +53,8 @@ class Snapshot:
     """By account: those that it is a member of."""
     unreadable: Mapping[RefName, str] = field(default_factory=dict)
     """Tags whose records are damaged or come from a newer version, and why. They grant no rights."""
+    hooks: Mapping[str, Hook] = field(default_factory=dict, repr=False)
+    """Those of ``records`` that are webhooks."""
 
     def updated(self, blobs: Mapping[RefName, bytes | None]) -> "Snapshot":
         """With the tags that changed; ``None``: it was deleted. An empty snapshot with all tags is how a node starts."""
@@ -78,7 +81,8 @@ class Snapshot:
         records.update(new)
         subjects = _indexed(self.subjects, old, new)
         regrouped = any(isinstance(record, Group) for record in (*old.values(), *new.values()))
-        return Snapshot(records, tokens, subjects, _memberships(records) if regrouped else self.groups, unreadable)
+        hooks = {name: hook for name in (*self.hooks, *new) if isinstance(hook := records.get(name), Hook)}
+        return Snapshot(records, tokens, subjects, _memberships(records) if regrouped else self.groups, unreadable, hooks)
 
     def user(self, name: str) -> User | None:
         record = self.records.get(name)

@@ -23,7 +23,7 @@ from node.command.local.rabbitmq import server_script
 from node.command.output import CommandError, Exit, Output, table
 from node.command.status import node_status
 from node.config import Config, plain
-from node.keys import KeyRefused, read_private
+from node.keys import KeyRefused, read_hook_key, read_private
 from node.storage.git.process import VERSION_MIN, version_of
 from node.tls import ServerCertificate
 
@@ -168,6 +168,11 @@ def _configuration(node: NodePlace) -> Check:
         return Check("configuration", "problem", str(error), f"chmod 600 {node.key}")
     except (ValueError, OSError) as error:
         return Check("configuration", "problem", f"{node.config}: {plain(error)}", f"${{EDITOR:-vi}} {node.config}")
+    try:
+        if config.hook_targets:
+            read_hook_key(config.hook_key)
+    except KeyRefused as error:
+        return Check("configuration", "problem", str(error), "docs/webhooks.md, For operators")
     if certificate is not None and certificate.problem:
         return Check("configuration", "problem" if certificate.expired else "note", certificate.problem)
     return Check("configuration", "ok", str(node.config))
@@ -264,12 +269,25 @@ def same_program(said: Said) -> list[Check]:
     return [Check("pre_receive", "problem", differing, "install the same program on each node, and name it in node.toml")]
 
 
+def same_hooks(said: Said) -> list[Check]:
+    """Any node may send an event, so all need the same targets and the same key."""
+    targets, keys = _by_answer(said, "hook_targets"), _by_answer(said, "hook_key")
+    if len(targets) > 1:
+        differing = "; ".join(f"{nodes}: {' '.join(listed) or 'none'}" for listed, nodes in targets.items())
+        return [Check("hook_targets", "problem", differing, "list the same in each node.toml, and restart the nodes")]
+    if len(keys) > 1:
+        differing = "; ".join(f"{nodes}: fingerprint {key}" for key, nodes in keys.items())
+        return [Check("hook_key", "problem", differing, "copy one node's hook.key to the others, and restart them")]
+    return [Check("webhooks", "ok", f"the same targets and key on {nodes}") for key, nodes in keys.items() if key]
+
+
 def _by_answer(said: Said, field: str) -> dict[Any, str]:
     """Which nodes say the same. A node says this only to admins of the cluster."""
     found: dict[Any, list[str]] = {}
     for node, state in said.items():
         if field in (state["health"] or {}):
-            found.setdefault(state["health"][field], []).append(node.id)
+            answer = state["health"][field]
+            found.setdefault(tuple(answer) if isinstance(answer, list) else answer, []).append(node.id)
     return {answer: ", ".join(nodes) for answer, nodes in found.items()}
 
 
@@ -298,4 +316,4 @@ _CLUSTER: tuple[Callable[[Home, Cluster], list[Check]], ...] = (
     node_ports,
     cluster_broker,
 )
-_NODES: tuple[Callable[[Said], list[Check]], ...] = (nodes_reachable, disks_encrypted, same_program)
+_NODES: tuple[Callable[[Said], list[Check]], ...] = (nodes_reachable, disks_encrypted, same_program, same_hooks)

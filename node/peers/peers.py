@@ -38,6 +38,8 @@ from node.protocol.messages import (
     Enrolment,
     History,
     HistoryPage,
+    HookMarkPage,
+    HookMarks,
     Ping,
     Pong,
     Query,
@@ -166,6 +168,8 @@ class Peers:
     async def ask(self, to: NodeId, message: TreeHashes, *, timeout_s: float) -> TreePage: ...
     @overload
     async def ask(self, to: NodeId, message: Transaction, *, timeout_s: float) -> TransactionReport: ...
+    @overload
+    async def ask(self, to: NodeId, message: HookMarks, *, timeout_s: float) -> HookMarkPage: ...
     @overload
     async def ask(self, to: NodeId, message: Stage, *, timeout_s: float) -> Staged: ...
     @overload

@@ -11,6 +11,7 @@ from node.access.records import Name
 from node.access.rules import CLUSTER, Credential, Decision, Right, Who
 from node.access.snapshot import Snapshot
 from node.access.tokens import Token
+from node.ports.hooks import Hooks
 from node.ports.journal import TransactionRecord
 from node.ports.objects import Stored
 from node.protocol.ids import ZERO_OID, NodeId, Oid, Position, RefName, TxnId
@@ -83,6 +84,9 @@ class NodeState:
     """What the node waits for, if it is not a member."""
     last_repair: str = ""
     """The latest damage that was repaired, and when, in one line."""
+    hook_key: str = ""
+    """Its fingerprint; empty without ``hook_targets``."""
+    hook_targets: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -196,6 +200,9 @@ class Service(Protocol):
 
     @property
     def access(self) -> "AccessControl": ...
+
+    @property
+    def hooks(self) -> Hooks: ...
 
     async def edit_access(self, by: Credential, patch: Mapping[str, object]) -> Outcome | None:
         """Change accounts, groups and rights (``access/edit.py``). ``None``: everything is so already.

@@ -4,7 +4,7 @@ The envelope says who speaks, from which life, and which incarnations it knows (
 
 Over the transport (AMQP, or direct HTTP): claim, prepare, abort, commit and their replies promise, refused, vote,
 acknowledged. Always by direct HTTP: stage and the questions ping, query, history, summaries, transaction, download, with
-their replies; so reads and catch-up work while the broker is down. So do enrol and acceptor-records.
+their replies; so reads and catch-up work while the broker is down. So do enrol, acceptor-records and hook-marks.
 """
 
 from dataclasses import dataclass
@@ -222,6 +222,8 @@ class Pong:
     """As in ``Ping``."""
     at_ms: int = 0
     """Time by the answering node's clock, in milliseconds since 1970."""
+    version: str = ""
+    """Of the answering node's program. Empty: it is older than webhooks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -428,10 +430,51 @@ class Download:
             raise ValueError("an offset is not negative")
 
 
+@dataclass(frozen=True, slots=True)
+class HookMarks:
+    """Asks how far webhooks have got: for the marks that have risen since the last page, which named ``run`` and ``since``."""
+
+    run: str = ""
+    since: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class HookMark:
+    """How far one webhook has got with one repository. Both versions only rise."""
+
+    hook: str
+    repository: RepoId
+    taken: int
+    """Where the last event ended that the receiver took; 0 before the first."""
+    seen: int
+    """Up to this version nothing is left to tell."""
+
+    def __post_init__(self) -> None:
+        check_repo_id(self.repository)
+
+
+@dataclass(frozen=True, slots=True)
+class HookMarkPage:
+    """The answer. ``run`` names the answering process, and ``reached`` is ``since`` of the next question."""
+
+    run: str
+    reached: int
+    marks: tuple[HookMark, ...]
+    more: bool
+    hooks: str
+    """A digest of the hooks whose marks the answering node has loaded."""
+    troubles: tuple[tuple[str, str], ...] = ()
+    """For people: (hook, why its events fail on the answering node)."""
+
+
 TransportRequest = Claim | Prepare | Abort | Commit
 TransportReply = Promise | Refused | Vote
-DirectRequest = Stage | Ping | Query | History | Summaries | TreeHashes | Transaction | Download | Enrol | AcceptorRecords
-DirectReply = Staged | Pong | Status | HistoryPage | SummaryPage | TreePage | TransactionReport | Enrolment | AcceptorPage
+DirectRequest = (
+    Stage | Ping | Query | History | Summaries | TreeHashes | Transaction | Download | Enrol | AcceptorRecords | HookMarks
+)
+DirectReply = (
+    Staged | Pong | Status | HistoryPage | SummaryPage | TreePage | TransactionReport | Enrolment | AcceptorPage | HookMarkPage
+)
 Message = TransportRequest | TransportReply | DirectRequest | DirectReply
 
 

@@ -55,6 +55,8 @@ class Access:
         self.snapshot = Snapshot()
         self.refs: Mapping[RefName, Ref] = {}
         """The tags of these records."""
+        self.changed = asyncio.Event()
+        """Set when ``snapshot`` has changed. The webhooks wait for it, and clear it."""
         self._context = context
         self._registry = registry
         self._healing = healing
@@ -211,6 +213,7 @@ class Access:
                 read = {ref: blobs.get(refs[ref].oid, b"") if ref in refs else None for ref in changed}
                 many = len(changed) > RECORDS_INLINE_MAX
                 self.snapshot = await asyncio.to_thread(self.snapshot.updated, read) if many else self.snapshot.updated(read)
+                self.changed.set()
                 self._unread = frozenset(ref for ref in changed if ref in refs and refs[ref].oid not in blobs)
                 for tag, reason in self.snapshot.unreadable.items():
                     if tag in changed:

@@ -13,11 +13,13 @@ from weakref import WeakValueDictionary
 import structlog
 
 from node.access.edit import Changed, LoginTaken, TokenExists, check_issuers, edited, right_for, stamped, takes_cluster_admin
+from node.access.hooks import Hook
 from node.access.packs import packed
 from node.access.records import REGISTER, Name, check_name, encode, tag_of, tokens_of
 from node.access.rules import CLUSTER, Credential, Right, Ruling, Who, client_of, right_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
+from node.hooks.exchange import Exchange
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable, RepositoryAbsent
 from node.ports.service import Command, Consistency, NewToken, TokenWish
 from node.protocol.ids import ZERO_OID, RefName
@@ -46,7 +48,10 @@ log = structlog.get_logger()
 class AccessEdits:
     """Takes the changes that come to one node."""
 
-    def __init__(self, access: Access, reads: Reads, writes: Writes, pushes: Pushes, issuers: Sequence[str]) -> None:
+    def __init__(
+        self, access: Access, reads: Reads, writes: Writes, pushes: Pushes, issuers: Sequence[str], hooks: Exchange
+    ) -> None:
+        self._hooks = hooks
         self._access = access
         self._reads = reads
         self._writes = writes
@@ -74,7 +79,7 @@ class AccessEdits:
 
         names = [check_name(name) for name in patch] or [CLUSTER]
         needed = dict.fromkeys(names, right_for(self._access.snapshot, by, patch))
-        return await self._change(by, needed, wished)
+        return await self.change(by, needed, wished)
 
     async def create_token(self, by: Credential, wish: TokenWish) -> NewToken:
         """See ``ports.Service``."""
@@ -90,7 +95,7 @@ class AccessEdits:
             made[:] = [Token(sha256_of(secret), may, ends, by=who.name)]
             return edited(access, {holder: {"tokens": added(wish.name, made[0], old, self._access.today)}})
 
-        outcome = await self._change(by, {holder: Right.ADMIN}, wished)
+        outcome = await self.change(by, {holder: Right.ADMIN}, wished)
         assert outcome is not None, "a new secret is always a change"
         return NewToken(secret, f"{holder}/{wish.name}", made[0], outcome)
 
@@ -154,7 +159,7 @@ class AccessEdits:
 
     # ------------------------------------------------------------ how
 
-    async def _change(self, by: Credential, needed: Needed, wished: Callable[[Snapshot, Who], Changed]) -> Outcome | None:
+    async def change(self, by: Credential, needed: Needed, wished: Callable[[Snapshot, Who], Changed]) -> Outcome | None:
         """Changes of one record take turns, and only clients that may change it get one, a few each. So a client cannot keep a
         record busy to avoid being locked out."""
         client = ""
@@ -182,6 +187,8 @@ class AccessEdits:
             if not changed:
                 return None
             for name, record in changed.items():
+                if isinstance(record, Hook):
+                    self._hooks.check_all_able()
                 if "/" in name and record is not None and not await self._exists(RepositoryName.parse(name)):
                     if tag_of(name) not in old:
                         raise RepositoryAbsent(f"repository {name} does not exist")

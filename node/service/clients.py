@@ -6,6 +6,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, suppress
 
 from node.counts import Load
+from node.hooks.sender import Sender
 from node.ports.errors import FetchBroke, ReadUnavailable, RepositoryAbsent, TransportError
 from node.ports.journal import TransactionRecord
 from node.ports.objects import Stored
@@ -22,6 +23,7 @@ from node.service.access import Access
 from node.service.access_edits import AccessEdits
 from node.service.access_log import AccessLogReader
 from node.service.disk import Disk
+from node.service.hooks import HookService
 from node.service.push import Pushes
 from node.service.read import Reads
 from node.service.shared_fetches import Fetches
@@ -46,6 +48,7 @@ class ClientService:
         healing: Healing,
         access: Access,
         status: NodeStatus,
+        sender: Sender,
     ) -> None:
         config, store = context.config, context.store
         self._context = context
@@ -61,9 +64,10 @@ class ClientService:
         pushes = Pushes(context, registry, distributor, disk, healing, reads, writes, access)
         self.push = pushes.push
         self.access = access
-        edits = AccessEdits(access, reads, writes, pushes, [issuer.name for issuer in config.issuers])
+        edits = AccessEdits(access, reads, writes, pushes, [issuer.name for issuer in config.issuers], sender.exchange)
         self.create, self.delete = edits.create, edits.delete
         self.edit_access, self.create_token = edits.edit, edits.create_token
+        self.hooks = HookService(context, access, edits, sender)
         self.access_log = AccessLogReader(context, registry, reads).page
 
     @property

@@ -7,6 +7,7 @@ from typing import assert_never
 
 import structlog
 
+from node.hooks.sender import Sender
 from node.membership.membership import Membership
 from node.ports.errors import NodeError, StorageError
 from node.protocol.change import PackRef
@@ -26,6 +27,7 @@ from node.protocol.messages import (
     History,
     HistoryEntry,
     HistoryPage,
+    HookMarks,
     InlinePack,
     Ping,
     Pong,
@@ -47,6 +49,7 @@ from node.replica.distribute import Distributor
 from node.replica.records import Records
 from node.replica.registry import Registry
 from node.service.disk import Disk
+from node.system import VERSION
 from node.tasks import Tasks
 from node.upkeep.anti_entropy import AntiEntropy
 
@@ -68,6 +71,7 @@ class PeerService:
         distributor: Distributor,
         membership: Membership,
         anti_entropy: AntiEntropy,
+        hooks: Sender,
         tasks: Tasks,
     ) -> None:
         self._config = context.config
@@ -82,6 +86,7 @@ class PeerService:
         self._distributor = distributor
         self._membership = membership
         self._anti_entropy = anti_entropy
+        self._hooks = hooks
         self._tasks = tasks
 
     def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
@@ -137,6 +142,8 @@ class PeerService:
                 return await self._enrol(sender, incarnation, life)
             case AcceptorRecords():
                 return await self._records_page(sender, message)
+            case HookMarks():
+                return self._hooks.page(message)
             case Download():
                 raise TypeError("a download is answered by on_download")
         assert_never(message)
@@ -157,6 +164,7 @@ class PeerService:
             root=await self._anti_entropy.root() if self._registry.open else "",
             granted=mine.granted,
             at_ms=self._clock.wall_ms(),
+            version=VERSION,
         )
 
     async def _enrol(self, node: NodeId, incarnation: int, life: str) -> Enrolment:

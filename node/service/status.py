@@ -22,8 +22,11 @@ class NodeStatus:
         access: Access,
         lasting: Lasting,
         certificate: ServerCertificate | None,
+        hook_key: str,
     ) -> None:
+        """``hook_key`` is a fingerprint."""
         self.started = False
+        self._hook_key = hook_key
         self._context = context
         self._membership = membership
         self._disk = disk
@@ -69,6 +72,8 @@ class NodeStatus:
             view.since_ms,
             view.waits_for,
             self._scrub.last_repair,
+            hook_key=self._hook_key,
+            hook_targets=config.hook_targets,
         )
 
     def _problem(self, write_ready: bool) -> str:

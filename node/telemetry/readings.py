@@ -10,6 +10,7 @@ from typing import TypeVar
 
 from node import logs
 from node.counts import Histogram, Load
+from node.hooks.sender import Sender
 from node.membership.membership import Membership
 from node.replica.context import Context
 from node.replica.registry import Registry
@@ -41,9 +42,10 @@ class Readings:
     scrub: Scrub
     usage: Usage
     certificate: ServerCertificate | None
+    hooks: Sender
 
     def __call__(self) -> Iterator[Reading]:
-        for part in (self._writes, self._standing, self._peers, self._trouble, self._disk, self._sizes):
+        for part in (self._writes, self._standing, self._peers, self._trouble, self._disk, self._sizes, self._hooks):
             yield from part()
 
     def _writes(self) -> Iterator[Reading]:
@@ -99,6 +101,10 @@ class Readings:
             yield Reading("repositories_bytes", sizes.bytes)
             if self.context.config.metrics_names:  # W3
                 yield from each("repository_bytes", sizes.largest)
+
+    def _hooks(self) -> Iterator[Reading]:
+        yield from each("hook_events_total", self.hooks.delivery.told)
+        yield Reading("hook_oldest_seconds", self.hooks.oldest_s())
 
 
 def each(name: str, values: Mapping[Labels, float | Histogram]) -> Iterator[Reading]:

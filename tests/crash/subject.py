@@ -11,8 +11,10 @@ from pathlib import Path
 
 from node.access.rules import Credential
 from node.fakes.fakes import FakePeers, FakeTransport, LoopClock, Network, SeededEntropy
+from node.hooks.receivers import HttpReceivers
 from node.peers.lives import SeenLives
 from node.ports.errors import NodeError, PeerUnreachable
+from node.ports.hooks import HookEdges
 from node.ports.service import Command
 from node.protocol.ids import ZERO_OID, NodeId, RefName, RepoId
 from node.protocol.lives import MemberState
@@ -34,6 +36,7 @@ from node.replica.host import ReplicaHost
 from node.runtime import Runtime
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
+from node.storage.hook_marks import SqliteMarks
 from node.storage.journal.journal import SqliteJournal
 from tests.crash.values import NAME, A, B, Chain, Packed, config, keyring
 from tests.kit.insides import breakers, registry
@@ -114,6 +117,7 @@ class Subject:
             transport=FakeTransport(self._network, A, lives),
             direct=FakePeers(self._network, A, lives),
             lives=lives,
+            hooks=HookEdges(b"", HttpReceivers(), SqliteMarks(config.data_dir)),
         )
         # The peer answers no heartbeat. However slow the machine is, it must be asked for history and packs.
         breakers(self.runtime).admits = lambda node: True  # type: ignore[method-assign]

@@ -31,6 +31,7 @@ from node.protocol.outcome import Outcome, OutcomeKind, VoterReport
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from tests.kit.access import FakeAccess
+from tests.kit.hooks import FakeHooks
 
 ME, SECOND, THIRD = NodeId("node-1"), NodeId("node-2"), NodeId("node-3")
 VOTERS = VoterSet.of((ME, SECOND, THIRD))
@@ -72,6 +73,7 @@ class FakeService:
     records: dict[TxnId, TransactionRecord] = field(default_factory=dict)
     access_changes: list[RecordChange] = field(default_factory=list)
     access: AccessControl = field(default_factory=lambda: FakeAccess())
+    hooks: FakeHooks = field(default_factory=FakeHooks)
     _numbers: "count[int]" = field(default_factory=lambda: count(1))
 
     def state(self) -> NodeState:

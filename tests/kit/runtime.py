@@ -24,6 +24,7 @@ from node.fakes.journal import MemoryJournal
 from node.keys import Keyring, public_text
 from node.peers.lives import SeenLives
 from node.ports.errors import StorageError
+from node.ports.hooks import HookEdges
 from node.ports.service import Command, Consistency
 from node.protocol.ids import ZERO_OID, NodeId, Oid, RefName, TxnId
 from node.protocol.names import RepositoryName
@@ -34,6 +35,7 @@ from node.runtime import Runtime
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.tls import ServerCertificate
+from tests.kit.hooks import KEY, FakeReceiver, FakeReceivers, MemoryMarks
 from tests.kit.insides import registry
 
 A, B, C = NodeId("node-1"), NodeId("node-2"), NodeId("node-3")
@@ -102,6 +104,7 @@ class Box:
         self.clock = LoopClock()
         self.journal = MemoryJournal(node)
         self.store: Any = DiskObjects(cluster.disks / node, GitLimits(free_bytes_min=0)) if cluster.disks else FakeObjects()
+        self.marks = MemoryMarks()
         self._disks = 1
         self._runtime: Runtime | None = None
         self._cluster = cluster
@@ -140,6 +143,7 @@ class Box:
             transport=FakeTransport(cluster.network, self.node, lives),
             direct=FakePeers(cluster.network, self.node, lives),
             lives=lives,
+            hooks=HookEdges(KEY, FakeReceivers(cluster.receiver, self.node), self.marks),
             certificate=ServerCertificate.of(config),
         )
         cluster.lives += 1
@@ -169,6 +173,7 @@ class Box:
         self._disks += 1
         self.journal = MemoryJournal(self.node, journal=f"journal-of-{self.node}-disk-{self._disks}")
         self.store = FakeObjects()
+        self.marks = MemoryMarks()
 
     def copy_disk(self) -> tuple[MemoryJournal, FakeObjects]:
         """Of a node that is down: what a snapshot or a clone holds."""
@@ -185,6 +190,7 @@ class Cluster:
         self.nodes = nodes
         self.disks = disks
         self.network = Network()
+        self.receiver = FakeReceiver()
         self.lives = 0
         keys = {node: Ed25519PrivateKey.generate() for node in nodes}
         public = {node: (public_text(key),) for node, key in keys.items()}

@@ -55,7 +55,7 @@ def _settings(record: Record) -> dict[str, Any]:
     for name, value in record.items():
         if isinstance(value, dict):
             found |= {f"{ONE_OF.get(name, name)} {each}": setting for each, setting in value.items()}
-        elif name != "kind":
+        elif name not in ("kind", "since"):
             found[name] = value
     return found
 
@@ -65,6 +65,8 @@ def _text(value: Any) -> str:
     match value:
         case bool():
             return "yes" if value else "no"
+        case list() | tuple():
+            return " ".join(map(_text, value))
         case dict() if "push" in value or "force" in value or not value:
             return ", ".join(f"{what} by {' '.join(who)}" for what, who in value.items()) or "protected"
         case dict() if "issuer" in value:

@@ -1,4 +1,4 @@
-"""``gitquorum access export | import``: all accounts, groups and rights as one JSON document.
+"""``gitquorum access export | import``: all accounts, groups, rights and hooks as one JSON document.
 
 An import makes everything as the document says. It shows the difference first, and applies it only with ``--yes``. Only
 differences are sent, so concurrent changes are kept.
@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from node.access.edit import edited
+from node.access.hooks import PREFIX
 from node.access.records import RecordRefused, decode, encode, tag_of
 from node.access.snapshot import Snapshot
 from node.command.access.records import REPOSITORIES_MAX, Record, change, portions, records
@@ -28,7 +29,8 @@ GIVING = ("tokens", "keys", "links", "jobs", "grants", "members")
 
 
 def export(url: str) -> dict[str, Record]:
-    """With the hashes of tokens, so that they work again after an import. The secrets themselves are stored nowhere."""
+    """With the hashes of tokens, so that they work again after an import. The secrets themselves are stored nowhere. It has
+    the whole URLs of hooks. An imported hook keeps its secret if ``hook_key`` is the same."""
     _check_admin(url)
     found = dict(sorted(records(url).items()))
     Output(as_json=True).result(found)
@@ -176,4 +178,4 @@ def _short(value: Any) -> str:
 def _turn(name: str, patch: Any) -> int:
     if patch is None:
         return 3
-    return 2 if "/" in name else 1 if "members" in patch else 0
+    return 2 if "/" in name or name.startswith(PREFIX) else 1 if "members" in patch else 0

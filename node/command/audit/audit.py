@@ -14,10 +14,9 @@ from datetime import UTC, datetime
 from itertools import chain, islice
 from pathlib import Path
 
-import msgspec
-
+from node.access.hooks import Hook, patterns_of
 from node.access.log import RecordChange, blobs_of, changes_of, concerns, holder_of
-from node.access.records import REGISTER, Record
+from node.access.records import REGISTER, for_logs
 from node.command.access.log import words
 from node.command.audit.proof import Checked, Proofs, gaps
 from node.command.audit.rights import Rights
@@ -57,7 +56,9 @@ class AuditFilter:
 
     def record(self, change: RecordChange) -> bool:
         mine = not self.account or concerns(change, self.account)
-        return self._then(change.at_ms) and mine and self.repository in ("", REGISTER.key, change.name)
+        hooked = {pattern for each in (change.before, change.after) if isinstance(each, Hook) for pattern in each.repos}
+        about = self.repository in ("", REGISTER.key, change.name) or not hooked.isdisjoint(patterns_of(self.repository))
+        return self._then(change.at_ms) and mine and about
 
     def _then(self, at_ms: int) -> bool:
         return self.since_ms <= at_ms < self.until_ms
@@ -117,21 +118,11 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
 
 
 def _of_record(change: RecordChange) -> Line:
-    """In words, and for programs the records themselves: without the hashes of tokens, which are no auditor's business."""
-    before, after = (None if record is None else msgspec.to_builtins(record) for record in (change.before, change.after))
+    """In words, and for programs the records themselves: without secrets, which are no auditor's business."""
+    before, after = (None if record is None else for_logs(record) for record in (change.before, change.after))
     common = _line(change.at_ms, change.actor, change.node, REGISTER.key, change.version)
     said = "" if change.problem else "; ".join(words(before, after))
-    shown = {"before": _shown(change.before), "after": _shown(change.after)}
-    return {**common, "what": change.name, "change": said, "problem": change.problem, **shown}
-
-
-def _shown(record: Record | None) -> object:
-    if record is None:
-        return None
-    shown = msgspec.to_builtins(record)
-    for token in shown.get("tokens", {}).values():
-        del token["sha256"]
-    return shown
+    return {**common, "what": change.name, "change": said, "problem": change.problem, "before": before, "after": after}
 
 
 def _flawed(row: Checked) -> Line:

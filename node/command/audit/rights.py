@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any
 
+from node.access.hooks import OPERATOR, Hook
 from node.access.log import RecordChange
 from node.access.records import Group, Record, RepositoryRecord, User, tokens_of
 
@@ -39,6 +40,8 @@ class Rights:
                 given.setdefault(who, []).append(f"{role} {'on' if '/' in name else 'in'} {name}")
             if isinstance(record, User):
                 given.setdefault(name, []).extend(f"login at {issuer}: {subject}" for issuer, subject in record.links.items())
+            if isinstance(record, Hook):
+                given.setdefault(record.by, []).append(f"{name} tells {record.target} of {' '.join(record.repos)}")
             if isinstance(record, RepositoryRecord) and record.public:
                 given.setdefault(EVERYBODY, []).append(f"read on {name}")
         for name, record in records.items():
@@ -47,8 +50,9 @@ class Rights:
                 state = "locked out" if user.disabled else "cluster admin" if user.admin else ""
                 kind = "user" if record is user else "group"
                 yield {"account": name, "kind": kind, "state": state, "rights": given.get(name, [])}
-        if EVERYBODY in given:
-            yield {"account": EVERYBODY, "kind": "", "state": "", "rights": given[EVERYBODY]}
+        for name in (OPERATOR, EVERYBODY):
+            if name in given:
+                yield {"account": name, "kind": "", "state": "", "rights": given[name]}
 
     def tokens(self, now_ms: int) -> Iterator[dict[str, Any]]:
         for holder, record in self._now().items():

@@ -3,6 +3,7 @@
     .env                       beside compose.yaml: where the secrets are, who may read them, ports; no secret in it
     .gitquorum-compose/        mode 0700
       passwords.json           of the broker's users          ┐ the sources: made once, never again
+      node-1/hook.key          the key of webhooks          │
       node-1/key.pem           a node's private key           ┘
       node-1/node.toml         its configuration              ┐
       broker/definitions.json  vhost, users, limits, queues   │ made from the sources, and again if one is removed
@@ -31,6 +32,7 @@ from typing import Any, Literal
 from urllib.parse import quote
 
 from broker.topology import VHOST, definitions
+from node.command.local import hook_keys
 from node.command.local.brokers import passwords
 from node.command.local.home import BrokerChoice, Cluster, Home, write_private_text
 from node.command.local.init import check_name, toml_string
@@ -152,7 +154,7 @@ class _Project:
         files = [self._env, self._home.passwords, folder / "lock"]
         files += [self._broker, *(self._broker / name for name in ("definitions.json", "rabbitmq.conf", "erlang.cookie"))]
         for place in self._cluster.nodes:
-            files += [place.folder, place.key, place.config]
+            files += [place.folder, place.key, place.config, place.folder / hook_keys.FILE]
         fresh = [path.with_name(path.name + ".new") for path in files]
         for path in (folder, *files, *fresh):
             if path.is_symlink():
@@ -216,6 +218,7 @@ class _Project:
             if not place.key.exists():
                 write_private(place.key)
                 self._made.append(place.key)
+        self._made += hook_keys.complete(place.folder for place in self._cluster.nodes)
 
     def _node_toml(self, node: str, keys: dict[str, str], kind: Kind) -> str:
         """Paths, address and port come from the image's environment."""
@@ -254,7 +257,7 @@ class _Project:
             return
         uid = self._uid()
         for place in self._cluster.nodes:
-            for path in (place.key, place.config, place.folder):
+            for path in (place.key, place.config, place.folder / hook_keys.FILE, place.folder):
                 os.chown(path, uid, 0, follow_symlinks=False)
 
     def _uid(self) -> int:

@@ -9,6 +9,7 @@
       node-1/
         node.toml               its configuration (``node.config``)
         key.pem                 its private key
+        hook.key                the key of webhooks, the same on all nodes
         data/                   repositories and journal
         log  log.1              its output: the latest, and the 16 MiB before
         process.json            pid and start time of its last process

@@ -11,6 +11,7 @@ import shutil
 import tomllib
 from pathlib import Path
 
+from node.command.local import hook_keys
 from node.command.local.home import METRICS_ABOVE, BrokerChoice, Cluster, Home, NodePlace, write_private_text
 from node.command.output import CommandError, Exit
 from node.keys import write_private
@@ -47,6 +48,7 @@ def init(
     _make_room(home, places, force)
     home.make()
     keys = {place.id: _make_files(place) for place in places}
+    hook_keys.complete(place.folder for place in places)
     for place in places:
         write_private_text(place.config, node_toml(place, name, places, keys, access))
     cluster = Cluster(name, places, BrokerChoice())

@@ -3,6 +3,7 @@
     git1.example.org/        mode 0700
       node.toml              its configuration, which names all nodes
       key.pem                its private key
+      hook.key               the key of webhooks, the same in all folders
       gitquorum.service      a systemd unit for the folder's place on that machine
       cert.pem  tls.pem      its TLS certificate and key, which the user adds
 
@@ -15,6 +16,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from node.command.local import hook_keys
 from node.command.local.home import write_private_text
 from node.command.local.init import NODES_MAX, check_name, toml_string
 from node.command.output import CommandError, Exit, Output
@@ -42,6 +44,7 @@ def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) 
     for folder in folders:
         folder.mkdir(mode=0o700)
         keys.append(write_private(folder / "key.pem"))
+    hook_keys.complete(folders)
     members = [Member(id=node, url=url, public_keys=(key,)) for node, url, key in zip(nodes, urls, keys, strict=True)]
     for folder, member in zip(folders, members, strict=True):
         write_private_text(folder / "node.toml", _node_toml(member, members, name))

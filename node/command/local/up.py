@@ -12,7 +12,7 @@ from typing import Any
 
 from broker.topology import OPERATOR
 from node.command.client import NodeSilent, at_once, get
-from node.command.local import account, brokers, docker, processes, sockets
+from node.command.local import account, brokers, docker, hook_keys, processes, sockets
 from node.command.local.home import Cluster, Home, NodePlace
 from node.command.local.init import PORT, init
 from node.command.output import CommandError, Exit, Output
@@ -111,6 +111,7 @@ def _start_missing(
     started = []
     missing = [node for node in cluster.nodes if processes.running(node) is None]
     check_ports(missing)
+    hook_keys.complete(node.folder for node in cluster.nodes)  # of a cluster that an older version has made
     broker = brokers.broker_of(home, cluster, image)
     if len(missing) < len(cluster.nodes):
         if not broker.running():

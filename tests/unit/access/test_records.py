@@ -97,7 +97,7 @@ def test_a_tag_has_the_name_of_what_it_describes(name: str, tag: str) -> None:
         "refs/tags/owner/Ada",
         "refs/tags/owner/a/b",
         "refs/tags/repo/a",
-        "refs/tags/hook/ci",
+        "refs/tags/hook/a/b",
         "refs/heads/owner/a",
     ],
 )

@@ -57,7 +57,7 @@ COLUMNS = {
 }
 """Who comes, and what they show."""
 
-PATHS = {"{owner}": "acme", "{repo}": "web", "{slug}": "busy", "{transaction_id}": "tx-9"}
+PATHS = {"{owner}": "acme", "{repo}": "web", "{slug}": "busy", "{transaction_id}": "tx-9", "{hook}": "ci"}
 OK, NO, HIDDEN, ACCOUNT = 0, 403, 404, 401
 
 
@@ -96,6 +96,10 @@ TABLE = {
     ("GET", "/access/log"): ANYBODY,
     ("PATCH", "/access"): ANYBODY,
     ("POST", "/tokens"): ANYBODY,
+    ("GET", "/hooks"): ANYBODY,
+    ("POST", "/hooks"): ANYBODY,
+    ("DELETE", "/hooks/{hook}"): ANYBODY,
+    ("POST", "/hooks/{hook}/test"): ANYBODY,
     ("GET", "/scrub"): ROOTS,
     ("POST", "/scrub"): ROOTS,
     ("POST", "/scrub/{owner}/{repo}"): ROOTS,

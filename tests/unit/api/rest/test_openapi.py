@@ -43,6 +43,10 @@ def test_every_path_of_the_issue_is_there_and_no_internal_one() -> None:
         ("GET", "/access/log"),
         ("PATCH", "/access"),
         ("POST", "/tokens"),
+        ("GET", "/hooks"),
+        ("POST", "/hooks"),
+        ("DELETE", "/hooks/{hook}"),
+        ("POST", "/hooks/{hook}/test"),
         ("GET", f"{one}/access"),
     }
 

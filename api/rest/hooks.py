@@ -1,0 +1,125 @@
+"""``/hooks``: webhooks over REST. No answer has the path of a hook's URL, which may be a secret."""
+
+from typing import Annotated
+
+import msgspec
+from fastapi import APIRouter, Depends, Path, Request, Response
+
+from api.access import by
+from api.rest.access import changed_answer, not_committed
+from api.rest.answers import answer
+from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
+from api.rest.parameters import only
+from api.rest.schemas import AccessChanged, HookList, HookMade, HookShown, HookTested, Unsettled, at
+from node.access.hooks import PATTERNS_MAX, URL_LENGTH_MAX
+from node.config import Config
+from node.ports.hooks import HookState
+from node.ports.service import Service
+
+NAME_PATTERN = "^[a-z0-9][a-z0-9._-]{0,63}$"
+
+HookPath = Annotated[str, Path(description="The hook's name.", examples=["ci"])]
+
+
+class _HookBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    """Body of ``POST /hooks``."""
+
+    name: str
+    url: str
+    repos: Annotated[tuple[str, ...], msgspec.Meta(min_length=1, max_length=PATTERNS_MAX)]
+
+
+HOOK_BODY = {
+    "title": "AddHook",
+    "type": "object",
+    "additionalProperties": False,
+    "required": ["name", "url", "repos"],
+    "properties": {
+        "name": {"type": "string", "pattern": NAME_PATTERN},
+        "url": {"type": "string", "maxLength": URL_LENGTH_MAX, "description": "Its origin has to be in hook_targets."},
+        "repos": {
+            "type": "array",
+            "items": {"type": "string"},
+            "minItems": 1,
+            "maxItems": PATTERNS_MAX,
+            "description": "acme/web, acme/* or *, in lower case. The caller needs admin on each.",
+        },
+    },
+    "example": {"name": "ci", "url": "https://ci.example.org/git-events", "repos": ["alice/*"]},
+}
+
+
+class HookRoutes:
+    """The routes; ``router`` is what the application includes."""
+
+    def __init__(self, service: Service, config: Config) -> None:
+        self._service = service
+        self._config = config
+        self.router = APIRouter(tags=["hooks"], dependencies=[Depends(only())])
+        named, unsettled = ("bad-name", "hook-absent", "no-such-path", *READ_PROBLEMS), {202: ("Location",)}
+        refused = ("bad-name", "bad-record", "hook-exists", "repository-absent", *BODY_PROBLEMS, *READ_PROBLEMS)
+        add = self.router.add_api_route
+        add(
+            "/hooks", self.show, methods=["GET"], operation_id="listHooks", responses=documented({200: HookList}, READ_PROBLEMS)
+        )
+        add(
+            "/hooks",
+            self.add,
+            methods=["POST"],
+            operation_id="addHook",
+            status_code=201,
+            openapi_extra=body_of(HOOK_BODY),
+            responses=documented({201: HookMade, 202: Unsettled}, (*refused, *WRITE_PROBLEMS), headers=unsettled),
+        )
+        add(
+            "/hooks/{hook}",
+            self.remove,
+            methods=["DELETE"],
+            operation_id="removeHook",
+            responses=documented({200: AccessChanged, 202: Unsettled}, (*named, *WRITE_PROBLEMS), headers=unsettled),
+        )
+        add(
+            "/hooks/{hook}/test",
+            self.test,
+            methods=["POST"],
+            operation_id="testHook",
+            responses=documented({200: HookTested}, named),
+        )
+
+    async def show(self, request: Request) -> Response:
+        """The caller's hooks, and how they are doing. Admins of the cluster see all."""
+        return answer(HookList(hooks=[_shown(state) for state in await self._service.hooks.states(by(request))]))
+
+    async def add(self, request: Request) -> Response:
+        """Add a hook. The secret of its signatures is in this answer, and nowhere else."""
+        check_media_type(request)
+        body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
+        wish = decode_json(body, _HookBody)
+        made = await self._service.hooks.add(by(request), wish.name, wish.url, wish.repos)
+        if refused := not_committed(made.outcome):
+            return refused
+        return answer(HookMade(name=wish.name, target=made.hook.target, repos=list(made.hook.repos), secret=made.secret), 201)
+
+    async def remove(self, request: Request, hook: HookPath) -> Response:
+        """Remove a hook. Events that wait are not sent."""
+        return changed_answer(await self._service.hooks.remove(by(request), hook))
+
+    async def test(self, request: Request, hook: HookPath) -> Response:
+        """Send an event of the type hook.test from this node, and wait up to 10 s for the receiver."""
+        reception = await self._service.hooks.test(by(request), hook)
+        return answer(HookTested(name=hook, ok=reception.ok, status=reception.status or None, detail=reception.said))
+
+
+def _shown(state: HookState) -> HookShown:
+    hook = state.hook
+    return HookShown(
+        name=state.name,
+        target=hook.target,
+        repos=list(hook.repos),
+        by=hook.by,
+        since=at(hook.since),
+        waiting=state.waiting,
+        waited_s=round(state.waited_s, 1),
+        problem=state.problem,
+    )

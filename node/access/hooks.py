@@ -1,0 +1,88 @@
+"""A webhook's record: where its events go, of which repositories, and whose rights they have.
+
+A URL has to match one strict pattern, so no library can read another host out of it than this file does. Its path may be a
+secret: no message repeats it.
+"""
+
+import re
+from typing import Annotated, NewType
+
+import msgspec
+
+from node.protocol.names import NameRefused, check_owner, check_repo_id
+
+HookName = NewType("HookName", str)
+"""The name of a hook's record: ``hook:ci``. No account and no repository has a colon."""
+
+PREFIX = "hook:"
+OPERATOR = "operator"
+"""The maker of a hook that was added with a node's key. No account has this name."""
+ALL = "*"
+
+URL_LENGTH_MAX = 2048
+PATTERNS_MAX = 20
+
+_URL = re.compile(
+    r"(?P<scheme>https?)://(?P<host>[A-Za-z0-9_-]+(?:\.[A-Za-z0-9_-]+)*|\[[0-9A-Fa-f:.]+\])(?::(?P<port>[1-9][0-9]{0,4}))?"
+    r"(?P<path>/(?:[A-Za-z0-9._~!$&'()*+,;=:@/?-]|%[0-9A-Fa-f]{2})*)?"
+)
+_PORTS = {"http": "80", "https": "443"}
+
+
+class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="hook"):
+    """One webhook."""
+
+    url: str
+    repos: tuple[str, ...]
+    """``acme/web``, ``acme/*`` or ``*``."""
+    by: str
+    """The account that made it, or ``OPERATOR``. The hook hears of a repository only while its maker may read it."""
+    since: Annotated[int, msgspec.Meta(ge=0, lt=10**14)]
+    """When it was made, in milliseconds since 1970. It tells this hook from an earlier one of its name."""
+
+    def __post_init__(self) -> None:
+        split_url(self.url)
+        check_owner(self.by)
+        if not 1 <= len(self.repos) <= PATTERNS_MAX:
+            raise ValueError(f"a hook names 1 to {PATTERNS_MAX} repositories or patterns, such as acme/*")
+        for pattern in self.repos:
+            check_pattern(pattern)
+
+    @property
+    def target(self) -> str:
+        """Scheme, host and port: what ``hook_targets`` lists, and what may be shown of the URL."""
+        return split_url(self.url)[0]
+
+
+def hook_name(text: str) -> HookName:
+    """``hook:ci`` of ``ci``. Raises ``NameRefused``."""
+    if text != text.lower():
+        raise NameRefused("hooks are named in lower case")
+    return HookName(PREFIX + check_owner(text))
+
+
+def split_url(url: str) -> tuple[str, str]:
+    """(the target in its one spelling, the path with the query). Raises ``ValueError``."""
+    found = _URL.fullmatch(url) if len(url) <= URL_LENGTH_MAX else None
+    if found is None or int(found["port"] or 0) > 65_535:
+        raise ValueError(
+            f"write the URL as https://host:port/path, in at most {URL_LENGTH_MAX} characters of ASCII, "
+            "without user, password, spaces and #"
+        )
+    port = "" if found["port"] in (None, _PORTS[found["scheme"]]) else f":{found['port']}"
+    return f"{found['scheme']}://{found['host'].lower()}{port}", found["path"] or "/"
+
+
+def check_pattern(pattern: str) -> str:
+    """What it takes ``admin`` on: a repository, an owner, or ``*`` for the cluster. Raises ``NameRefused``."""
+    try:
+        if pattern == ALL:
+            return pattern
+        return check_owner(pattern[:-2]) if pattern.endswith("/*") else check_repo_id(pattern)
+    except NameRefused as error:
+        raise NameRefused(f"a hook takes acme/web, acme/* or *, in lower case, not {pattern[:130]!r}") from error
+
+
+def patterns_of(repository: str) -> tuple[str, ...]:
+    """All that name it."""
+    return repository, f"{repository.partition('/')[0]}/*", ALL

@@ -1,0 +1,108 @@
+"""What an event says: how a repository has moved between two versions, read from its history."""
+
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, field
+
+import msgspec
+
+from node.access.rules import client_of
+from node.ports.errors import ReadUnavailable
+from node.ports.journal import Journal
+from node.protocol.change import Change, ChangeKind
+from node.protocol.ids import Oid, RefName, RepoId
+
+CHANGES_MAX, UPDATES_MAX = 1000, 100_000
+"""How much history is read for one event."""
+NAMES_MAX = 100
+"""How many refs, and how many accounts, an event lists."""
+PAGE = 64
+
+
+@dataclass(slots=True)
+class Movement:
+    """From version ``start`` to version ``end``."""
+
+    start: int
+    end: int
+    exists: bool = True
+    created: bool = False
+    deleted: bool = False
+    """Whether it was deleted in between. Then nothing here is from before that."""
+    pushes: int = 0
+    by: set[str] = field(default_factory=set)
+    refs: dict[RefName, tuple[Oid, Oid]] = field(default_factory=dict)
+    changes_left_out: int = 0
+
+    @property
+    def is_event(self) -> bool:
+        """A change that moves no ref is none."""
+        return bool(self.refs or self.deleted or self.changes_left_out)
+
+    def take(self, change: Change) -> None:
+        self.created |= change.kind is ChangeKind.CREATE
+        self.exists = change.kind is not ChangeKind.DELETE
+        for request in change.requests:
+            moves = [update for update in request.updates if update.old != update.new]
+            self.pushes += bool(moves)
+            if moves or not self.exists:
+                self.by.add(client_of(request.actor) or request.actor)
+            for update in moves:
+                self.refs[update.ref] = self.refs.get(update.ref, (update.old,))[0], update.new
+
+    def body(self, name: str, node_url: str) -> bytes:
+        """If changes are left out, it is not known where refs have ended: none is listed."""
+        listed = [] if self.changes_left_out else sorted(self.refs)[:NAMES_MAX]
+        data = {
+            "repository": name,
+            "exists": self.exists,
+            "created": self.created,
+            "clone_url": f"{node_url}/{name}.git",
+            "from": self.start,
+            "to": self.end,
+            "pushes": self.pushes,
+            "by": sorted(self.by)[:NAMES_MAX],
+            "refs": [{"ref": ref, "before": self.refs[ref][0], "after": self.refs[ref][1]} for ref in listed],
+            "refs_left_out": len(self.refs) - len(listed),
+            "changes_left_out": self.changes_left_out,
+        }
+        return msgspec.json.encode({"type": "repository.changed", "data": data})
+
+
+class Past:
+    """The history of one repository on this node. Methods raise ``NodeError`` if it cannot be read."""
+
+    def __init__(self, journal: Journal, repository: RepoId) -> None:
+        self._journal = journal
+        self._repository = repository
+
+    async def version_at(self, at_ms: int, newest: int) -> int:
+        """The last version that was asked for before this time. Most repositories are idle, so ``newest`` is tried first."""
+        low, high, tried = 0, newest, newest
+        while low < high:
+            (change,) = await self._page(tried - 1, 1)
+            low, high = (tried, high) if max(each.at_ms for each in change.requests) < at_ms else (low, tried - 1)
+            tried = (low + high + 1) // 2
+        return low
+
+    async def movement(self, start: int, end: int, deleted_at: int) -> Movement:
+        """``deleted_at``, the version of the last deletion, is at most ``end``."""
+        moved, updates = Movement(start, end, deleted=start < deleted_at), 0
+        after = end - 1 if deleted_at == end else max(start, deleted_at)
+        async for change in self._changes(after, min(end, after + CHANGES_MAX)):
+            moved.take(change)
+            moved.changes_left_out = end - change.position.version
+            if (updates := updates + change.update_count) >= UPDATES_MAX:
+                break
+        return moved
+
+    async def _changes(self, after: int, last: int) -> AsyncIterator[Change]:
+        while after < last:
+            for change in await self._page(after, min(PAGE, last - after)):
+                after += 1
+                yield change
+
+    async def _page(self, after: int, limit: int) -> list[Change]:
+        changes = [entry.change for entry in await self._journal.history(self._repository, after, limit)]
+        if not changes or (changes[0].base.version, changes[-1].position.version) != (after, after + len(changes)):
+            raise ReadUnavailable(f"history after version {after} is not whole on this node")
+        return changes

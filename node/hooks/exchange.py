@@ -1,0 +1,60 @@
+"""Asks the other nodes how far hooks have got. A node of an older version is never asked: it would refuse the question."""
+
+import asyncio
+from collections.abc import Callable, Collection, Iterable
+
+import structlog
+
+from node.access.records import RecordRefused
+from node.peers.peers import Peers
+from node.ports.errors import TransportError
+from node.protocol.ids import NodeId
+from node.protocol.messages import HookMark, HookMarks
+
+ASK_S = 2.0
+
+log = structlog.get_logger()
+
+
+class Exchange:
+    """Follows every peer's marks from the last one that was read."""
+
+    def __init__(self, peers: Peers, take: Callable[[Iterable[HookMark]], None]) -> None:
+        self.versions: dict[NodeId, str] = {}
+        """What each peer said last. Versions without webhooks say nothing."""
+        self.troubles: dict[NodeId, dict[str, str]] = {}
+        """Why events fail on the peers that answered last, by hook."""
+        self._peers = peers
+        self._take = take
+        self._next: dict[NodeId, HookMarks] = {}
+
+    @property
+    def able(self) -> frozenset[NodeId]:
+        """The peers that are known to have webhooks."""
+        return frozenset(peer for peer, version in self.versions.items() if version)
+
+    def check_all_able(self) -> None:
+        """Raises ``RecordRefused`` if no hook may be written yet: an older node would take its record for damage."""
+        if missing := sorted(self._peers.others - self.able):
+            raise RecordRefused(f"all nodes need a version with webhooks first: start or upgrade {', '.join(missing)}")
+
+    def begin_again(self) -> None:
+        """Marks of a hook that was not known here have been ignored."""
+        self._next.clear()
+
+    async def ask(self, peers: Collection[NodeId], hooks: str) -> int:
+        """Returns how many have answered, and know the same hooks: a node that has just started has loaded no marks yet."""
+        self.troubles = {peer: troubles for peer, troubles in self.troubles.items() if peer in peers}
+        return (await asyncio.gather(*map(self._ask, peers))).count(hooks)
+
+    async def _ask(self, peer: NodeId) -> str | None:
+        while True:
+            try:
+                page = await self._peers.ask(peer, self._next.get(peer, HookMarks()), timeout_s=ASK_S)
+            except TransportError as error:
+                log.debug("asked for hook marks again in the next round", peer=peer, error=str(error))
+                return None
+            self._take(page.marks)
+            self._next[peer], self.troubles[peer] = HookMarks(page.run, page.reached), dict(page.troubles)
+            if not page.more:
+                return page.hooks

@@ -1,0 +1,90 @@
+"""How far each hook has got with each repository. Nodes ask each other for these marks, and the higher number wins.
+
+A mark is set only after the receiver has answered. So a mark that is lost repeats an event, and never drops one.
+"""
+
+import secrets
+from collections.abc import Collection, Iterable
+from itertools import takewhile
+
+import structlog
+
+from node.ports.errors import StorageError
+from node.ports.hooks import MarkFile
+from node.protocol.ids import RepoId, digest_of
+from node.protocol.messages import HookMark, HookMarkPage, HookMarks
+
+PAGE = 2000
+
+log = structlog.get_logger()
+
+
+class Marks:
+    """The marks of one node: in memory, and a moment later in a file."""
+
+    def __init__(self, file: MarkFile) -> None:
+        self.hooks_digest = ""
+        """Of the hooks whose marks are here."""
+        self._file = file
+        self._hooks: Collection[str] = ()
+        self._marks: dict[tuple[str, RepoId], tuple[int, HookMark]] = {}
+        """Each with the number of its last change, in that order."""
+        self._run = secrets.token_hex(8)
+        """The numbers count in this process only."""
+        self._number = self._saved = 0
+        self._failing = False
+
+    def of(self, hook: str, repository: RepoId) -> HookMark:
+        found = self._marks.get((hook, repository))
+        return found[1] if found else HookMark(hook, repository, 0, 0)
+
+    def merge(self, marks: Iterable[HookMark]) -> list[HookMark]:
+        """Returns the marks that have risen. Those of unknown hooks are ignored."""
+        risen = []
+        for mark in marks:
+            old = self.of(mark.hook, mark.repository)
+            new = HookMark(mark.hook, mark.repository, max(old.taken, mark.taken), max(old.seen, mark.seen))
+            if new != old and mark.hook in self._hooks:
+                self._number += 1
+                self._marks.pop((mark.hook, mark.repository), None)
+                self._marks[mark.hook, mark.repository] = self._number, new
+                risen.append(new)
+        return risen
+
+    def page(self, asked: HookMarks) -> HookMarkPage:
+        """For a peer: the marks that have risen since it asked last."""
+        since = asked.since if asked.run == self._run else 0
+        newer = self._after(since)
+        found = newer[:PAGE]
+        reached = found[-1][0] if found else since
+        return HookMarkPage(self._run, reached, tuple(mark for _, mark in found), len(newer) > PAGE, self.hooks_digest)
+
+    async def keep(self, hooks: Collection[str]) -> None:
+        """These are the hooks from now on."""
+        self._hooks = hooks
+        self._marks = {key: found for key, found in self._marks.items() if key[0] in hooks}
+        try:
+            self.merge(await self._file.load(hooks))
+        except StorageError as error:
+            self._failed(error)
+        self.hooks_digest = digest_of(*sorted(hooks))
+
+    async def save(self) -> None:
+        number = self._number
+        if number == self._saved:
+            return
+        try:
+            await self._file.save([mark for _, mark in self._after(self._saved)])
+        except StorageError as error:
+            self._failed(error)
+        else:
+            self._saved, self._failing = number, False
+
+    def _after(self, number: int) -> list[tuple[int, HookMark]]:
+        return list(takewhile(lambda found: found[0] > number, reversed(self._marks.values())))[::-1]
+
+    def _failed(self, error: StorageError) -> None:
+        """The file may be a new one next time, so all marks are written then."""
+        if not self._failing:
+            log.warning("hook marks not stored", reason=str(error))
+        self._saved, self._failing = 0, True

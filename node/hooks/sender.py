@@ -1,0 +1,201 @@
+"""Sends the events of all hooks, in rounds. On a node without hooks it sleeps until there is one.
+
+A round reads from the journal which repositories have moved, and from the peers how far hooks have got. The rest is sent by
+each repository's preferred node (C7), if that is in touch with a majority. Two nodes may both think that it is their turn: then
+an event is sent twice.
+"""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from functools import lru_cache
+
+import structlog
+
+from node.access.hooks import Hook, patterns_of
+from node.access.records import SYSTEM
+from node.hooks.backlog import Backlog
+from node.hooks.delivery import Delivery, Overtaken
+from node.hooks.exchange import Exchange
+from node.hooks.marks import Marks
+from node.ports.errors import NodeError
+from node.ports.hooks import HookEdges
+from node.ports.service import AccessControl
+from node.protocol.ids import NodeId, RepoId
+from node.protocol.messages import HookMark, HookMarkPage, HookMarks
+from node.protocol.register import preferred
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.tasks import Tasks
+
+ROUND_S = 0.5
+AT_ONCE = 16
+"""Events of all hooks together."""
+SUMMARY_PAGE = 256
+
+_preferred = lru_cache(maxsize=16_384)(preferred)
+
+log = structlog.get_logger()
+
+
+class Sender:
+    """The webhooks of one node."""
+
+    def __init__(
+        self, context: Context, registry: Registry, access: AccessControl, records_changed: asyncio.Event, edges: HookEdges
+    ) -> None:
+        self.delivery = Delivery(context, registry, access, edges)
+        self.exchange = Exchange(context.peers, self._mark)
+        self.backlogs: dict[str, Backlog] = {}
+        """By the hook's id. The one that sent last is the last one."""
+        self._records_changed = records_changed
+        self._context = context
+        self._registry = registry
+        self._access = access
+        self._receivers = edges.receivers
+        self._marks = Marks(edges.file)
+        self._tasks = Tasks()
+        self._sending = 0
+        self._hooks: Mapping[str, Hook] = {}
+        self._by_pattern: Mapping[str, list[Backlog]] = {}
+        self._read = 0, 0
+        """The journal's incarnation, and the sequence up to which it was read. A rejoin gives its numbers out again."""
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        while True:
+            self._records_changed.clear()
+            if self._access.snapshot.hooks != self._hooks:
+                await self._follow_hooks(self._access.snapshot.hooks)
+            if not self._hooks:
+                await self._records_changed.wait()
+                continue
+            try:
+                await self._round()
+            except NodeError as error:  # the journal's failures are reported where they happen
+                log.debug("hooks are tried again in the next round", error=str(error))
+            await self._marks.save()
+            await asyncio.sleep(ROUND_S)
+
+    async def close(self) -> None:
+        """After ``run`` has ended."""
+        self.backlogs = {}
+        await self._tasks.end()
+        await self._receivers.close()
+        await self._marks.save()
+
+    def oldest_s(self) -> float:
+        """How long this node has known of the oldest event that no receiver has taken."""
+        now = self._context.clock.now()
+        firsts = (next(iter(backlog.waiting.values())) for backlog in self.backlogs.values() if backlog.waiting)
+        return max((now - waiting.since_at for waiting in firsts), default=0.0)
+
+    def page(self, asked: HookMarks) -> HookMarkPage:
+        """The answer to a peer."""
+        waiting = (backlog for backlog in self.backlogs.values() if backlog.waiting)
+        troubles = ((backlog.id, self.delivery.obstacle(backlog.hook) or backlog.trouble) for backlog in waiting)
+        return replace(self._marks.page(asked), troubles=tuple(each for each in troubles if each[1]))
+
+    # ------------------------------------------------------------ what waits
+
+    async def _follow_hooks(self, hooks: Mapping[str, Hook]) -> None:
+        kept = {(backlog.name, backlog.hook): backlog for backlog in self.backlogs.values()}
+        backlogs = [kept.get((name, hook)) or Backlog(name, hook) for name, hook in hooks.items()]
+        self.backlogs, self._by_pattern = {backlog.id: backlog for backlog in backlogs}, defaultdict(list)
+        for backlog in backlogs:
+            for pattern in backlog.hook.repos:
+                self._by_pattern[pattern].append(backlog)
+        await self._marks.keep(frozenset(self.backlogs))
+        self.exchange.begin_again()
+        self._hooks, self._read = hooks, (0, 0)
+
+    async def _follow_journal(self) -> None:
+        journal = self._context.journal
+        incarnation = journal.identity.incarnation
+        sequence = self._read[1] if self._read[0] == incarnation else 0
+        more = sequence < journal.sequence
+        while more:
+            sequence, summaries = await journal.summaries(sequence, SUMMARY_PAGE)
+            for summary in summaries:
+                self._moved(summary.repository, summary.position.version)
+            self._read, more = (incarnation, sequence), len(summaries) == SUMMARY_PAGE
+
+    def _moved(self, repository: RepoId, version: int) -> None:
+        for pattern in () if repository.startswith(f"{SYSTEM}/") else patterns_of(repository):
+            for backlog in self._by_pattern.get(pattern, ()):
+                if version > self._marks.of(backlog.id, repository).seen:
+                    backlog.moved(repository, version, self._context.clock.now())
+
+    def _mark(self, marks: Iterable[HookMark]) -> None:
+        for mark in self._marks.merge(marks):
+            if backlog := self.backlogs.get(mark.hook):
+                backlog.seen(mark.repository, mark.seen, self._context.clock.now())
+
+    # ------------------------------------------------------------ what is sent
+
+    async def _round(self) -> None:
+        for backlog in self.backlogs.values():
+            backlog.turns.clear()
+        self._registry.check()
+        await self._follow_journal()
+        if not any(backlog.waiting for backlog in self.backlogs.values()):
+            return
+        alive = self.exchange.able - self._context.peers.heartbeats.unanswering
+        if await self.exchange.ask(alive, self._marks.hooks_digest) + 1 < self._context.config.voters.majority:
+            return
+        due = self._due(alive)
+        if any(due.values()) and await self._access.ask():  # after the journal was read: see ``Delivery.tell``
+            for backlog, turns in due.items():
+                backlog.turns.extend(turns)
+            self._start()
+
+    def _due(self, alive: frozenset[NodeId]) -> dict[Backlog, list[tuple[RepoId, int]]]:
+        config, now = self._context.config, self._context.clock.now()
+        me, voters, nodes = config.me, config.voters, alive | {config.me}
+        return {
+            backlog: backlog.due(lambda repository: _preferred(repository, voters, nodes) == me, now)
+            for backlog in self.backlogs.values()
+            if backlog.waiting and not self.delivery.obstacle(backlog.hook)
+        }
+
+    def _start(self) -> None:
+        """Hooks take turns."""
+        while self._sending < AT_ONCE:
+            for backlog in self.backlogs.values():
+                if turn := backlog.next_turn():
+                    break
+            else:
+                return
+            self.backlogs[backlog.id] = self.backlogs.pop(backlog.id)
+            self._sending += 1
+            self._tasks.spawn(self._take_turn(backlog, *turn))
+
+    async def _take_turn(self, backlog: Backlog, repository: RepoId, version: int) -> None:
+        try:
+            await self._send(backlog, repository, version)
+        except Overtaken:
+            log.debug("hook event is made again in the next round", hook=backlog.name, repository=repository)
+        except Exception as error:
+            ours = not isinstance(error, NodeError)
+            log.warning("hook event not made", hook=backlog.name, repository=repository, error=str(error), exc_info=ours)
+            backlog.failed(
+                repository, f"{self._context.config.me} cannot make an event; see its log", self._context.clock.now()
+            )
+        finally:
+            backlog.sending.discard(repository)
+            self._sending -= 1
+        self._start()
+
+    async def _send(self, backlog: Backlog, repository: RepoId, version: int) -> None:
+        taken = self._marks.of(backlog.id, repository).taken
+        reception = await self.delivery.tell(backlog.name, backlog.hook, repository, taken, version)
+        if reception is None:
+            self._mark([HookMark(backlog.id, repository, taken, version)])
+        elif reception.ok:
+            backlog.taken()
+            self._mark([HookMark(backlog.id, repository, version, version)])
+        else:
+            if reception.said != backlog.trouble:
+                log.warning("hook event not taken", hook=backlog.name, repository=repository, reason=reception.said)
+            backlog.refused(repository, reception.said, self._context.clock.now())

@@ -1,0 +1,79 @@
+"""A hook's record, and its URL above all."""
+
+import json
+from urllib.parse import urlsplit
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from yarl import URL
+
+from node.access.hooks import split_url
+from node.access.records import RecordRefused, decode, for_logs, name_of, tag_of
+from node.protocol.ids import RefName
+from tests.kit.access import access
+
+HOOK = {"url": "https://ci.example.org/s3cr3t", "repos": ["acme/*"], "by": "ada", "since": 5}
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "https://ci.example.org@evil.org/",
+        "https://ci.example.org:443@evil.org/",
+        "https://user:s3cr3t@ci.example.org/",
+        "https://ci.example.org\\@evil.org/",
+        "https://ci.example.org#@evil.org/",
+        "https://ci.example.org?@evil.org/",
+        "https://ci.example.org%2f@evil.org/",
+        "https://ci.example.org\t.evil.org/",
+        "https://ci.example.org/s3cr3t\r\nHost: evil.org",
+        "https://ci.example.org/\n",
+        "https://ci.example.org/a b",
+        "https://ci.example.org/%zz",
+        "https://ci.example.org。evil.org/",
+        "https://cı.example.org/",
+        "https://ci.example.org:４４３/",
+        "https://ci.example.org:0/",
+        "https://ci.example.org:65979/",
+        "https://[::1%25eth0]/",
+        "https:///ci.example.org",
+        " https://ci.example.org/",
+        "//ci.example.org/",
+        "file:///etc/passwd",
+        "https://ci.example.org/" + "s3cr3t" * 400,
+    ],
+    ids=lambda url: url[:50],
+)
+def test_a_url_that_could_be_read_in_two_ways_is_refused_and_not_repeated(url: str) -> None:
+    with pytest.raises(RecordRefused, match="write the URL as") as refused:
+        decode("hook:ci", json.dumps({**HOOK, "url": url}).encode())
+    assert "s3cr3t" not in str(refused.value)
+
+
+@given(st.lists(st.sampled_from([*"/@:?#\\.%[]; ", "//", "%2f", "..", "evil.org", "443", "80"]), max_size=6))
+def test_libraries_connect_where_the_target_says(pieces: list[str]) -> None:
+    try:
+        target, path = split_url("https://ci.example.org" + "".join(pieces))
+    except ValueError:
+        return
+    meant, used = urlsplit(target), URL(target + path, encoded=True)
+    assert (used.host, used.port, used.user) == (meant.hostname, meant.port or 443, None)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"repos": []}, {"repos": ["acme/w*"]}, {"repos": ["*/web"]}, {"repos": ["Acme/*"]}, {"by": "*"}, {"since": -1}, {"x": 1}],
+    ids=str,
+)
+def test_a_record_that_is_not_exactly_a_hook_is_unreadable_and_sends_nothing(fields: dict[str, object]) -> None:
+    snapshot = access({"hook:ci": {**HOOK, **fields}})
+    assert (snapshot.hooks, list(snapshot.unreadable)) == ({}, ["refs/tags/hook/ci"])
+
+
+def test_a_hook_has_a_tag_of_its_own_and_logs_have_only_its_target() -> None:
+    assert name_of(tag_of("hook:ci")) == "hook:ci"
+    snapshot = access({"hook:ci": HOOK, "ci": {"kind": "user"}})
+    assert for_logs(snapshot.hooks["hook:ci"])["url"] == "https://ci.example.org"
+    after = snapshot.updated({RefName("refs/tags/hook/ci"): None})
+    assert (after.hooks, list(after.records)) == ({}, ["ci"])

@@ -1,0 +1,42 @@
+"""``hook.key``, and the list of targets that needs it."""
+
+from pathlib import Path
+
+import pytest
+
+from node.command.local import hook_keys
+from node.command.local.home import Home
+from node.command.local.init import init
+from node.config import Config
+from node.keys import KeyRefused, read_hook_key
+from tests.kit.fake_service import make_config
+
+
+def test_all_nodes_get_one_key_and_a_lost_one_comes_from_the_others(tmp_path: Path) -> None:
+    nodes = init(Home(tmp_path / "state")).nodes
+    paths = [Config.from_file(node.config).hook_key for node in nodes]
+    (key,) = {read_hook_key(path) for path in paths}
+    paths[0].unlink()
+    with pytest.raises(KeyRefused, match="is missing: copy it from another node"):
+        read_hook_key(paths[0])
+    assert hook_keys.complete(node.folder for node in nodes) == paths[:1]
+    assert read_hook_key(paths[0]) == key
+    assert read_hook_key(init(Home(tmp_path / "other")).nodes[0].folder / hook_keys.FILE) != key
+
+
+def test_a_key_that_is_short_or_open_to_others_is_refused(tmp_path: Path) -> None:
+    (path,) = hook_keys.complete([tmp_path])
+    path.write_text("password\n")
+    with pytest.raises(KeyRefused, match="too short"):
+        read_hook_key(path)
+    path.chmod(0o644)
+    with pytest.raises(KeyRefused, match="chmod 600"):
+        read_hook_key(path)
+
+
+def test_targets_are_origins_in_one_spelling(tmp_path: Path) -> None:
+    config = make_config(tmp_path, hook_targets=["https://CI.example.org:443/", "http://[::1]:8080", "https://ci.example.org"])
+    assert config.hook_targets == ("http://[::1]:8080", "https://ci.example.org")
+    for wrong in ("https://ci.example.org/events", "ci.example.org", "https://*.example.org"):
+        with pytest.raises(ValueError, match="https://host"):
+            make_config(tmp_path, hook_targets=[wrong])

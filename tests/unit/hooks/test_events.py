@@ -1,0 +1,133 @@
+"""What events say, and which changes are events."""
+
+from datetime import UTC, datetime
+from itertools import pairwise
+
+import pytest
+from standardwebhooks import Webhook
+
+from node.hooks import events
+from node.protocol.ids import RefName
+from node.protocol.names import RepositoryName
+from tests.kit.runtime import oid, simulated
+from tests.unit.hooks.world import ADA, BOB, URL, World
+
+
+@simulated
+async def test_one_push_is_one_signed_event_and_earlier_ones_are_none() -> None:
+    async with World() as world:
+        await world.make("bob/Web", "bob/idle", "eve/other")
+        for name in ("bob/Web", "bob/Web", "bob/idle"):
+            await world.move(name)
+        secret = await world.hook("bob/*", "bob/web")
+        await world.move("bob/Web", by=BOB)
+        await world.move("eve/other")
+        await world.settle(60)
+        (posted,) = world.receiver.tried
+        assert (posted.url, posted.node) == (URL, world.sender("bob/web"))
+        assert posted.data == {
+            "repository": "bob/Web",
+            "exists": True,
+            "created": False,
+            "clone_url": f"{world.config(world.sender('bob/web')).client_url}/bob/Web.git",
+            "from": 3,
+            "to": 4,
+            "pushes": 1,
+            "by": ["bob"],
+            "refs": [{"ref": "refs/heads/main", "before": oid(2), "after": oid(3)}],
+            "refs_left_out": 0,
+            "changes_left_out": 0,
+        }
+        at = datetime.fromtimestamp(int(posted.headers["webhook-timestamp"]), UTC)
+        assert posted.headers["webhook-signature"] == Webhook(secret).sign(posted.headers["webhook-id"], at, posted.body)
+
+
+@simulated
+async def test_pushes_are_merged_while_the_receiver_is_away() -> None:
+    async with World() as world:
+        await world.make("bob/web")
+        await world.hook("bob/*")
+        world.receiver.status = lambda posted: 503
+        for branches, by in ((["main"], BOB), (["main", "next"], ADA), (["main"], BOB)):
+            await world.move("bob/web", branches, by)
+            await world.settle(5)
+        world.receiver.status = lambda posted: 200
+        await world.settle()
+        (event,) = world.receiver.events
+        assert (event["from"], event["to"], event["pushes"], event["by"]) == (1, 4, 3, ["ada", "bob"])
+        assert [(ref["before"], ref["after"]) for ref in event["refs"]] == [(oid(0), oid(3)), (oid(0), oid(1))]
+        ids = {(posted.data["to"], posted.headers["webhook-id"]) for posted in world.receiver.tried}
+        assert len(world.receiver.tried) > len(ids) == len({name for _, name in ids}) == 3, "an event keeps its id"
+
+
+@simulated
+async def test_a_change_that_moves_no_ref_is_no_event_and_leaves_no_gap() -> None:
+    async with World() as world:
+        await world.hook("bob/*")
+        await world.make("bob/web")
+        await world.settle()
+        await world.move("bob/web", ["main", "next"])
+        await world.settle()
+        await world.service.set_head(RepositoryName("bob", "web"), RefName("refs/heads/next"), by=BOB)
+        await world.settle()
+        assert [box.runtime.hooks.oldest_s() for box in world.boxes.values()] == [0, 0, 0]
+        await world.move("bob/web")
+        await world.settle()
+        assert world.spans() == [("bob/web", 0, 2), ("bob/web", 2, 4)]
+        assert [event["created"] for event in world.receiver.events] == [True, False]
+
+
+@simulated
+async def test_many_pushes_are_one_event_a_second() -> None:
+    async with World() as world:
+        await world.make("bob/web")
+        await world.hook("bob/*")
+        for _ in range(200):
+            await world.move("bob/web")
+            await world.settle(0.05)
+        await world.settle()
+        times = [posted.at for posted in world.receiver.taken]
+        assert len(times) > 5
+        assert all(later - earlier >= 1 for earlier, later in pairwise(times))
+        assert sum(event["pushes"] for event in world.receiver.events) == 200
+
+
+@simulated
+async def test_too_many_refs_and_changes_are_left_out_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(events, "CHANGES_MAX", 70)
+    async with World() as world:
+        await world.make("bob/web")
+        await world.hook("bob/*")
+        await world.move("bob/web", [f"b{number}" for number in range(103)])
+        await world.settle()
+        world.receiver.status = lambda posted: 503
+        for _ in range(75):
+            await world.move("bob/web")
+        await world.settle()
+        world.receiver.status = lambda posted: 200
+        await world.settle()
+        counts = [(len(each["refs"]), each["refs_left_out"], each["changes_left_out"]) for each in world.receiver.events]
+        assert counts == [(100, 3, 0), (0, 1, 5)]
+        assert world.spans()[-1] == ("bob/web", 2, 77)
+
+
+@simulated
+async def test_a_deletion_is_an_event_and_nothing_from_before_it_is_told() -> None:
+    async with World() as world:
+        await world.make("bob/web", "bob/gone")
+        await world.hook("bob/*")
+        await world.move("bob/web")
+        await world.settle()
+        world.receiver.status = lambda posted: 503
+        for name in ("bob/web", "bob/gone"):
+            await world.move(name, ["old"], BOB)
+            await world.drop(name)
+        await world.make("bob/web")
+        await world.move("bob/web", ["new"])
+        await world.settle()
+        world.receiver.status = lambda posted: 200
+        await world.settle()
+        gone, web = sorted(world.receiver.events[1:], key=lambda event: event["repository"])
+        assert (gone["exists"], gone["to"], gone["pushes"], gone["by"], gone["refs"]) == (False, 3, 0, ["ada"], [])
+        assert (web["exists"], web["created"], web["from"], web["to"], web["by"]) == (True, True, 2, 6, ["ada"])
+        assert [ref["ref"] for ref in web["refs"]] == ["refs/heads/new"]

@@ -1,0 +1,63 @@
+"""The request to a receiver, over real sockets."""
+
+import asyncio
+from collections.abc import AsyncIterator
+
+import pytest
+
+from node.hooks.receivers import HttpReceivers
+from tests.kit.hooks import HttpReceiver
+
+
+@pytest.fixture
+async def receivers() -> AsyncIterator[HttpReceivers]:
+    made = HttpReceivers()
+    yield made
+    await made.close()
+
+
+@pytest.mark.parametrize("status", [301, 302, 303, 307, 308])
+async def test_no_redirect_no_proxy_and_no_cookie(
+    status: int, receivers: HttpReceivers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with HttpReceiver() as trap, HttpReceiver(lambda posted: (status, {"Location": trap.url, "Set-Cookie": "a=b"})) as real:
+        monkeypatch.setenv("http_proxy", trap.url)
+        monkeypatch.setenv("no_proxy", "")
+        for _ in range(2):
+            reception = await receivers.post(f"http://localhost:{real.port}/a%7e/../b?c=%2F", {}, b"{}")
+            assert (reception.ok, reception.said) == (False, f"the receiver answered {status}, and redirects are not followed")
+        assert trap.connections == 0
+        assert [(each.url, each.headers.get("Cookie")) for each in real.posted] == [("/a%7e/../b?c=%2F", None)] * 2
+
+
+@pytest.mark.parametrize(
+    ("answer", "said"),
+    [
+        (b"HTTP/1.1 200 private\r\nContent-Length: 9999999999\r\n\r\nprivate", "the receiver answered 200"),
+        (b"SSH-2.0-private\r\n", "the receiver gave no HTTP answer"),
+        (b"HTTP/1.1 200 OK\r\nX: " + b"private" * 5000, "the receiver gave no HTTP answer"),
+        (b"HTTP/1.1 100 Continue\r\n\r\n", "the receiver did not answer within 0.2 s"),
+    ],
+    ids=["endless body", "no HTTP", "endless header", "hangs"],
+)
+async def test_of_an_answer_only_the_status_is_read_and_told(answer: bytes, said: str) -> None:
+    writers = []
+
+    def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writers.append(writer)
+        writer.write(answer)
+
+    receivers = HttpReceivers(0.2 if "within" in said else 60)
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        reception = await receivers.post(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/s3cr3t", {}, b"{}")
+        await receivers.close()
+        for writer in writers:
+            writer.close()
+    assert reception.said == said
+
+
+async def test_a_failed_connection_is_told_without_the_url(receivers: HttpReceivers) -> None:
+    with HttpReceiver() as receiver:
+        assert (await receivers.post(f"https://127.0.0.1:{receiver.port}/s3cr3t", {}, b"")).status == 0
+        receiver.leave()
+        assert (await receivers.post(f"{receiver.url}/s3cr3t", {}, b"")).said == "the receiver cannot be connected to"

@@ -1,0 +1,226 @@
+"""Who may add, see and remove a hook, and what a hook may hear."""
+
+import asyncio
+from typing import Any
+
+import pytest
+from structlog.testing import capture_logs
+
+from node.access.edit import MAKER_HOOKS_MAX, HookAbsent, HookExists
+from node.access.records import RecordRefused, as_json
+from node.access.rules import Credential
+from node.hooks.delivery import Overtaken
+from node.ports.errors import AccessRefused, Busy
+from tests.kit.hooks import HANGS
+from tests.kit.runtime import A, B, C, Cluster, simulated
+from tests.unit.hooks.world import ADA, BOB, EVE, OPERATOR, TARGET, URL, World
+
+
+@simulated
+async def test_a_hook_takes_admin_on_all_that_it_names() -> None:
+    async with World() as world:
+        await world.make("eve/web", "eve/api")
+        await world.edit({"eve/web": {"grants": {"bob": "write"}}, "eve/api": {"grants": {"bob": "admin"}}})
+        for repos in (["*"], ["eve/*"], ["eve/web"], ["eve/absent"], ["bob/*", "eve/web"], ["gitquorum/access"]):
+            with pytest.raises(AccessRefused):
+                await world.hook(*repos)
+        for weak in (Credential.of("bob-write"), Credential()):
+            with pytest.raises(AccessRefused):
+                await world.hook("bob/*", by=weak)
+        await world.hook("bob/*", "eve/api")
+        await world.hook("*", name="all", by=ADA)
+        with pytest.raises(HookExists):
+            await world.hook("eve/*", by=EVE)
+
+
+@simulated
+async def test_only_its_maker_and_cluster_admins_see_test_and_remove_a_hook() -> None:
+    async with World() as world:
+        first, hooks = await world.hook("bob/*"), world[B].service.hooks
+        assert [len(await hooks.states(by)) for by in (BOB, ADA, OPERATOR, EVE)] == [1, 1, 1, 0]
+        for act in (hooks.test, hooks.remove):
+            for name in ("ci", "absent"):
+                with pytest.raises(HookAbsent, match=f"no hook {name}, or it is not yours"):
+                    await act(EVE, name)
+            with pytest.raises(AccessRefused):
+                await act(Credential.of("bob-write"), "ci")
+        with pytest.raises(AccessRefused):
+            await hooks.states(Credential.of("bob-read"))
+        assert not world.receiver.tried
+        assert (await hooks.test(BOB, "ci")).ok
+        await hooks.remove(BOB, "ci")
+        assert await world.hook("bob/*") != first, "a new hook of an old name has another secret"
+        await hooks.remove(ADA, "ci")
+        await world.make("bob/web")
+        await world.move("bob/web")
+        await world.settle()
+        assert world.receiver.events == [{"hook": "ci"}]
+
+
+@simulated
+async def test_only_a_cluster_admin_writes_the_record_itself_as_an_import_does() -> None:
+    async with World() as world:
+        await world.hook("bob/*")
+        record = as_json(world.service.access.snapshot.hooks["hook:ci"], hashes=True)
+        for patch in ({"hook:ci": {"by": "ada"}}, {"hook:ci": {"repos": ["*"]}}, {"hook:new": record}):
+            with pytest.raises(AccessRefused):
+                await world.edit(patch, BOB)
+        await world.service.hooks.test(BOB, "ci")
+        await world.edit({"hook:ci": None}, BOB)
+        await world.edit({"hook:ci": record, "hook:evil": {**record, "url": "http://169.254.169.254/"}}, ADA)
+        assert as_json(world.service.access.snapshot.hooks["hook:ci"], hashes=True) == record
+        await world.make("bob/web")
+        await world.move("bob/web")
+        await world.settle()
+        assert "not in hook_targets" in (await world.service.hooks.test(ADA, "evil")).said
+        assert [posted.url for posted in world.receiver.tried] == [URL, URL]
+
+
+@simulated
+async def test_hooks_and_tests_of_one_account_are_bounded() -> None:
+    async with World() as world:
+        for number in range(MAKER_HOOKS_MAX):
+            await world.hook("bob/*", name=f"h{number}")
+        with pytest.raises(RecordRefused, match="20 hooks at most"):
+            await world.hook("bob/*")
+        await world.hook("eve/*", by=EVE)
+        world.receiver.status, test = lambda posted: HANGS, world.service.hooks.test
+        found = await asyncio.gather(test(BOB, "h1"), test(BOB, "h2"), test(EVE, "ci"), return_exceptions=True)
+        assert [isinstance(each, Busy) for each in found] == [False, True, False]
+
+
+@pytest.mark.parametrize("patch", [{"eve/web": {"grants": {"bob": None}}}, {"bob": {"disabled": True}}, {"bob": None}])
+@simulated
+async def test_a_hook_hears_nothing_once_its_maker_may_not_read(patch: dict[str, Any]) -> None:
+    """Not even what waited already."""
+    async with World() as world:
+        await world.make("eve/web")
+        await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
+        await world.hook("eve/web")
+        world.receiver.status = lambda posted: 503
+        await world.move("eve/web")
+        await world.settle()
+        await world.edit(patch)
+        tried, world.receiver.status = len(world.receiver.tried), lambda posted: 200
+        await world.move("eve/web")
+        await world.settle(0.3)
+        (state,) = await world.service.hooks.states(ADA)
+        assert (state.waiting, state.problem) == (0, "bob may no longer read eve/web")
+        await world.settle(60)
+        assert len(world.receiver.tried) == tried > 0
+
+
+@simulated
+async def test_the_hook_of_a_removed_account_hears_nothing_of_its_old_repositories() -> None:
+    async with World() as world:
+        await world.make("bob/web")
+        await world.hook("bob/*")
+        await world.edit({"bob": None})
+        await world.move("bob/web")
+        await world.settle()
+        assert not world.receiver.tried
+
+
+@simulated
+async def test_no_hook_hears_of_the_access_register() -> None:
+    async with World() as world:
+        await world.hook("*", by=OPERATOR)
+        await world.make("bob/web")
+        await world.edit({"bob/web": {"public": True}})
+        await world.move("bob/web")
+        await world.settle()
+        assert world.spans() == [("bob/web", 0, 2)]
+
+
+@simulated
+async def test_a_sender_that_missed_the_end_of_a_grant_tells_nothing_of_a_new_repository() -> None:
+    async with World() as world:
+        await world.make("eve/web")
+        await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
+        await world.hook("eve/web")
+        await world.settle()
+        access = world[world.sender("eve/web")].service.access
+        old, refs, version = access.snapshot, access.refs, access._version
+        await world.drop("eve/web")
+        await world.make("eve/web")
+        await world.move("eve/web", ["secret"])
+        await world.settle(0.001)
+        access.snapshot, access.refs, access._version = old, refs, version  # as if it had not heard
+        await world.settle()
+        assert not [posted for posted in world.receiver.tried if posted.data["exists"]]
+
+
+@simulated
+async def test_rights_on_a_new_repository_open_nothing_of_an_earlier_one() -> None:
+    """The sender has the new rights, and its turn is still for a version of the old repository."""
+    async with World() as world:
+        await world.make("eve/web")
+        await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
+        await world.hook("eve/web")
+        await world.edit({"eve/web": {"grants": {"bob": None}}})
+        pushed = await world.move("eve/web", ["secret"])
+        await world.drop("eve/web")
+        await world.make("eve/web")
+        await world.edit({"eve/web": {"public": True}})
+        await world.settle()
+        hook = world.service.access.snapshot.hooks["hook:ci"]
+        for version in (pushed, pushed + 1):
+            with pytest.raises(Overtaken):
+                await world[A].runtime.hooks.delivery.tell("hook:ci", hook, "eve/web", 0, version)  # type: ignore[arg-type]
+        assert not any(posted.data["refs"] or posted.data["by"] for posted in world.receiver.tried)
+
+
+@simulated
+async def test_a_target_that_is_not_listed_is_refused_and_one_taken_off_pauses() -> None:
+    async with World() as world:
+        for url in ("http://ci.example.org/", "https://ci.example.org:8443/", "https://ci.example.org.evil.org/"):
+            with pytest.raises(RecordRefused, match="is not in hook_targets"):
+                await world.hook("bob/*", url=url)
+        await world.hook("bob/*", url="https://CI.example.org:443/x")
+        await world.make("bob/web")
+        for targets, problem in (((), f"{TARGET} is not in hook_targets of node-1"), ((TARGET,), "")):
+            assert not world.receiver.tried
+            world.set(hook_targets=targets)
+            for box in world.boxes.values():
+                await box.crash()
+            for box in world.boxes.values():
+                await box.start()
+            await world.settle()
+            await world.move("bob/web")
+            await world.settle()
+            assert [state.problem for state in await world.service.hooks.states(BOB)] == [problem]
+        assert world.spans() == [("bob/web", 0, 2), ("bob/web", 2, 3)]
+        assert world.receiver.tried[0].url == f"{TARGET}/x"
+
+
+@simulated
+async def test_no_hook_is_written_until_every_node_is_known_to_read_it() -> None:
+    async with World() as world:
+        await world[C].crash()
+        await world.hook("bob/*")  # it was heard before
+        world[A].runtime.hooks.exchange.versions[C] = ""
+        with pytest.raises(RecordRefused, match="start or upgrade node-3"):
+            await world.hook("bob/*", name="next")
+        with pytest.raises(RecordRefused, match="start or upgrade node-3"):
+            await world.edit({"hook:next": {"url": URL, "repos": ["*"], "by": "ada", "since": 1}})
+        await world.service.hooks.remove(BOB, "ci")
+
+
+@simulated
+async def test_an_open_cluster_says_why_it_has_no_hooks() -> None:
+    async with Cluster(hook_targets=(TARGET,)) as cluster:
+        with pytest.raises(RecordRefused, match='set access = "tokens"'):
+            await cluster[A].service.hooks.add(Credential(), "ci", URL, ["*"])
+
+
+@simulated
+async def test_the_log_names_a_failure_once_and_never_the_path() -> None:
+    async with World() as world:
+        with capture_logs() as lines:
+            await world.make("bob/web")
+            await world.hook("bob/*")
+            world.receiver.status = lambda posted: 502
+            await world.move("bob/web")
+            await world.settle(60)
+        assert [line["reason"] for line in lines if line["event"] == "hook event not taken"] == ["the receiver answered 502"]
+        assert "s3cr3t" not in repr(lines)

@@ -1,0 +1,181 @@
+"""Who sends, and when: while receivers and nodes fail."""
+
+from collections import Counter
+
+import pytest
+
+from node.hooks import marks
+from node.hooks.sender import AT_ONCE
+from node.protocol.messages import HookMarks
+from tests.kit.hooks import HANGS
+from tests.kit.runtime import A, simulated
+from tests.unit.hooks.world import BOB, EVE, TARGET, World
+
+MANY = [f"bob/r{number}" for number in range(30)]
+
+
+@simulated
+async def test_another_node_goes_on_where_a_dead_sender_stopped() -> None:
+    async with World() as world:
+        await world.make("bob/web")
+        await world.hook("bob/*")
+        first = world.sender("bob/web")
+        await world.move("bob/web")
+        await world.settle()
+        await world[first].crash()
+        await world.move("bob/web")
+        await world.settle()
+        await world[first].start()
+        await world.settle()
+        await world.move("bob/web")
+        await world.settle()
+        assert world.spans() == [("bob/web", 1, 2), ("bob/web", 2, 3), ("bob/web", 3, 4)]
+        assert [posted.node == first for posted in world.receiver.taken] == [True, False, True]
+
+
+@simulated
+async def test_a_sender_that_is_cut_off_sends_nothing_and_another_does() -> None:
+    async with World() as world:
+        await world.make("bob/web")
+        await world.hook("bob/*")
+        first, world.receiver.status = world.sender("bob/web"), lambda posted: 503
+        await world.move("bob/web")
+        await world.settle(3.2)
+        world.network.cut |= {frozenset((first, node)) for node in world.nodes if node != first}
+        await world.settle(0.1)
+        world.receiver.status = lambda posted: 200
+        await world.settle(30)
+        world.network.cut.clear()
+        await world.settle(30)
+        assert [posted.node != first for posted in world.receiver.taken] == [True]
+
+
+@pytest.mark.parametrize(("lost", "repeated"), [(0, False), (1, False), (3, True)])
+@simulated
+async def test_events_are_repeated_only_if_several_nodes_lose_their_marks(
+    lost: int, repeated: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(marks, "PAGE", 7)
+    async with World() as world:
+        await world.hook("bob/*")
+        await world.make(*MANY)
+        for name in MANY:
+            await world.move(name)
+        await world.settle()
+        for number, box in enumerate(world.boxes.values()):
+            await box.crash()
+            if number < lost:
+                box.marks.marks.clear()
+        for box in world.boxes.values():
+            await box.start()
+        await world.settle(30)
+        assert (len(world.spans()) > len(MANY)) == repeated
+        assert set(world.spans()) == {(name, 0, 2) for name in MANY}
+
+
+@pytest.mark.parametrize(("away_s", "tries_max", "back_s"), [(60, 170, 5), (300, 340, 13)])
+@simulated
+async def test_a_receiver_that_is_away_is_asked_seldom_and_soon_has_everything(
+    away_s: int, tries_max: int, back_s: int
+) -> None:
+    async with World() as world:
+        await world.hook("bob/*")
+        await world.make(*MANY)
+        world.receiver.status = lambda posted: 503
+        for name in MANY:
+            await world.move(name)
+        await world.settle(away_s)
+        assert len(world.receiver.tried) < tries_max
+        for box in world.boxes.values():
+            (state,) = await box.service.hooks.states(BOB)
+            assert (state.waiting, state.problem) == (len(MANY), "the receiver answered 503")
+            assert away_s - 2 < box.runtime.hooks.oldest_s() < away_s + 2
+        world.receiver.status = lambda posted: 200
+        await world.settle(back_s)
+        assert sorted(world.spans()) == sorted((name, 0, 2) for name in MANY)
+        told = sum((box.runtime.hooks.delivery.told for box in world.boxes.values()), Counter[str]())
+        assert told == {"ok": len(MANY), "failed": len(world.receiver.tried) - len(MANY)}
+        await world.settle(2)
+        assert [box.runtime.hooks.oldest_s() for box in world.boxes.values()] == [0, 0, 0]
+
+
+@pytest.mark.parametrize("bad", [1, 2])
+@simulated
+async def test_repositories_whose_events_fail_hold_back_no_other(bad: int) -> None:
+    async with World() as world:
+        good, *others = [name for name in MANY if world.sender(name) == A]
+        await world.hook("bob/*")
+        await world.make(good, *others)
+        world.receiver.status = lambda posted: 200 if posted.data["repository"] == good else 422
+        for name in others[:bad]:
+            await world.move(name)
+        await world.settle(400)
+        tried = len(world.receiver.tried)
+        for version in range(2, 7):
+            await world.move(good)
+            await world.settle(2.5)
+            assert world.spans()[-1][2] == version
+        assert len(world.receiver.tried) <= tried + 5 + bad, "they go on pausing"
+
+
+@simulated
+async def test_receivers_that_hang_delay_no_push_and_no_other_hook() -> None:
+    async with World() as world:
+        mine = [name for name in MANY if world.sender(name) == A]
+        other = next(name for name in (f"eve/r{number}" for number in range(30)) if world.sender(name) == A)
+        await world.make(other, *mine)
+        for number in range(3):
+            await world.hook("bob/*", name=f"dead-{number}")
+        await world.hook("eve/*", by=EVE, url=f"{TARGET}/well")
+        world.receiver.status = lambda posted: 200 if posted.url.endswith("/well") else HANGS
+        for name in mine:
+            await world.move(name)
+        await world.settle(2)
+        assert world.receiver.open == 3 * 4
+        began_at = world[A].clock.now()
+        await world.move(mine[0])
+        await world.move(other)
+        assert world[A].clock.now() - began_at < 0.1
+        await world.settle(2)
+        assert world.spans() == [(other, 1, 2)]
+        for number in range(3, 9):
+            await world.hook("bob/*", name=f"dead-{number}")
+        for name in mine:
+            await world.move(name)
+        await world.settle(60)
+        assert world.receiver.open_most == AT_ONCE
+
+
+@simulated
+async def test_without_hooks_or_without_news_nothing_is_read_or_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with World() as world:
+        sender, calls = world[A].runtime.hooks, Counter[str]()
+        one_round, page = sender._round, sender.page
+
+        async def counted_round() -> None:
+            calls["rounds"] += 1
+            await one_round()
+
+        def counted_page(asked: HookMarks) -> object:
+            calls["asked"] += 1
+            return page(asked)
+
+        monkeypatch.setattr(sender, "_round", counted_round)
+        monkeypatch.setattr(sender, "page", counted_page)
+
+        async def calls_of_a_minute(push: bool) -> set[str]:
+            await world.settle()
+            calls.clear()
+            if push:
+                await world.move("bob/web")
+            await world.settle(60)
+            return set(calls)
+
+        await world.make("bob/web")
+        assert await calls_of_a_minute(push=True) == set()
+        await world.hook("bob/*")
+        assert await calls_of_a_minute(push=True) == {"rounds", "asked"}
+        assert await calls_of_a_minute(push=False) == {"rounds"}
+        await world.service.hooks.remove(BOB, "ci")
+        assert await calls_of_a_minute(push=True) == set()
+        assert not world[A].marks.marks

@@ -1,0 +1,81 @@
+"""A simulated cluster with accounts and a receiver. Ada is its admin; bob and eve have what is named under them."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any, Self
+
+from node.access.rules import Credential
+from node.ports.service import Command
+from node.protocol.ids import NodeId, RefName
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.register import preferred
+from tests.kit.access import user
+from tests.kit.runtime import A, Cluster, oid, stream
+
+TARGET = "https://ci.example.org"
+URL = f"{TARGET}/events/s3cr3t"
+OPERATOR = Credential(operator=A)
+ADA, BOB, EVE = (Credential.of(f"{name}-all") for name in ("ada", "bob", "eve"))
+
+
+class World(Cluster):
+    def __init__(self) -> None:
+        super().__init__(access="tokens", hook_targets=(TARGET,))
+        self._tips = Counter[tuple[str, str]]()
+
+    async def __aenter__(self) -> Self:
+        await super().__aenter__()
+        await self.edit({"ada": user("ada", admin=True), "bob": user("bob"), "eve": user("eve")})
+        return self
+
+    @property
+    def service(self) -> Any:
+        """Of a node that runs, and is not cut off."""
+        cut = Counter(node for pair in self.network.cut for node in pair)
+        return next(box.service for box in self.boxes.values() if box.up and cut[box.node] < 2)
+
+    def sender(self, repository: str) -> NodeId:
+        found = preferred(RepositoryName.parse(repository).key, self.config(A).voters, self.nodes)
+        assert found is not None
+        return found
+
+    def set(self, **settings: Any) -> None:
+        """For nodes that start from now on."""
+        self._settings |= settings
+
+    async def edit(self, patch: dict[str, Any], by: Credential = OPERATOR) -> None:
+        _committed(await self.service.edit_access(by, patch))
+
+    async def hook(self, *repos: str, name: str = "ci", by: Credential = BOB, url: str = URL) -> str:
+        """Returns its secret."""
+        await asyncio.sleep(0.01)
+        made = await self.service.hooks.add(by, name, url, repos)
+        _committed(made.outcome)
+        return str(made.secret)
+
+    async def make(self, *names: str) -> None:
+        for name in names:
+            _committed(await self.service.create(RepositoryName.parse(name), by=ADA, head=None, key=None))
+
+    async def drop(self, name: str) -> None:
+        _committed(await self.service.delete(RepositoryName.parse(name), by=ADA, key=None))
+        self._tips = Counter({key: tip for key, tip in self._tips.items() if key[0] != name})
+
+    async def move(self, name: str, branches: Sequence[str] = ("main",), by: Credential = ADA) -> int:
+        """One push that moves each branch to the next object number. Returns the version."""
+        tips = self._tips
+        commands = [Command(RefName(f"refs/heads/{b}"), oid(tips[name, b]), oid(tips[name, b] + 1)) for b in branches]
+        outcome = _committed(await self.service.push(RepositoryName.parse(name), commands, stream(b""), by=by))
+        tips.update((name, branch) for branch in branches)
+        return outcome.position.version if outcome.position else 0
+
+    def spans(self) -> list[tuple[str, int, int]]:
+        """(repository, from, to) of the events that were taken."""
+        return [(event["repository"], event["from"], event["to"]) for event in self.receiver.events]
+
+
+def _committed(outcome: Outcome) -> Outcome:
+    assert outcome.kind is OutcomeKind.COMMITTED, outcome
+    return outcome

@@ -1,0 +1,40 @@
+"""The file of marks: nothing that happens to it holds back an event."""
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+from structlog.testing import capture_logs
+
+from node.hooks.marks import Marks
+from node.protocol.ids import RepoId
+from node.protocol.messages import HookMark
+from node.storage.hook_marks import FILE, SqliteMarks
+
+WEB, API = HookMark("hook:ci@1", RepoId("acme/web"), 3, 4), HookMark("hook:ci@1", RepoId("acme/api"), 7, 7)
+
+
+async def test_marks_of_removed_hooks_and_damaged_rows_are_not_loaded(tmp_path: Path) -> None:
+    file = SqliteMarks(tmp_path)
+    await file.save([WEB, API, HookMark("hook:old@1", WEB.repository, 1, 1)])
+    with closing(sqlite3.connect(tmp_path / FILE)) as db, db:
+        db.execute("UPDATE marks SET seen = 135 WHERE seen = 7")
+    assert await file.load([WEB.hook]) == [WEB]
+    assert await file.load([WEB.hook, "hook:old@1"]) == [WEB]
+
+
+async def test_a_file_that_is_damaged_or_gone_is_written_anew_from_memory(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    marks = Marks(SqliteMarks(data))
+    with capture_logs() as lines:
+        await marks.keep({WEB.hook})
+        marks.merge([WEB])
+        await marks.save()
+        data.mkdir()
+        await marks.save()
+        (data / FILE).write_bytes(b"no database" * 500)
+        marks.merge([API])
+        await marks.save()
+        await marks.save()
+    assert [line["event"] for line in lines] == ["hook marks not stored"] * 2
+    assert set(await SqliteMarks(data).load([WEB.hook])) == {WEB, API}
