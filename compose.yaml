@@ -1,7 +1,20 @@
 # Three nodes and RabbitMQ, for Compose v2 and docker-compose 1.29. Described in docs/containers.md.
 #
 # First, once:  gitquorum init --compose     (writes .env and .gitquorum-compose/, and never overwrites them)
-# Published are the nodes and the broker's management UI, on 127.0.0.1 only; everything else stays on the project's network.
+# Published are the nodes and the pages for people, on 127.0.0.1 only; everything else stays on the project's network.
+# Profiles: broker-cluster; observability, traces and elk (docs/alerts.md).
+
+x-logging: &logging
+  driver: json-file
+  options: &log-files
+    max-size: 10m
+    max-file: "3"
+
+x-environment: &environment
+  GITQUORUM_METRICS_HOST: 0.0.0.0
+  GITQUORUM_METRICS_PORT: "3101"
+  # From .env, if it is there.
+  GITQUORUM_OTLP_URL:
 
 x-node: &node
   image: ${GITQUORUM_IMAGE:-gitquorum:latest}
@@ -20,11 +33,12 @@ x-node: &node
     - ALL
   security_opt:
     - no-new-privileges:true
-  logging: &logging
+  logging:
     driver: json-file
     options:
-      max-size: 10m
-      max-file: "3"
+      <<: *log-files
+      # Filebeat knows the nodes' lines by it.
+      tag: "gitquorum:{{.Name}}"
 
 x-rabbitmq: &rabbitmq
   image: ${RABBITMQ_IMAGE:-rabbitmq:4-management}
@@ -90,6 +104,14 @@ x-rabbitmq-files:
     target: /run/gitquorum/erlang.cookie
     read_only: true
 
+x-watcher: &watcher
+  restart: unless-stopped
+  cap_drop:
+    - ALL
+  security_opt:
+    - no-new-privileges:true
+  logging: *logging
+
 services:
   # It alone builds the image: three builds of one name at a time can stand in each other's way. The others come after it, because
   # docker-compose 1.29 makes sure of each service's image in that order.
@@ -101,6 +123,7 @@ services:
         BASE_IMAGE: ${BASE_IMAGE:-python:3.13-slim}
     hostname: node-1
     environment:
+      <<: *environment
       GITQUORUM_PUBLIC_URL: http://127.0.0.1:${GITQUORUM_PORT_1:-3001}
     ports:
       - "127.0.0.1:${GITQUORUM_PORT_1:-3001}:3001"
@@ -120,6 +143,7 @@ services:
         condition: service_started
     hostname: node-2
     environment:
+      <<: *environment
       GITQUORUM_PUBLIC_URL: http://127.0.0.1:${GITQUORUM_PORT_2:-3002}
     ports:
       - "127.0.0.1:${GITQUORUM_PORT_2:-3002}:3001"
@@ -135,6 +159,7 @@ services:
     depends_on: *after-the-build
     hostname: node-3
     environment:
+      <<: *environment
       GITQUORUM_PUBLIC_URL: http://127.0.0.1:${GITQUORUM_PORT_3:-3003}
     ports:
       - "127.0.0.1:${GITQUORUM_PORT_3:-3003}:3001"
@@ -176,7 +201,127 @@ services:
       - *configuration
       - *cookie
 
+  # ------------------------------------------------------------ first:  gitquorum init --compose --observability
+
+  prometheus:
+    <<: *watcher
+    profiles: [observability]
+    image: ${PROMETHEUS_IMAGE:-prom/prometheus:v3.5.0}
+    command:
+      - --config.file=/etc/gitquorum/prometheus.yml
+      - --storage.tsdb.path=/prometheus
+      - --storage.tsdb.retention.time=30d
+      - --storage.tsdb.retention.size=2GB
+      - --web.external-url=http://127.0.0.1:${GITQUORUM_PROMETHEUS_PORT:-9090}
+    mem_limit: 512m
+    ports:
+      - "127.0.0.1:${GITQUORUM_PROMETHEUS_PORT:-9090}:9090"
+    volumes:
+      - prometheus:/prometheus
+      - type: bind
+        source: "${GITQUORUM_SECRETS:?run: gitquorum init --compose}/observability/prometheus"
+        target: /etc/gitquorum
+        read_only: true
+
+  alertmanager:
+    <<: *watcher
+    profiles: [observability]
+    image: ${ALERTMANAGER_IMAGE:-prom/alertmanager:v0.28.1}
+    command:
+      - --config.file=/etc/gitquorum/alertmanager.yml
+      - --storage.path=/alertmanager
+      - --cluster.listen-address=
+      - --web.external-url=http://127.0.0.1:${GITQUORUM_ALERTMANAGER_PORT:-9093}
+    mem_limit: 128m
+    ports:
+      - "127.0.0.1:${GITQUORUM_ALERTMANAGER_PORT:-9093}:9093"
+    volumes:
+      - alertmanager:/alertmanager
+      - type: bind
+        source: "${GITQUORUM_SECRETS:?run: gitquorum init --compose}/observability/alertmanager"
+        target: /etc/gitquorum
+        read_only: true
+
+  grafana:
+    <<: *watcher
+    profiles: [observability]
+    image: ${GRAFANA_IMAGE:-grafana/grafana:12.2.0}
+    environment:
+      # Looking needs no login, as with Prometheus itself. Changing needs the user admin.
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_AUTH_ANONYMOUS_ORG_ROLE: Viewer
+      GF_SECURITY_ADMIN_PASSWORD__FILE: /etc/gitquorum/admin-password
+      GF_PATHS_PROVISIONING: /etc/gitquorum/provisioning
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/gitquorum/dashboards/gitquorum.json
+      GF_ANALYTICS_REPORTING_ENABLED: "false"
+    mem_limit: 512m
+    ports:
+      - "127.0.0.1:${GITQUORUM_GRAFANA_PORT:-3000}:3000"
+    volumes:
+      - grafana:/var/lib/grafana
+      - type: bind
+        source: "${GITQUORUM_SECRETS:?run: gitquorum init --compose}/observability/grafana"
+        target: /etc/gitquorum
+        read_only: true
+
+  # It keeps the latest traces in memory, and loses them when it restarts.
+  jaeger:
+    <<: *watcher
+    profiles: [traces]
+    image: ${JAEGER_IMAGE:-jaegertracing/jaeger:2.12.0}
+    command: ["--set=extensions.jaeger_storage.backends.some_storage.memory.max_traces=20000"]
+    environment:
+      JAEGER_LISTEN_HOST: 0.0.0.0
+    mem_limit: 512m
+    ports:
+      - "127.0.0.1:${GITQUORUM_JAEGER_PORT:-16686}:16686"
+
+  elasticsearch:
+    <<: *watcher
+    profiles: [elk]
+    image: docker.elastic.co/elasticsearch/elasticsearch:${ELASTIC_VERSION:-8.19.18}
+    environment:
+      discovery.type: single-node
+      xpack.security.enabled: "false"
+    mem_limit: 2g
+    volumes:
+      - elasticsearch:/usr/share/elasticsearch/data
+
+  kibana:
+    <<: *watcher
+    profiles: [elk]
+    image: docker.elastic.co/kibana/kibana:${ELASTIC_VERSION:-8.19.18}
+    environment:
+      ELASTICSEARCH_HOSTS: http://elasticsearch:9200
+    mem_limit: 2g
+    ports:
+      - "127.0.0.1:${GITQUORUM_KIBANA_PORT:-5601}:5601"
+
+  # Only root may read the engine's logs. The configuration belongs to who ran init, hence strict.perms.
+  filebeat:
+    <<: *watcher
+    profiles: [elk]
+    image: docker.elastic.co/beats/filebeat:${ELASTIC_VERSION:-8.19.18}
+    command: ["filebeat", "-e", "--strict.perms=false", "-c", "/etc/gitquorum/filebeat.yml"]
+    user: "0:0"
+    mem_limit: 256m
+    volumes:
+      - filebeat:/usr/share/filebeat/data
+      - type: bind
+        source: ${DOCKER_CONTAINERS:-/var/lib/docker/containers}
+        target: /var/lib/docker/containers
+        read_only: true
+      - type: bind
+        source: "${GITQUORUM_SECRETS:?run: gitquorum init --compose}/observability/filebeat"
+        target: /etc/gitquorum
+        read_only: true
+
 volumes:
+  prometheus:
+  alertmanager:
+  grafana:
+  elasticsearch:
+  filebeat:
   rabbitmq:
   rabbitmq-2:
   rabbitmq-3:

@@ -88,6 +88,23 @@ def init(
             help="For a cluster on several machines: the https:// URL of one. Repeat it for each. Makes a folder for each."
         ),
     ] = None,
+    observability: Annotated[
+        bool,
+        typer.Option(
+            "--observability",
+            help="Write what Prometheus, Alertmanager and Grafana need: with --compose, or for an existing cluster.",
+        ),
+    ] = False,
+    alert_to: Annotated[
+        str | None, typer.Option(metavar="URL|ADDRESS", help="With --observability: the webhook or e-mail address for alerts.")
+    ] = None,
+    smtp: Annotated[
+        str | None,
+        typer.Option(
+            metavar="[USER@]HOST:PORT", help="The mail server for --alert-to. A password is read from GITQUORUM_SMTP_PASSWORD."
+        ),
+    ] = None,
+    smtp_password: Annotated[str | None, typer.Option(envvar="GITQUORUM_SMTP_PASSWORD", hidden=True)] = None,
     base_image: Annotated[str | None, typer.Option(envvar="BASE_IMAGE", hidden=True)] = None,
     rabbitmq_image: Annotated[str | None, typer.Option(envvar="RABBITMQ_IMAGE", hidden=True)] = None,
     access: Access = "tokens",
@@ -95,8 +112,13 @@ def init(
 ) -> None:
     """Create keys, configurations and data directories for a local cluster. Starts nothing."""
     from node.command.local.init import init as make
+    from node.command.observability.programs import init_observability
+    from node.command.observability.receiver import receiver_of
 
     home, output = home_of(context), Output(as_json)
+    receiver = receiver_of(alert_to, smtp, smtp_password)
+    if receiver and not observability:
+        raise CommandError("--alert-to needs --observability", Exit.USAGE)
     if compose:
         if force:
             raise CommandError("--compose never overwrites anything: leave out --force", Exit.USAGE)
@@ -107,13 +129,19 @@ def init(
         from node.command.local.compose import ComposeOptions, init_compose
 
         images = {"BASE_IMAGE": base_image, "RABBITMQ_IMAGE": rabbitmq_image}
+        given = {name: image for name, image in images.items() if image}
         options = ComposeOptions(
-            nodes, base_port, management_port, cluster, broker_cluster, {k: v for k, v in images.items() if v}, access
+            nodes, base_port, management_port, cluster, broker_cluster, given, access, observability, receiver
         )
         output.result(init_compose(Path.cwd(), options, output))
         return
     if broker_cluster:
         raise CommandError("--broker-cluster needs --compose", Exit.USAGE)
+    if observability:
+        if url or force or (nodes, base_port, cluster) != (3, 3001, "gitquorum"):
+            raise CommandError("make the cluster first, then run: gitquorum init --observability", Exit.USAGE)
+        output.result(init_observability(home, receiver, output))
+        return
     if url:
         from node.command.local.machines import init_machines
 

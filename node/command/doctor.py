@@ -16,10 +16,13 @@ from pathlib import Path
 from typing import Any
 
 from node.command.client import at_once
-from node.command.local import brokers, docker, processes, sockets
+from node.command.local import brokers, compose, docker, processes, sockets
 from node.command.local.home import Cluster, Home, NodePlace
 from node.command.local.init import PORT
 from node.command.local.rabbitmq import server_script
+from node.command.observability import containers, programs
+from node.command.observability.files import NOBODY
+from node.command.observability.receiver import names_a_receiver
 from node.command.output import CommandError, Exit, Output, table
 from node.command.status import node_status
 from node.config import Config, plain
@@ -58,12 +61,16 @@ def doctor(home: Home, output: Output) -> list[Check]:
     elif home.config.is_file():
         cluster = home.load()
         findings += [_configuration(node) for node in cluster.nodes if node.folder == home.folder]
+    elif (project := home.folder.with_name(compose.FOLDER)).is_dir():
+        findings += [Check("nodes", "note", "they run in containers", "docker compose exec node-1 gitquorum doctor")]
+        findings += [_receiver(project / containers.FOLDER / containers.ALERTMANAGER, "--compose --observability")]
+        cluster = None
     else:
         findings += ports_free([home.place(f"node-{number + 1}", PORT + number) for number in range(3)])
         findings += [writable(home.folder)]
         cluster = None
     if cluster is not None:
-        findings += copies_of_messages(cluster)
+        findings += copies_of_messages(cluster) + alerts_heard(home)
         said = dict(zip(cluster.nodes, at_once(node_status, cluster.nodes), strict=True))
         findings += [finding for look in _NODES for finding in look(said)]
     rows = [(f.state.upper() if f.state == "problem" else f.state, f.check, f.detail, f.fix) for f in findings]
@@ -223,6 +230,28 @@ def copies_of_messages(cluster: Cluster) -> list[Check]:
             kept = f"the broker keeps copies of the last {config.inspect_length} messages, with code in them"
             return [Check("copies", "note", kept, "for private code: inspect_length = 0 in each node.toml")]
     return []
+
+
+def alerts_heard(home: Home) -> list[Check]:
+    """One node's folder usually has no ``alertmanager.yml``. Doctor then knows only whether anything can read the metrics."""
+    path = home.folder / programs.ALERTMANAGER
+    if home.exists or path.exists():
+        return [_receiver(path, "--observability")]
+    with suppress(ValueError, OSError):  # said already
+        if not Config.from_file(home.config).metrics_port:
+            return [Check("alerts", "note", f"{NOBODY}: this node has no metrics_port", "docs/alerts.md, On three machines")]
+    return []
+
+
+def _receiver(path: Path, options: str) -> Check:
+    try:
+        if names_a_receiver(path.read_text()):
+            return Check("alerts", "ok", f"{path} names a receiver")
+    except PermissionError:
+        return Check("alerts", "note", f"{path} cannot be read", "run doctor as its owner")
+    except FileNotFoundError:
+        pass
+    return Check("alerts", "note", NOBODY, f"gitquorum init {options} --alert-to URL")
 
 
 # ---------------------------------------------------------------- what the nodes say

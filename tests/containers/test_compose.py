@@ -7,6 +7,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+import yaml
 
 from node.command.client import NodeSilent, request
 from tests.cluster.harness import Work, git, run, wait
@@ -50,6 +51,20 @@ def test_it_is_valid(compose: str, engine: Engine, tmp_path: Path, options: tupl
         brokers = {"rabbitmq", "rabbitmq-2", "rabbitmq-3"} if options else {"rabbitmq"}
         assert {name for name in services if name.startswith("node")} == {"node-1", "node-2", "node-3"}
         assert brokers <= services
+
+
+def test_every_profile_is_valid(compose: str, engine: Engine, tmp_path: Path) -> None:
+    """Their images are not started: no registry is in reach of these tests."""
+    profiles = {
+        "observability": {"prometheus", "alertmanager", "grafana"},
+        "traces": {"jaeger"},
+        "elk": {"elasticsearch", "kibana", "filebeat"},
+    }
+    with Composed(engine, engine.image, compose, tmp_path, "--observability") as project:
+        for profile, services in profiles.items():
+            shown = project("--profile", profile, "config")
+            assert shown.err == ""
+            assert services <= set(yaml.safe_load(shown.out)["services"])
 
 
 @pytest.mark.parametrize("command", [("build",), ("up", "--no-start")])

@@ -9,6 +9,7 @@
       broker/definitions.json  vhost, users, limits, queues   │ made from the sources, and again if one is removed
       broker/rabbitmq.conf                                    │
       broker/erlang.cookie     of the broker cluster          ┘
+      observability/           with --observability: see ``node.command.observability.containers``
 
 Existing files are not changed. Missing ones are made, and missing lines are added at the end of ``.env``. If an option differs
 from an existing setting, the command says so.
@@ -36,6 +37,8 @@ from node.command.local import hook_keys
 from node.command.local.brokers import passwords
 from node.command.local.home import BrokerChoice, Cluster, Home, write_private_text
 from node.command.local.init import check_name, toml_string
+from node.command.observability import containers as watchers
+from node.command.observability.receiver import Receiver
 from node.command.output import CommandError, Exit, Output
 from node.config import Config
 from node.keys import KeyRefused, public_text, read_private, write_private
@@ -68,6 +71,8 @@ class ComposeOptions:
     images: dict[str, str] = field(default_factory=dict)
     """``BASE_IMAGE`` and ``RABBITMQ_IMAGE``, if set. They are written to ``.env``, so later commands need not repeat them."""
     access: str = "tokens"
+    observability: bool = False
+    receiver: Receiver | None = None
 
 
 def init_compose(project: Path, options: ComposeOptions, output: Output) -> dict[str, list[str]]:
@@ -86,17 +91,24 @@ def init_compose(project: Path, options: ComposeOptions, output: Output) -> dict
     if options.management_port in ports:
         raise CommandError(f"port {options.management_port} cannot be both a node's and the management UI's", Exit.USAGE)
     check_name(options.name)
+    if options.receiver and options.receiver.is_local:
+        raise CommandError(
+            f"in Alertmanager's container, {options.receiver.host} is that container; name a host that it can reach", Exit.USAGE
+        )
     task = _Project(project, options)
     try:
         made = [str(path.relative_to(project)) for path in task.complete()]
     except PermissionError as error:
         raise CommandError(_not_permitted(Path(error.filename or project))) from error
-    for line in task.kept():
+    for line in (*task.kept(), *task.notes):
         output.progress(line)
-    output.progress(f"made {', '.join(made)}" if made else f"nothing is missing ({FOLDER}/ and .env); nothing was changed")
+    named = dict.fromkeys(re.sub(f"(?<=/{watchers.FOLDER}/).*", "", name) for name in made)
+    output.progress(f"made {', '.join(named)}" if made else f"nothing is missing ({FOLDER}/ and .env); nothing was changed")
     output.progress("next: docker compose up -d   (or: docker-compose up -d)")
     if options.access != "open":
         output.progress("then, for the first account: docker compose exec node-1 gitquorum user add NAME --admin")
+    if options.observability:
+        output.progress(f"graphs will be at {task.grafana_url()}")
     return {"made": made}
 
 
@@ -111,6 +123,7 @@ class _Project:
         places = tuple(self._home.place(f"node-{number}", NODE_PORT) for number in range(1, NODES + 1))
         self._cluster = Cluster(options.name, places, BrokerChoice())
         self._made: list[Path] = []
+        self.notes: list[str] = []
 
     def complete(self) -> list[Path]:
         self._check_links()
@@ -125,6 +138,7 @@ class _Project:
             for place in self._cluster.nodes:
                 self._write(place.config, self._node_toml(place.id, keys, kind))
             self._make_broker(kind)
+            self._make_observability(kind)
             self._give_to_nodes()
             self._complete_env(kind)
         return self._made
@@ -145,6 +159,9 @@ class _Project:
             if self._options.name not in (usual.name, name):
                 yield f"kept cluster = {name!r} (not {self._options.name!r}): {place.config} says so"
                 return
+
+    def grafana_url(self) -> str:
+        return f"http://127.0.0.1:{self._settings()['GITQUORUM_GRAFANA_PORT']}"
 
     # ------------------------------------------------------------ existing files
 
@@ -197,9 +214,14 @@ class _Project:
         return wanted
 
     def _check_profile(self, kind: Kind) -> None:
-        profiles = self._settings().get("COMPOSE_PROFILES")
-        if kind == "quorum" and profiles is not None and PROFILE not in profiles.split(","):
-            raise CommandError(f"{self._env} sets COMPOSE_PROFILES; add {PROFILE} to it, then run it again")
+        there = self._settings().get("COMPOSE_PROFILES")
+        for profile in self._profiles(kind):
+            if there is not None and profile not in there.split(","):
+                raise CommandError(f"{self._env} sets COMPOSE_PROFILES; add {profile} to it, then run it again")
+
+    def _profiles(self, kind: Kind) -> list[str]:
+        wanted = {PROFILE: kind == "quorum", watchers.PROFILE: self._options.observability}
+        return [profile for profile, is_wanted in wanted.items() if is_wanted]
 
     def _settings(self) -> dict[str, str]:
         """The lines of ``.env``."""
@@ -222,8 +244,7 @@ class _Project:
 
     def _node_toml(self, node: str, keys: dict[str, str], kind: Kind) -> str:
         """Paths, address and port come from the image's environment."""
-        brokers = BROKERS if kind == "quorum" else BROKERS[:1]
-        urls = [f"amqp://{node}:{self._passwords[node]}@{host}:5672/{quote(VHOST, safe='')}" for host in brokers]
+        urls = [f"amqp://{node}:{self._passwords[node]}@{host}:5672/{quote(VHOST, safe='')}" for host in _brokers(kind)]
         lines = [
             "# Made by gitquorum init --compose, which makes it again if it is removed, and else leaves it alone.",
             "# Every setting is described in docs/reference.md.",
@@ -251,6 +272,15 @@ class _Project:
         self._write(self._broker / "rabbitmq.conf", "\n".join(rabbitmq_conf(kind)) + "\n", mode=0o644)
         self._write(self._broker / "erlang.cookie", secrets.token_hex(24))
 
+    def _make_observability(self, kind: Kind) -> None:
+        if not self._options.observability:
+            return
+        name = tomllib.loads(self._cluster.nodes[0].config.read_text()).get("cluster", self._options.name)
+        nodes = [place.id for place in self._cluster.nodes]
+        folder = watchers.complete(self._home.folder, name, nodes, _brokers(kind), self._options.receiver)
+        self._made += folder.made
+        self.notes += folder.notes
+
     def _give_to_nodes(self) -> None:
         """Only root can do this, and only root has to."""
         if os.geteuid() != 0:
@@ -275,7 +305,8 @@ class _Project:
             **self._ports(),
             "GITQUORUM_MANAGEMENT_PORT": str(self._options.management_port),
             **self._options.images,
-            **({"COMPOSE_PROFILES": PROFILE} if kind == "quorum" else {}),
+            **(watchers.PORTS if self._options.observability else {}),
+            **({"COMPOSE_PROFILES": ",".join(profiles)} if (profiles := self._profiles(kind)) else {}),
         }
         lines = [f"{name}={value}" for name, value in wanted.items() if name not in there]
         if not lines:
@@ -297,6 +328,10 @@ class _Project:
         write_private_text(path, text)
         path.chmod(mode)
         self._made.append(path)
+
+
+def _brokers(kind: Kind) -> tuple[str, ...]:
+    return BROKERS if kind == "quorum" else BROKERS[:1]
 
 
 def rabbitmq_conf(kind: Kind) -> Iterator[str]:

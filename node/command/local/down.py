@@ -9,6 +9,7 @@ from typing import Any
 
 from node.command.local import brokers, processes
 from node.command.local.home import Cluster, Home
+from node.command.observability import programs
 from node.command.output import Output
 
 STOP_TIMEOUT_S = 15.0
@@ -51,7 +52,7 @@ def _remove(home: Home) -> None:
     for folder in [*home.folder.glob("node-*"), home.broker_folder]:
         if folder.is_dir():
             shutil.rmtree(folder)
-    for name in ("cluster.json", "passwords.json", "git-credentials", "drill.lock", "lock"):
+    for name in ("cluster.json", "passwords.json", "git-credentials", "drill.lock", "lock", *programs.NAMES):
         (home.folder / name).unlink(missing_ok=True)
     if not any(home.folder.iterdir()):
         home.folder.rmdir()

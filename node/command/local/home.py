@@ -5,6 +5,7 @@
       passwords.json            of the broker's users: one per node, and gitquorum-operator for the management UI
       git-credentials           this user's token, as git stores it
       lock                      held by the one command that changes the cluster at a time
+      prometheus.yml rules.yml  for a Prometheus that the user starts (``node.command.observability.programs``)
       broker/                   the private RabbitMQ's own folder
       node-1/
         node.toml               its configuration (``node.config``)

@@ -71,6 +71,7 @@ def _make_room(home: Home, places: tuple[NodePlace, ...], force: bool) -> None:
     for folder in old:
         shutil.rmtree(folder)
     home.file.unlink(missing_ok=True)
+    (home.folder / "prometheus.yml").unlink(missing_ok=True)  # it names the old nodes
 
 
 def _make_files(place: NodePlace) -> str:

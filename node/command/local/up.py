@@ -15,6 +15,7 @@ from node.command.client import NodeSilent, at_once, get
 from node.command.local import account, brokers, docker, hook_keys, processes, sockets
 from node.command.local.home import Cluster, Home, NodePlace
 from node.command.local.init import PORT, init
+from node.command.observability.programs import for_prometheus
 from node.command.output import CommandError, Exit, Output
 
 READY_TIMEOUT_S = 60.0
@@ -50,6 +51,7 @@ def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = 
         if fresh or not _is_up(home, cluster, wanted, options.image):
             cluster, started = _start_missing(home, cluster, wanted, options.image, output, ready_timeout_s)
         cluster = account.first(home, cluster, options.admin)
+        for_prometheus(home, cluster)
     if not started:
         output.progress(f"already up: {len(cluster.nodes)} nodes, {cluster.broker.title}")
     return {

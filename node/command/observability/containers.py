@@ -1,0 +1,46 @@
+"""What the profiles ``observability`` and ``elk`` of ``compose.yaml`` mount: a folder for each program.
+
+.gitquorum-compose/observability/
+  prometheus/     prometheus.yml, rules.yml
+  alertmanager/   alertmanager.yml, with the receiver and its password
+  grafana/        admin-password, the dashboard, and what tells Grafana of it and of Prometheus
+  filebeat/       filebeat.yml, retention.json
+"""
+
+import secrets
+from collections.abc import Sequence
+from pathlib import Path
+
+from node.command.observability.files import Folder
+from node.command.observability.receiver import Receiver
+from node.command.observability.scrape import prometheus_yml
+
+FOLDER = "observability"
+PROFILE = "observability"
+ALERTMANAGER = "alertmanager/alertmanager.yml"
+METRICS_PORT = 3101
+"""Of every node, on the containers' own network."""
+BROKER_METRICS_PORT = 15692
+PORTS = {"GITQUORUM_GRAFANA_PORT": "3000", "GITQUORUM_PROMETHEUS_PORT": "9090", "GITQUORUM_ALERTMANAGER_PORT": "9093"}
+"""Lines of ``.env``."""
+
+_COPIES = {
+    "prometheus/rules.yml": "rules.yml",
+    "grafana/dashboards/gitquorum.json": "dashboard.json",
+    "grafana/provisioning/dashboards/gitquorum.yml": "grafana-dashboards.yml",
+    "grafana/provisioning/datasources/prometheus.yml": "grafana-datasource.yml",
+    "filebeat/filebeat.yml": "filebeat.yml",
+    "filebeat/retention.json": "retention.json",
+}
+
+
+def complete(parent: Path, cluster: str, nodes: Sequence[str], brokers: Sequence[str], receiver: Receiver | None) -> Folder:
+    """Makes what is missing. ``nodes`` and ``brokers`` are host names."""
+    folder = Folder(parent / FOLDER, shared=True)
+    targets = {node: f"{node}:{METRICS_PORT}" for node in nodes}
+    of_brokers = [f"{broker}:{BROKER_METRICS_PORT}" for broker in brokers]
+    folder.add("prometheus/prometheus.yml", prometheus_yml(cluster, targets, "alertmanager:9093", of_brokers))
+    folder.add("grafana/admin-password", secrets.token_hex(16))
+    folder.copy(_COPIES)
+    folder.add_alertmanager(ALERTMANAGER, receiver)
+    return folder

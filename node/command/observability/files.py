@@ -1,0 +1,72 @@
+"""Puts the files of this folder where an operator's programs read them.
+
+The copies are the operator's to edit, so none is overwritten. There is one exception: an ``alertmanager.yml`` that nobody has
+edited takes a receiver later.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from importlib.resources import files
+from pathlib import Path
+
+from node.command.local.home import write_private_text
+from node.command.observability.receiver import Receiver, names_a_receiver
+from node.command.output import CommandError
+
+NOBODY = "alerts reach nobody"
+
+
+def shipped(name: str) -> str:
+    """A file of this folder, also from an installed wheel."""
+    return (files(__package__) / name).read_text(encoding="utf-8")
+
+
+@dataclass
+class Folder:
+    """Adds files to one folder, and remembers what to tell the user."""
+
+    path: Path
+    shared: bool = False
+    """Whether other users may read the files: those of containers. A private folder above keeps everybody else out."""
+    made: list[Path] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+    def add(self, name: str, text: str) -> None:
+        """Does nothing if the file exists."""
+        if not self._checked(name).exists():
+            self._write(name, text)
+
+    def copy(self, sources: Mapping[str, str]) -> None:
+        """Adds shipped files, given by their names here. After an upgrade, the note leads the user to the new ones."""
+        for name, source in sources.items():
+            self.add(name, shipped(source))
+            if (self.path / name).read_text() != shipped(source):
+                self.notes.append(f"kept {self.path / name}, which differs from this version's; to get that, remove the file")
+
+    def add_alertmanager(self, name: str, receiver: Receiver | None) -> None:
+        path, plain = self._checked(name), shipped("alertmanager.yml")
+        wanted = plain + (receiver.lines if receiver else "")
+        there = path.read_text() if path.exists() else None
+        if there in (None, plain) and there != wanted:
+            self._write(name, wanted)
+        elif receiver and there != wanted:
+            self.notes.append(f"kept {path} and ignored --alert-to; edit the file, or remove it and run this again")
+        if not names_a_receiver(path.read_text()):
+            self.notes.append(f"{NOBODY}: run this again with --alert-to URL, or with --alert-to ADDRESS --smtp HOST:PORT")
+
+    def _write(self, name: str, text: str) -> None:
+        path = self.path / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        write_private_text(path, text)
+        if self.shared:
+            path.chmod(0o644)
+            for folder in Path(name).parents:
+                (self.path / folder).chmod(0o755)
+        self.made.append(path)
+
+    def _checked(self, name: str) -> Path:
+        """Refuses symbolic links: root would write to their targets, and let everybody read them."""
+        for part in (Path(name), Path(f"{name}.new"), *Path(name).parents):
+            if (self.path / part).is_symlink():
+                raise CommandError(f"{self.path / part} is a symbolic link; put a file or folder of its own in its place")
+        return self.path / name

@@ -1,0 +1,63 @@
+"""Files for a Prometheus, an Alertmanager and a Grafana that the operator starts: without ``compose.yaml``.
+
+They lie in the folder of a local cluster, or in that of one node of a cluster on several machines.
+"""
+
+import tomllib
+from urllib.parse import urlsplit
+
+from node.command.local.home import Cluster, Home, NodePlace
+from node.command.observability.files import Folder
+from node.command.observability.receiver import Receiver
+from node.command.observability.scrape import prometheus_yml
+from node.command.output import CommandError, Output
+
+ALERTMANAGER = "alertmanager.yml"
+NAMES = ("prometheus.yml", "rules.yml", ALERTMANAGER, "dashboard.json")
+
+
+def init_observability(home: Home, receiver: Receiver | None, output: Output) -> dict[str, list[str]]:
+    """``gitquorum init --observability``: makes all files that are missing. Prints and returns their names.
+
+    Raises:
+        CommandError: FAILED if a node has no port for metrics.
+    """
+    cluster = home.load()
+    if silent := [node for node in cluster.nodes if not _metrics_port(home, node)]:
+        config = home.config if silent[0].address else silent[0].config
+        host = ', and metrics_host = "0.0.0.0",' if silent[0].address else ""
+        raise CommandError(f"{config} has no metrics_port; set it{host} on every node, restart them, and run this again")
+    folder = for_prometheus(home, cluster)
+    folder.copy({"dashboard.json": "dashboard.json"})
+    folder.add_alertmanager(ALERTMANAGER, receiver)
+    made = [path.name for path in folder.made]
+    output.progress(f"made {', '.join(made)} in {home.folder}" if made else "nothing is missing; nothing was changed")
+    for line in (*folder.notes, "next: start Prometheus and Alertmanager with these files. docs/alerts.md has the commands"):
+        output.progress(line)
+    return {"made": made}
+
+
+def for_prometheus(home: Home, cluster: Cluster) -> Folder:
+    """Makes ``prometheus.yml`` and ``rules.yml`` if they are missing, and every node has a port for metrics."""
+    folder = Folder(home.folder)
+    ports = {node: _metrics_port(home, node) for node in cluster.nodes}
+    if all(ports.values()):
+        targets = {node.id: f"{_host(node)}:{port}" for node, port in ports.items()}
+        folder.add("prometheus.yml", prometheus_yml(cluster.name, targets, "127.0.0.1:9093"))
+        folder.copy({"rules.yml": "rules.yml"})
+    return folder
+
+
+def _metrics_port(home: Home, node: NodePlace) -> int | None:
+    """Nodes on other machines are taken to have the same one as the node of this folder."""
+    config = home.config if node.address else node.config
+    try:
+        port: int | None = tomllib.loads(config.read_text()).get("metrics_port")
+    except (OSError, ValueError) as error:
+        raise CommandError(f"{config} cannot be used: {error}; correct it") from error
+    return port
+
+
+def _host(node: NodePlace) -> str:
+    host = urlsplit(node.url).hostname or ""
+    return f"[{host}]" if ":" in host else host

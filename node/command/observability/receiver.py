@@ -1,0 +1,85 @@
+"""Who hears the alerts: reads ``--alert-to`` and ``--smtp``, and writes them as the last lines of ``alertmanager.yml``."""
+
+import json
+import re
+from contextlib import suppress
+from dataclasses import dataclass, field
+from ipaddress import ip_address
+from urllib.parse import urlsplit
+
+from node.command.output import CommandError, Exit
+
+PASSWORD_VARIABLE = "GITQUORUM_SMTP_PASSWORD"
+"""On a command line, every user of the machine could read it."""
+
+_ADDRESS = re.compile(r"[\w.+-]+@[\w.-]+", re.ASCII)
+_SERVER = re.compile(r"(?:(?P<user>\S+)@)?(?P<host>[\w.-]+):(?P<port>\d{1,5})", re.ASCII)
+
+
+@dataclass(frozen=True, slots=True)
+class Receiver:
+    kind: str
+    """Alertmanager's name for it: ``webhook`` or ``email``."""
+    host: str
+    """What Alertmanager connects to."""
+    settings: dict[str, str | bool] = field(repr=False)
+
+    @property
+    def lines(self) -> str:
+        settings = "".join(
+            f"        {name}: {json.dumps(value, ensure_ascii=False)}\n" for name, value in self.settings.items()
+        )
+        return f"    {self.kind}_configs:\n      - send_resolved: true\n{settings}"
+
+    @property
+    def is_local(self) -> bool:
+        return _is_loopback(self.host)
+
+
+def receiver_of(to: str | None, smtp: str | None, password: str | None) -> Receiver | None:
+    """Raises ``CommandError`` (USAGE) that says what fits."""
+    if to is not None and _ADDRESS.fullmatch(to):
+        return _mail(to, smtp, password)
+    if smtp is not None:
+        raise CommandError("--smtp needs an e-mail address: --alert-to ops@example.org", Exit.USAGE)
+    return None if to is None else _webhook(to)
+
+
+def names_a_receiver(alertmanager_yml: str) -> bool:
+    """Whether any receiver but the watchdog has a way to send."""
+    entries = re.split(r"^\s*- name:", re.sub(r"(?m)(^|\s)#.*", "", alertmanager_yml), flags=re.MULTILINE)[1:]
+    return any(re.search(r"\w+_configs:", entry) for entry in entries if not re.match(r"\W*watchdog\s", entry))
+
+
+def _webhook(url: str) -> Receiver:
+    with suppress(ValueError):
+        parts = urlsplit(url)
+        if parts.scheme in ("http", "https") and parts.hostname and parts.port != 0 and re.fullmatch(r"[!-~]+", url):
+            return Receiver("webhook", parts.hostname, {"url": url})
+    raise CommandError("--alert-to takes a URL like https://example.org/alerts, or an e-mail address", Exit.USAGE)
+
+
+def _mail(address: str, smtp: str | None, password: str | None) -> Receiver:
+    server = _SERVER.fullmatch(smtp or "")
+    if server is None or not 0 < int(server["port"]) < 65_536 or ":" in (server["user"] or ""):
+        raise CommandError("an e-mail address needs a server: --smtp HOST:PORT, or --smtp USER@HOST:PORT", Exit.USAGE)
+    user, host = server["user"], server["host"]
+    settings: dict[str, str | bool] = {
+        "to": address,
+        "from": user if user and _ADDRESS.fullmatch(user) else address,
+        "smarthost": f"{host}:{server['port']}",
+        # Alertmanager means STARTTLS by this. On port 465 it uses TLS from the first byte, and STARTTLS would fail.
+        "require_tls": not _is_loopback(host) and server["port"] != "465",
+    }
+    if user:
+        if not password:
+            raise CommandError(f"--smtp names a user: put the password into {PASSWORD_VARIABLE}", Exit.USAGE)
+        settings |= {"auth_username": user, "auth_password": password}
+    return Receiver("email", host, settings)
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"

@@ -1,0 +1,185 @@
+# gitquorum's alerts, for Prometheus 2.42 and newer. docs/alerts.md says what to do about each.
+# They need the job "gitquorum", and the labels cluster and node on every target: see prometheus.yml.
+groups:
+  - name: gitquorum
+    interval: 15s
+    rules:
+      # Answers to clients, by what the client was told. Git hears "no quorum" in an answer with status 200.
+      - record: cluster_route:gitquorum_requests:increase1m
+        expr: sum by (cluster, route) (increase(gitquorum_requests_total{route!~"peer|probe"}[1m]))
+      - record: cluster_route:gitquorum_requests:increase5m
+        expr: sum by (cluster, route) (increase(gitquorum_requests_total{route!~"peer|probe"}[5m]))
+      - record: cluster_route:gitquorum_requests:increase1h
+        expr: sum by (cluster, route) (increase(gitquorum_requests_total{route!~"peer|probe"}[1h]))
+      - record: cluster_route:gitquorum_failures:increase1m
+        expr: sum by (cluster, route) (increase(gitquorum_requests_total{route!~"peer|probe", told=~"failed|unknown"}[1m]))
+      - record: cluster_route:gitquorum_failures:increase5m
+        expr: sum by (cluster, route) (increase(gitquorum_requests_total{route!~"peer|probe", told=~"failed|unknown"}[5m]))
+      - record: cluster_route:gitquorum_failures:increase1h
+        expr: sum by (cluster, route) (increase(gitquorum_requests_total{route!~"peer|probe", told=~"failed|unknown"}[1h]))
+
+      # ------------------------------------------------------------ critical: people cannot work, or soon cannot
+
+      # A node that does not answer counts as not ready. absent(): Prometheus knows no node at all.
+      - alert: NoWriteQuorum
+        expr: max by (cluster) (gitquorum_ready{role="write"} or 0 * up{job="gitquorum"}) == 0 or absent(up{job="gitquorum"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.cluster }}: no node accepts pushes"
+          runbook: docs/alerts.md#nowritequorum
+
+      # Many of many fail, and still do. Or nearly all of a few.
+      # The route "unread" (too many connections) has no successes of its own, so it is compared with all requests.
+      - alert: Failing
+        expr: |
+          (
+              cluster_route:gitquorum_failures:increase5m > 0.05 * cluster_route:gitquorum_requests:increase5m
+              and cluster_route:gitquorum_failures:increase5m >= 10
+              and cluster_route:gitquorum_failures:increase1m > 0.05 * cluster_route:gitquorum_requests:increase1m
+            or
+              cluster_route:gitquorum_failures:increase1h > 0.9 * cluster_route:gitquorum_requests:increase1h
+              and cluster_route:gitquorum_failures:increase1h >= 3
+          ) unless (
+            cluster_route:gitquorum_failures:increase1m{route="unread"}
+            <= on (cluster) group_left () 0.05 * sum by (cluster) (cluster_route:gitquorum_requests:increase1m)
+          )
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.cluster }}: more than 5 % of the requests fail (route {{ $labels.route }})"
+          runbook: docs/alerts.md#failing
+
+      - alert: DiskRefuses
+        expr: gitquorum_disk_free_bytes < 2 * gitquorum_disk_reserve_bytes or gitquorum_disk_failed == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.cluster }}: the disk of {{ $labels.node }} is nearly full, or has failed"
+          runbook: docs/alerts.md#diskrefuses
+
+      # ------------------------------------------------------------ warning: it can wait for the morning
+
+      - alert: DiskFilling
+        expr: 1 - gitquorum_disk_free_bytes / gitquorum_disk_size_bytes > 0.85
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: the disk of {{ $labels.node }} is {{ $value | humanizePercentage }} full"
+          runbook: docs/alerts.md#diskfilling
+
+      - alert: NodeDown
+        expr: up{job="gitquorum"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} does not answer Prometheus"
+          runbook: docs/alerts.md#nodedown
+
+      - alert: NodeCutOff
+        expr: |
+          label_replace(max by (cluster, peer) (gitquorum_peer_up) == 0, "node", "$1", "peer", "(.*)")
+          and on (cluster, node) up{job="gitquorum"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} runs, but no other node hears it"
+          runbook: docs/alerts.md#nodecutoff
+
+      - alert: NotAMember
+        expr: gitquorum_member{state=~"rejoining|stopped"} == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} is {{ $labels.state }}, and does not vote"
+          runbook: docs/alerts.md#notamember
+
+      - alert: Behind
+        expr: gitquorum_behind_seconds > 60
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} is {{ $value | humanizeDuration }} behind"
+          runbook: docs/alerts.md#behind
+
+      # While a majority is there, a change is settled within seconds.
+      - alert: InDoubt
+        expr: gitquorum_doubt_seconds > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} has waited {{ $value | humanizeDuration }} for the outcome of a push"
+          runbook: docs/alerts.md#indoubt
+
+      # It waits longer than its window, so one slow push is never enough.
+      - alert: Slow
+        expr: histogram_quantile(0.9, sum by (cluster, le) (rate(gitquorum_write_seconds_bucket[10m]))) > 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: one write in ten takes more than a second"
+          runbook: docs/alerts.md#slow
+
+      # A repair takes minutes.
+      - alert: Alarm
+        expr: gitquorum_alarms > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} has an alarm that does not end"
+          runbook: docs/alerts.md#alarm
+
+      # A counter would miss a fault that comes before the first scrape.
+      - alert: Fault
+        expr: time() - gitquorum_fault_timestamp_seconds < 900
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} has met an internal error"
+          runbook: docs/alerts.md#fault
+
+      - alert: Forged
+        expr: increase(gitquorum_messages_refused_total{reason=~"bad signature|unknown sender"}[15m]) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} refuses messages: {{ $labels.reason }}"
+          runbook: docs/alerts.md#forged
+
+      - alert: NotLooked
+        expr: time() - gitquorum_looked_timestamp_seconds > 3 * gitquorum_look_interval_seconds
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} has not checked its files for {{ $value | humanizeDuration }}"
+          runbook: docs/alerts.md#notlooked
+
+      - alert: CertificateEnds
+        expr: gitquorum_certificate_end_timestamp_seconds - time() < 14 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: the TLS certificate of {{ $labels.node }} ends in {{ $value | humanizeDuration }}"
+          runbook: docs/alerts.md#certificateends
+
+      - alert: ClockOff
+        expr: abs(gitquorum_clock_seconds - timestamp(gitquorum_clock_seconds)) > 5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: the clocks of {{ $labels.node }} and Prometheus differ by {{ $value | humanizeDuration }}"
+          runbook: docs/alerts.md#clockoff
+
+      - alert: HooksLate
+        expr: gitquorum_hook_oldest_seconds > 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: a webhook's event has waited {{ $value | humanizeDuration }} on {{ $labels.node }}"
+          runbook: docs/alerts.md#hookslate
+
+      # For a service outside that calls you when this alert stops.
+      - alert: Watchdog
+        expr: vector(1)
+        labels: {severity: none}
+        annotations:
+          summary: Prometheus and Alertmanager work; this alert always fires
+          runbook: docs/alerts.md#watchdog

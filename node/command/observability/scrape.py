@@ -1,0 +1,37 @@
+"""``prometheus.yml``: where Prometheus finds the nodes, the rules and Alertmanager.
+
+Every node gets the labels ``cluster`` and ``node``. The rules need both: without ``cluster`` a healthy cluster hides a dead
+one, and without ``node`` nothing joins ``up`` with the label ``peer``.
+"""
+
+import json
+from collections.abc import Mapping, Sequence
+
+
+def prometheus_yml(cluster: str, nodes: Mapping[str, str], alertmanager: str, brokers: Sequence[str] = ()) -> str:
+    """``nodes`` is by id. All addresses are ``HOST:PORT``. JSON's strings and lists are YAML too."""
+    lines = [
+        "# Made by gitquorum, which makes it again if it is removed. Yours to edit; see docs/alerts.md.",
+        "global:",
+        "  scrape_interval: 15s",
+        "rule_files: [rules.yml]",
+        "alerting:",
+        "  alertmanagers:",
+        "    - static_configs:",
+        f"        - targets: {json.dumps([alertmanager])}",
+        "scrape_configs:",
+        *_job("gitquorum"),
+    ]
+    for node, address in nodes.items():
+        lines += _targets([address], cluster=cluster, node=node)
+    if brokers:
+        lines += [*_job("rabbitmq"), *_targets(brokers, cluster=cluster)]
+    return "\n".join(lines) + "\n"
+
+
+def _job(name: str) -> list[str]:
+    return [f"  - job_name: {name}", "    static_configs:"]
+
+
+def _targets(addresses: Sequence[str], **labels: str) -> list[str]:
+    return [f"      - targets: {json.dumps(list(addresses))}", f"        labels: {json.dumps(labels)}"]

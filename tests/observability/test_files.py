@@ -1,0 +1,103 @@
+"""The files for programs that cannot be started here, and whether a wheel has them all."""
+
+import json
+import sys
+import zipfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+from grafana_foundation_sdk.cog.encoder import JSONEncoder
+from grafana_foundation_sdk.cog.plugins import register_default_plugins
+from grafana_foundation_sdk.models import units
+from grafana_foundation_sdk.models.dashboard import Dashboard
+
+from node.command.local.compose import FOLDER, ComposeOptions, init_compose
+from node.command.observability import dashboard
+from node.command.observability.receiver import receiver_of
+from tests.cluster.harness import run
+from tests.kit.command_cluster import Recorder
+from tests.observability.programs import SHIPPED, installed, tool
+
+ROOT = Path(__file__).parents[2]
+SERVICES = yaml.safe_load((ROOT / "compose.yaml").read_text())["services"]
+WATCHERS = {name: each for name, each in SERVICES.items() if not name.startswith(("node", "rabbitmq"))}
+
+
+@pytest.fixture
+def written(tmp_path: Path) -> Path:
+    (tmp_path / "compose.yaml").touch()
+    receiver = receiver_of("ops@example.org", "mail.example.org:587", None)
+    init_compose(tmp_path, ComposeOptions(broker_cluster=True, observability=True, receiver=receiver), Recorder())
+    return tmp_path / FOLDER
+
+
+def leaves(value: Any, path: str = "") -> Iterator[tuple[str, Any]]:
+    if isinstance(value, dict | list):
+        for key, each in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from leaves(each, f"{path}/{key}")
+    else:
+        yield path, value
+
+
+def test_the_dashboard_is_in_step() -> None:
+    assert dashboard.FILE.read_text() == dashboard.text(), "run: python -m node.command.observability.dashboard"
+
+
+def test_grafanas_own_library_knows_every_field_and_unit_of_the_dashboard() -> None:
+    """The library drops a field that it does not know."""
+    register_default_plugins()
+    ours = json.loads(dashboard.text())
+    theirs = json.loads(JSONEncoder().encode(Dashboard.from_json(ours)))
+    assert set(leaves(ours)) - set(leaves(theirs)) == set()
+    known = {value for name, value in vars(units).items() if isinstance(value, str)}
+    assert {graph.unit for graphs in dashboard.ROWS.values() for graph in graphs} <= known
+
+
+def test_no_graph_covers_another() -> None:
+    places = [panel["gridPos"] for panel in json.loads(dashboard.text())["panels"]]
+    cells = [(at["x"] + x, at["y"] + y) for at in places for x in range(at["w"]) for y in range(at["h"])]
+    assert len(cells) == len(set(cells))
+
+
+@installed
+def test_prometheus_and_alertmanager_accept_their_files_for_compose(written: Path) -> None:
+    assert "24 rules found" in tool("promtool", "check", "config", written / "observability/prometheus/prometheus.yml").said
+    tool("amtool", "check-config", written / "observability/alertmanager/alertmanager.yml")
+
+
+def test_prometheus_scrapes_every_node_and_broker_of_compose(written: Path) -> None:
+    jobs = yaml.safe_load((written / "observability/prometheus/prometheus.yml").read_text())["scrape_configs"]
+    targets = {target for job in jobs for each in job["static_configs"] for target in each["targets"]}
+    ports = {name: each.get("environment", {}).get("GITQUORUM_METRICS_PORT", 15692) for name, each in SERVICES.items()}
+    assert targets == {f"{name}:{port}" for name, port in ports.items() if name not in WATCHERS}
+
+
+@pytest.mark.parametrize("name", ["prometheus", "alertmanager", "grafana", "filebeat"])
+def test_every_file_that_a_container_is_told_of_is_there_for_any_user(written: Path, name: str) -> None:
+    (mount,) = (each for each in WATCHERS[name]["volumes"] if "/etc/gitquorum" in str(each))
+    folder = written / mount["source"].partition("}/")[2]
+    files = [yaml.safe_load(path.read_text()) for path in folder.rglob("*.yml")]
+    named = [str(value).partition("/etc/gitquorum/")[2] for _, value in leaves([WATCHERS[name], files])]
+    assert any(named)
+    assert all((folder / each).exists() for each in named)
+    assert all(path.stat().st_mode & 0o007 == (5 if path.is_dir() else 4) for path in (folder, *folder.rglob("*")))
+    assert written.stat().st_mode & 0o077 == 0
+
+
+@pytest.mark.parametrize("name", WATCHERS)
+def test_a_watcher_is_optional_bounded_local_and_of_one_version(name: str) -> None:
+    service = WATCHERS[name]
+    assert service["profiles"] in (["observability"], ["traces"], ["elk"])
+    assert service["mem_limit"]
+    assert all(port.startswith("127.0.0.1:") for port in service.get("ports", ()))
+    assert service["image"].rstrip("}").rpartition(":")[2].lstrip("-v").replace(".", "", 2).isdecimal()
+    assert "docker.sock" not in str(service)
+
+
+def test_a_wheel_has_every_file(tmp_path: Path) -> None:
+    run([sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", str(tmp_path)], {}, ROOT)
+    with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
+        assert {str(path.relative_to(ROOT)) for path in SHIPPED.glob("*.*")} <= set(wheel.namelist())

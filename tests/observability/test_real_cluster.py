@@ -1,0 +1,91 @@
+"""Debian's Prometheus and Alertmanager on real nodes. Only the durations differ from what an operator gets."""
+
+import json
+import math
+import os
+import re
+import shutil
+import sys
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from node.command.observability import dashboard
+from node.telemetry.metrics import METRICS, PREFIX
+from tests.cluster.harness import NODES, Cluster, Work, wait
+from tests.observability.programs import RULES, fetch, installed, tool
+from tests.observability.wake import wake
+from tests.observability.watched import Watched, watched
+
+pytestmark = [installed, pytest.mark.cluster, pytest.mark.timeout(600)]
+
+TIMES = 15
+"""A scrape every second. A node keeps its answer for that long, so more would not help."""
+
+NEEDS_TLS = "gitquorum_certificate_end_timestamp_seconds"
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    with closing(Cluster(tmp_path, "direct")) as started:
+        started.up()
+        yield started
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small disk")
+def test_four_faults_reach_the_receiver_and_so_does_their_end(tmp_path: Path) -> None:
+    night = wake(tmp_path, TIMES, one_in=2)
+    sys.stdout.write("\n".join(night.lines) + "\n")
+    assert night.pushes["disk full"] > 0
+    assert night.pushes["ok"] > 0
+
+
+def test_every_graph_and_every_rule_finds_its_series(cluster: Cluster, tmp_path: Path) -> None:
+    tool("promtool", "check", "config", cluster.home / "prometheus.yml")  # up has written it
+    name, work = cluster.create(), Work.init(tmp_path / "work")
+    with watched(cluster, tmp_path, TIMES) as watch:
+
+        def all_have_values() -> bool:
+            work.commit()
+            work.git("push", cluster.url(1, name), "HEAD:main")
+            shutil.rmtree(cluster.clone(2, name, tmp_path / "copy").path)
+            empty[:] = [query for query in queries() if not has_a_number(watch, query)]
+            return not empty
+
+        empty: list[str] = []
+        try:
+            wait(all_have_values, 90, "every graph has a value", 1.0)
+        finally:
+            sys.stdout.write("\n".join(empty))
+        wait(lambda: {rule["health"] for rule in watch.prometheus.rules()} == {"ok"}, 30, "every rule is evaluated", 0.5)
+        missing = {each for each in selectors() if not watch.prometheus.query(each)}
+        assert missing == {NEEDS_TLS}
+        assert NEEDS_TLS.removeprefix(PREFIX) in METRICS
+    for node in NODES:
+        tool("promtool", "check", "metrics", stdin=fetch(f"{cluster.metrics_url(node)}/metrics"))
+
+
+def test_every_label_value_that_a_rule_names_is_one_that_a_node_has() -> None:
+    """A selector with several values finds series even if one of them is misspelt."""
+    for selector in selectors() | {each for query in queries() for each in selectors(query)}:
+        name = selector.partition("{")[0].removeprefix(PREFIX).removesuffix("_bucket")
+        for label, values in re.findall(r'(\w+)[=!]~?=?"([^"]*)"', selector):
+            if label not in ("job", "cluster") and name in METRICS:
+                assert set(values.split("|")) <= set(METRICS[name].labels[label]), selector
+
+
+def queries() -> list[str]:
+    """Those of the dashboard, with its variables as Grafana would fill them."""
+    text = dashboard.FILE.read_text().replace("$cluster", "gitquorum").replace("$__rate_interval", "1m")
+    return [target["expr"] for panel in json.loads(text)["panels"] for target in panel.get("targets", ())]
+
+
+def selectors(text: str = RULES.read_text()) -> set[str]:
+    return set(re.findall(r"\b(?:up\{.*?\}|[\w:]*gitquorum_[\w:]+(?:\{.*?\})?)", text))
+
+
+def has_a_number(watch: Watched, query: str) -> bool:
+    return any(math.isfinite(value) for _, value in watch.prometheus.query(query))

@@ -1,0 +1,47 @@
+"""The alerts, judged by promtool on made-up series; and their entries in docs/alerts.md."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.observability.programs import RULES, alerts, faster, installed, tool
+from tests.observability.situations import SITUATIONS, rules_test
+
+PAGE = Path(__file__).parents[2] / "docs" / "alerts.md"
+
+
+@installed
+@pytest.mark.parametrize("name", SITUATIONS)
+def test_exactly_the_expected_alerts_fire(name: str, tmp_path: Path) -> None:
+    (tmp_path / "rules_test.yml").write_text(rules_test(name))
+    tool("promtool", "test", "rules", tmp_path / "rules_test.yml")
+
+
+@installed
+def test_promtool_accepts_the_rules() -> None:
+    tool("promtool", "check", "rules", "--lint-fatal", RULES)
+
+
+def test_every_alert_fires_in_some_situation() -> None:
+    fired = {fires.split()[0] for each in SITUATIONS.values() for fires in each.fires}
+    assert fired | {"Watchdog"} == set(alerts())
+
+
+def test_every_alert_links_to_its_entry_and_every_entry_has_an_alert() -> None:
+    entries = re.findall(r"^### (.*)", PAGE.read_text().partition("## What to do when")[2], re.MULTILINE)
+    assert entries == list(alerts())
+    for name, rule in alerts().items():
+        assert rule["annotations"]["runbook"] == f"docs/alerts.md#{name.lower()}"
+
+
+def test_every_entry_names_the_severity_and_the_wait_of_its_rule() -> None:
+    for name, rule in alerts().items():
+        wait = f"after {rule['for'].replace('m', ' min').replace('h', ' h')}" if "for" in rule else "at once"
+        assert f"### {name}\n*{rule['labels']['severity']}, {wait}.*" in PAGE.read_text()
+
+
+def test_faster_rules_differ_in_durations_only() -> None:
+    rule = "interval: 15s\nrecord: x:increase5m\nexpr: increase(x[5m]) > 60\nfor: 1h"
+    assert faster(rule, 15) == "interval: 1000ms\nrecord: x:increase5m\nexpr: increase(x[20000ms]) > 60\nfor: 240000ms"
+    assert not re.search(r"\b\d+[smhd]\b", faster(RULES.read_text(), 15))

@@ -1,0 +1,36 @@
+"""A running cluster with a real Prometheus, a real Alertmanager and a receiver, set up as docs/alerts.md says."""
+
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from tests.cluster.harness import NODES, Cluster, wait
+from tests.observability.programs import Prometheus, alertmanager, prometheus
+from tests.observability.receivers import webhook
+
+
+@dataclass(frozen=True)
+class Watched:
+    prometheus: Prometheus
+    heard: list[dict[str, Any]]
+    """What the receiver has got."""
+
+    def told(self, status: str = "firing") -> dict[str, str]:
+        """The summaries that the receiver has heard, by ``ALERT`` or ``ALERT NODE``."""
+        alerts = [each for each in self.heard if each["status"] == status]
+        names = [f"{each['labels']['alertname']} {each['labels'].get('node', '')}".strip() for each in alerts]
+        return {name: each["annotations"]["summary"] for name, each in zip(names, alerts, strict=True)}
+
+
+@contextmanager
+def watched(cluster: Cluster, folder: Path, times: int) -> Iterator[Watched]:
+    """All durations are divided by ``times``. Yields when Prometheus has scraped every node."""
+    with webhook() as (url, heard):
+        cluster.cli("init", "--observability", "--alert-to", url)
+        shutil.move(cluster.home / "alertmanager.yml", folder)  # the next test of this cluster has another receiver
+        with alertmanager(folder, folder, times) as manager, prometheus(cluster.home, folder, times, manager) as server:
+            wait(lambda: len(server.query("up == 1")) == len(NODES), 90, "Prometheus scrapes every node", 0.5)
+            yield Watched(server, heard)

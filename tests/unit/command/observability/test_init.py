@@ -1,0 +1,138 @@
+"""``gitquorum init --observability`` and what ``doctor`` says of it."""
+
+import json
+from pathlib import Path
+
+import pytest
+import yaml
+
+import node.__main__ as command
+from node.command.local.machines import init_machines
+from node.command.observability.files import shipped
+from node.command.observability.receiver import names_a_receiver, receiver_of
+from node.command.output import Exit
+from tests.kit.command_cluster import Recorder
+
+HOOK = "https://example.org/alerts?key=secret"
+COMPOSE = ("init", "--compose", "--observability")
+FILES = Path(".gitquorum-compose/observability")
+ALERTMANAGER = FILES / "alertmanager/alertmanager.yml"
+
+
+class Shell:
+    def __init__(self, capsys: pytest.CaptureFixture[str]) -> None:
+        self._capsys = capsys
+
+    def __call__(self, *arguments: str, code: int = 0) -> str:
+        assert command.main(list(arguments)) == code
+        return " ".join("".join(self._capsys.readouterr()).split())
+
+    def doctor(self, *before: str) -> list[dict[str, str]]:
+        command.main([*before, "doctor", "--json"])
+        return [each for each in json.loads(self._capsys.readouterr().out) if each["check"] == "alerts"]
+
+
+@pytest.fixture
+def shell(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Shell:
+    monkeypatch.chdir(tmp_path)
+    for name in ("GITQUORUM_HOME", "GITQUORUM_SMTP_PASSWORD"):
+        monkeypatch.delenv(name, raising=False)
+    Path("compose.yaml").touch()
+    return Shell(capsys)
+
+
+def test_alerts_reach_nobody_until_the_command_that_doctor_names_is_run(shell: Shell) -> None:
+    assert "alerts reach nobody" in shell(*COMPOSE)
+    (found,) = shell.doctor()
+    assert (found["state"], found["detail"]) == ("note", "alerts reach nobody")
+    said = shell(*found["fix"].replace("URL", HOOK).split()[1:])
+    assert "nobody" not in said
+    assert "secret" not in said + Path(".env").read_text()
+    assert [each["state"] for each in shell.doctor()] == ["ok"]
+
+
+def test_it_is_added_to_a_project_that_exists(shell: Shell) -> None:
+    shell("init", "--compose", "--cluster", "berlin")
+    assert not FILES.exists()
+    shell(*COMPOSE)
+    assert "COMPOSE_PROFILES=observability\n" in Path(".env").read_text()
+    assert '{"cluster": "berlin", "node": "node-3"}' in (FILES / "prometheus/prometheus.yml").read_text()
+
+
+def test_profiles_that_env_has_already_are_left_to_the_user(shell: Shell) -> None:
+    shell("init", "--compose", "--broker-cluster")
+    assert "add observability to it" in shell(*COMPOSE, code=Exit.FAILED)
+    assert not FILES.exists()
+
+
+def test_a_second_run_keeps_the_receiver_and_edited_rules_and_says_so(shell: Shell) -> None:
+    shell(*COMPOSE, "--alert-to", HOOK)
+    assert "nothing was changed" in shell(*COMPOSE, "--alert-to", HOOK)
+    (FILES / "prometheus/rules.yml").write_text("groups: []\n")
+    said = shell(*COMPOSE, "--alert-to", "https://example.org/other")
+    assert "ignored --alert-to" in said
+    assert "differs from this version's" in said
+    assert HOOK in ALERTMANAGER.read_text()
+    assert (FILES / "prometheus/rules.yml").read_text() == "groups: []\n"
+
+
+@pytest.mark.parametrize("name", ["", "grafana", "grafana/admin-password", "grafana/admin-password.new"])
+def test_a_symbolic_link_is_refused(shell: Shell, tmp_path: Path, name: str) -> None:
+    (FILES / name).parent.mkdir(parents=True)
+    (FILES / name).symlink_to(tmp_path / "elsewhere")
+    assert "is a symbolic link" in shell(*COMPOSE, code=Exit.FAILED)
+    assert not (tmp_path / "elsewhere").exists()
+
+
+@pytest.mark.parametrize(
+    ("options", "advice"),
+    [
+        ("--alert-to example.org", "takes a URL like"),
+        ("--alert-to ftp://example.org", "takes a URL like"),
+        ("--alert-to https://example.org:x/", "takes a URL like"),
+        ("--alert-to http://127.0.0.1:5001/", "is that container"),
+        ("--alert-to ops@example.org", "--smtp HOST:PORT"),
+        ("--alert-to ops@example.org --smtp example.org", "--smtp HOST:PORT"),
+        ("--alert-to ops@example.org --smtp ada:word@example.org:587", "--smtp USER@HOST:PORT"),
+        ("--alert-to ops@example.org --smtp ada@example.org:587", "GITQUORUM_SMTP_PASSWORD"),
+        ("--alert-to ops@example.org --smtp localhost:25", "is that container"),
+        (f"--alert-to {HOOK} --smtp example.org:25", "needs an e-mail address"),
+        ("--smtp example.org:25", "needs an e-mail address"),
+    ],
+)
+def test_a_bad_receiver_is_refused_before_anything_is_made(shell: Shell, options: str, advice: str) -> None:
+    assert advice in shell(*COMPOSE, *options.split(), code=Exit.USAGE)
+    assert not FILES.parent.exists()
+
+
+def test_options_that_do_not_fit_together_are_refused(shell: Shell) -> None:
+    assert "needs --observability" in shell("init", "--compose", "--alert-to", HOOK, code=Exit.USAGE)
+    assert "make the cluster first" in shell("init", "--observability", "--nodes", "5", code=Exit.USAGE)
+    assert "gitquorum up" in shell("init", "--observability", code=Exit.NOT_FOUND)
+
+
+@pytest.mark.parametrize(
+    ("server", "starttls"), [("example.org:587", True), ("example.org:465", False), ("localhost:25", False)]
+)
+def test_mail_leaves_the_machine_only_encrypted(server: str, starttls: bool) -> None:
+    receiver = receiver_of("ops@example.org", server, None)
+    assert receiver is not None
+    assert receiver.settings["require_tls"] is starttls
+
+
+def test_neither_a_comment_nor_the_watchdog_counts_as_a_receiver() -> None:
+    plain, hook = shipped("alertmanager.yml"), "    slack_configs: [{}]\n"
+    assert names_a_receiver(plain + hook)
+    assert not names_a_receiver(plain + "#" + hook)
+    assert not names_a_receiver(plain.replace("- name: watchdog\n", "- name: watchdog\n" + hook))
+
+
+def test_one_of_three_machines_writes_the_files_for_all(shell: Shell, tmp_path: Path) -> None:
+    init_machines(tmp_path, [f"https://git{number}.example.org" for number in (1, 2, 3)], "berlin", Recorder())
+    here, config = ("-C", "git1.example.org"), Path("git1.example.org/node.toml")
+    assert "has no metrics_port" in shell(*here, "init", "--observability", code=Exit.FAILED)
+    config.write_text('metrics_port = 3101\nmetrics_host = "0.0.0.0"\n' + config.read_text())
+    shell(*here, "init", "--observability", "--alert-to", HOOK)
+    (job,) = yaml.safe_load(config.with_name("prometheus.yml").read_text())["scrape_configs"]
+    assert job["static_configs"][2] == {"targets": ["git3.example.org:3101"], "labels": {"cluster": "berlin", "node": "node-3"}}
+    assert config.with_name("alertmanager.yml").stat().st_mode & 0o077 == 0
