@@ -51,7 +51,10 @@ KINDS = _catalogue(
         "repository-absent", 404, "Repository does not exist", "Check the name, capitals too, or create it: POST /repos."
     ),
     ProblemType(
-        "transaction-absent", 404, "Transaction not known", "Check the id; old transactions are forgotten, history is not."
+        "transaction-absent",
+        404,
+        "Transaction not known",
+        "Check the id. After an unknown outcome, ask at the whole address that came with it: with repo and base.",
     ),
     ProblemType("hook-absent", 404, "Hook does not exist", "Check the name: GET /hooks lists yours."),
     ProblemType("method-not-allowed", 405, "Method not allowed", "Use one of the methods in the Allow header."),

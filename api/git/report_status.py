@@ -6,6 +6,7 @@ that a server renamed, which this one never does.
 
 from collections.abc import Mapping, Sequence
 
+from api.addresses import transaction_path
 from api.git.pkt import FLUSH_PKT, pkt
 from node.ports.errors import Busy, NodeError
 from node.ports.service import Command
@@ -40,7 +41,7 @@ def _reasons(commands: Sequence[Command], outcome: Outcome, *, atomic: bool, url
     if outcome.kind is OutcomeKind.COMMITTED:
         others = None
     elif outcome.kind is OutcomeKind.UNKNOWN:  # never "failed" for what may yet be committed
-        others = f"outcome unknown, transaction {outcome.txn}; it is being settled, see {url}/transactions/{outcome.txn}"
+        others = f"outcome unknown, transaction {outcome.txn}; it is being settled, see {url}{transaction_path(outcome)}"
         others += f" ({outcome.reason})" if outcome.reason else ""
     elif outcome.kind is OutcomeKind.REJECTED and atomic and rejected:
         others = ATOMIC_FAILED

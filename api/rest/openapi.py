@@ -30,7 +30,7 @@ HEADERS: Mapping[str, tuple[str, str]] = {
     "X-Gitquorum-Digest": ("Hash chained over those changes.", DIGEST),
     "X-Gitquorum-Consistency": ("How fresh this answer is: linearizable or local.", "linearizable"),
     "Link": ("The next page, rel=next; absent on the last one.", '</repos?cursor=YWxpY2U&limit=100>; rel="next"'),
-    "Location": ("Where the outcome will be.", f"/transactions/{TXN}"),
+    "Location": ("Where the outcome will be.", f"/transactions/{TXN}?repo=alice/project&base=41"),
     "Retry-After": ("Seconds after which to try again.", "2"),
 }
 

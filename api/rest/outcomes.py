@@ -4,6 +4,7 @@ from typing import NoReturn
 
 from fastapi import Response
 
+from api.addresses import transaction_path
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.schemas import NodeVote, Unsettled
@@ -34,7 +35,7 @@ def votes_of(reports: tuple[VoterReport, ...]) -> list[NodeVote]:
 def unsettled(name: RepositoryName, outcome: Outcome) -> Response:
     """202: the change may have happened. Never "failed"."""
     shown = Unsettled(repo_id=str(name), transaction_id=outcome.txn, detail=outcome.reason, votes=votes_of(outcome.votes))
-    return answer(shown, 202, {"Location": f"/transactions/{outcome.txn}", "Retry-After": "1"})
+    return answer(shown, 202, {"Location": transaction_path(outcome), "Retry-After": "1"})
 
 
 def raise_aborted(outcome: Outcome) -> NoReturn:

@@ -448,10 +448,10 @@ class TransactionState(BaseModel):
     )
     transaction_id: str
     repo_id: str
-    kind: str
+    kind: str = Field(description="Empty, like node_id and actor, if there is no record and the answer comes from the base.")
     node_id: str = Field(description="The node that took the request.")
     actor: str
-    submitted_at: datetime
+    submitted_at: datetime | None
     outcome: Literal["committed", "aborted", "unknown", "rejected"] | None = Field(description="null while it runs.")
     reason: str
     version: int | None

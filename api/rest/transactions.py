@@ -1,24 +1,36 @@
 """``GET /transactions/{id}``: the outcome of one request, as far as this node or any peer knows it."""
 
+from dataclasses import replace
 from typing import Annotated
 
-from fastapi import APIRouter, Depends, Path, Request, Response
+from fastapi import APIRouter, Depends, Path, Query, Request, Response
 
 from api.access import by, is_admin
-from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, position_headers
+from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, VERSION_MAX, position_headers
 from api.problems import problem
 from api.rest.answers import answer
-from api.rest.openapi import READ_PROBLEMS, documented
-from api.rest.parameters import TXN_PATTERN, only
+from api.rest.openapi import FRESHNESS_PROBLEMS, documented
+from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, TXN_PATTERN, only
 from api.rest.schemas import Rejection, TimedVote, TransactionState, at
 from node.access.rules import Credential, Right, Ruling
 from node.ports.errors import AccessRefused
 from node.ports.journal import TransactionRecord
 from node.ports.service import Consistency, Service
-from node.protocol.names import check_txn_id
-from node.protocol.outcome import VoterReport
+from node.protocol.names import RepositoryName, check_txn_id
+from node.protocol.outcome import Base, OutcomeKind, VoterReport
 
 TxnPath = Annotated[str, Path(examples=["tx-01jd6w0v9k"], json_schema_extra={"pattern": TXN_PATTERN, "maxLength": 128})]
+RepoQuery = Annotated[
+    str | None,
+    Query(
+        description="The transaction's repository; only with base.",
+        json_schema_extra={"pattern": REPO_ID_PATTERN, "not": REPO_ID_NOT},
+    ),
+]
+BaseQuery = Annotated[
+    int | None,
+    Query(ge=0, le=VERSION_MAX, description="The version on which it was proposed, exactly as the node has named it."),
+]
 
 
 class TransactionRoutes:
@@ -32,18 +44,24 @@ class TransactionRoutes:
             self.show,
             methods=["GET"],
             operation_id="showTransaction",
-            dependencies=[Depends(only())],
+            dependencies=[Depends(only("repo", "base"))],
             responses=documented(
                 {200: TransactionState},
-                ("bad-name", "transaction-absent", *READ_PROBLEMS),
+                ("bad-name", "invalid-request", "transaction-absent", *FRESHNESS_PROBLEMS),
                 headers={200: (CONSISTENCY_HEADER, VERSION_HEADER, DIGEST_HEADER)},
             ),
         )
 
-    async def show(self, request: Request, transaction_id: TxnPath) -> Response:
-        """Outcome, votes with their reasons, and how long each phase took."""
-        record = await self._service.transaction(check_txn_id(transaction_id), earlier=is_admin(self._service.access, request))
-        if record is None or not await self._may_read(by(request), record):
+    async def show(self, request: Request, transaction_id: TxnPath, repo: RepoQuery = None, base: BaseQuery = None) -> Response:
+        """Outcome, votes with their reasons, and where the time went. With ``repo`` and ``base``, as in the address that comes
+        with an unknown outcome, any node tells the outcome even if no record is left."""
+        txn, named = check_txn_id(transaction_id), _base(repo, base)
+        record = await self._service.transaction(txn, earlier=is_admin(self._service.access, request))
+        if record is not None and not await self._may_read(by(request), record):
+            record = None
+        if named is not None and (record is None or record.outcome is OutcomeKind.UNKNOWN):
+            record = _together(record, await self._service.outcome_at(txn, named, by=by(request)))
+        if record is None:
             raise problem("transaction-absent")
         headers = {CONSISTENCY_HEADER: Consistency.LOCAL.value, **position_headers(record.position)}
         return answer(state_of(record), headers=headers)
@@ -54,6 +72,21 @@ class TransactionRoutes:
         if decision.answer is Ruling.UNKNOWN:
             raise AccessRefused(decision)
         return decision.answer is Ruling.ALLOWED or decision.who.name == record.actor
+
+
+def _base(repo: str | None, version: int | None) -> Base | None:
+    if repo is None and version is None:
+        return None
+    if repo is None or version is None:
+        raise problem("invalid-request", "Give both repo and base, as in the address that came with the outcome, or neither.")
+    return Base(RepositoryName.parse(repo).key, version)
+
+
+def _together(record: TransactionRecord | None, told: TransactionRecord | None) -> TransactionRecord | None:
+    """The record of an unknown outcome, with what its base has told."""
+    if record is None or told is None or told.outcome is OutcomeKind.UNKNOWN:
+        return record or told
+    return replace(record, outcome=told.outcome, position=told.position, reason=told.reason, settled_by=told.settled_by)
 
 
 def _timed(vote: VoterReport) -> TimedVote:
@@ -75,7 +108,7 @@ def state_of(record: TransactionRecord) -> TransactionState:
         kind=record.kind,
         node_id=record.node,
         actor=record.actor,
-        submitted_at=at(record.submitted_at_ms),
+        submitted_at=at(record.submitted_at_ms) if record.submitted_at_ms else None,
         outcome=record.outcome.value if record.outcome is not None else None,
         reason=record.reason,
         version=record.position.version if record.position is not None else None,

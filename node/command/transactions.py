@@ -1,7 +1,8 @@
 """``gitquorum tx show``: the outcome of a push, each node's vote, where its time went, and which node settled it."""
 
+import re
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import parse_qsl, quote, urlencode
 
 from rich.console import Group
 from rich.table import Table
@@ -15,18 +16,38 @@ from node.protocol.names import BadIdentifier, check_txn_id
 _TABLES = ("votes", "phases_ms", "rejections")
 
 
-def show(url: str, txn: str, output: Output) -> dict[str, Any]:
-    """``GET /transactions/{id}``. Any node can answer; it asks the others."""
+def show(url: str, txn: str, output: Output, repo: str | None = None, base: int | None = None) -> dict[str, Any]:
+    """``GET /transactions/{id}``. Any node can answer; it asks the others. ``txn`` may be the address that came with an
+    ``unknown``. Only its id, repository and base are taken: the node that it names may be gone, and gets no token."""
+    if "/transactions/" in txn:
+        txn, repo, base = _parts(txn, repo, base)
     try:
         check_txn_id(txn)
     except BadIdentifier as error:
         raise CommandError(f"{txn!r}: {error}", Exit.USAGE) from error
-    answer = get(url, f"/transactions/{quote(txn, safe='')}")
+    if (repo is None) != (base is None):
+        raise CommandError("give both --repo and --base, as in the address that came with the outcome, or neither", Exit.USAGE)
+    query = "" if repo is None else "?" + urlencode({"repo": repo, "base": base}, safe="/")
+    answer = get(url, f"/transactions/{quote(txn, safe='')}{query}")
     if not answer.ok:
         raise refuse(answer, f"transaction {txn}")
     body: dict[str, Any] = answer.body
     output.result(body, None if output.as_json else _human(body))
     return body
+
+
+def command_for(address: str) -> str:
+    """The command that asks at this address."""
+    txn, repo, base = _parts(address, None, None)
+    return f"gitquorum tx show {txn}" + (f" --repo {repo} --base {base}" if repo else "")
+
+
+def _parts(address: str, repo: str | None, base: int | None) -> tuple[str, str | None, int | None]:
+    path, _, query = address.partition("?")
+    named = dict(parse_qsl(query))
+    if "repo" in named and base is None and not re.fullmatch("[0-9]{1,16}", named.get("base", "")):
+        raise CommandError("the address has no base; put it in quotes, or the shell cuts it at the &", Exit.USAGE)
+    return path.rpartition("/")[2], repo or named.get("repo"), int(named["base"]) if base is None and "repo" in named else base
 
 
 def _human(body: dict[str, Any]) -> Group:

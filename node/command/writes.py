@@ -10,6 +10,7 @@ from typing import Any
 
 from node.command.client import NodeAnswer, NodeSilent, refuse, request
 from node.command.output import CommandError, Exit
+from node.command.transactions import command_for
 
 
 def write(url: str, method: str, path: str, body: dict[str, Any] | None = None, *, look: str) -> NodeAnswer:
@@ -29,8 +30,8 @@ def settled(answer: NodeAnswer, failed: str) -> dict[str, Any]:
     """The body of a committed write. Raises ``CommandError`` for any other outcome."""
     body: dict[str, Any] = answer.body if isinstance(answer.body, dict) else {}
     if answer.status == 202:
-        txn = body.get("transaction_id") or (answer.location or "").rsplit("/", 1)[-1]
-        raise CommandError(f"outcome unknown, it is being settled; ask: gitquorum tx show {txn}", Exit.UNKNOWN)
+        command = command_for(answer.location or str(body.get("transaction_id")))
+        raise CommandError(f"outcome unknown, it is being settled; ask: {command}", Exit.UNKNOWN)
     if not answer.ok:
         raise refuse(answer, failed)
     return body

@@ -17,7 +17,7 @@ from node.ports.objects import Stored
 from node.protocol.ids import ZERO_OID, NodeId, Oid, Position, RefName, TxnId
 from node.protocol.messages import HistoryEntry
 from node.protocol.names import RepositoryName
-from node.protocol.outcome import Outcome
+from node.protocol.outcome import Base, Outcome
 from node.protocol.register import Register
 
 
@@ -306,6 +306,16 @@ class Service(Protocol):
     async def transaction(self, txn: TxnId, *, earlier: bool = False) -> TransactionRecord | None:
         """From this node, or from any peer that knows it; a settled record wins over an unknown one. ``earlier`` as in
         ``history``. Not hidden: the deletion itself, and what was never written."""
+        ...
+
+    async def outcome_at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
+        """For a client that got ``unknown`` with this base: the outcome and the position, also if no node has a record.
+        Without a majority it may stay unknown. ``None``: ``by`` may not read that repository, or the id is another one's.
+
+        Raises:
+            AccessRefused: this node does not know the rights.
+            VersionNotReached, Busy, NotAMember.
+        """
         ...
 
     async def size_bytes(self, name: RepositoryName) -> int: ...

@@ -5,7 +5,7 @@ from enum import Enum
 
 from node.protocol.certificate import Certificate
 from node.protocol.change import Change
-from node.protocol.ids import NodeId, Position, RefName, TxnId
+from node.protocol.ids import NodeId, Position, RefName, RepoId, TxnId
 
 
 class OutcomeKind(Enum):
@@ -42,6 +42,14 @@ class VoterReport:
 
 
 @dataclass(frozen=True, slots=True)
+class Base:
+    """The version of a repository on which a transaction was proposed. The change after it tells the outcome (C6)."""
+
+    repository: RepoId
+    version: int
+
+
+@dataclass(frozen=True, slots=True)
 class Outcome:
     """The outcome of one request."""
 
@@ -61,6 +69,8 @@ class Outcome:
     """Per ref, why it was refused. A committed outcome may have some, if the push was not atomic."""
     sent: bool = True
     """Whether anything was sent to a voter. An aborted request with False was refused at once (C8)."""
+    base: Base | None = None
+    """Of ``txn``, if the outcome is unknown. The runtime adds it (``replica/waiting_clients.py``)."""
 
     @property
     def confirmed(self) -> int:

@@ -34,6 +34,8 @@ class _Running:
     watch: Stopwatch
     times: BallotTimes | None = None
     """Of the last ballot that had it."""
+    last_try: tuple[TxnId, int] | None = None
+    """Its id in that ballot, and the version of its base."""
 
 
 class Transactions:
@@ -71,7 +73,7 @@ class Transactions:
         for request in op.change.requests:
             if (running := self._running.get(first_try(request.txn))) is not None:
                 running.watch.enter("prepare", now)
-                running.times = times
+                running.times, running.last_try = times, (request.txn, op.base.version)
                 times.watches.append(running.watch)
 
     def accepted(self, op: AcceptOp, disk_s: float) -> None:
@@ -101,6 +103,12 @@ class Transactions:
             for request in requests:
                 if (running := self._running.get(first_try(request.txn))) is not None:
                     running.watch.enter("answer", self._clock.now())
+
+    def last_try(self, submitted: TxnId) -> tuple[TxnId, int | None] | None:
+        """The id under which it was last proposed, and the version of that base; earlier tries are certainly aborted (C6). No
+        version: it was never proposed. ``None``: it is not running."""
+        running = self._running.get(submitted)
+        return (running.last_try or (submitted, None)) if running else None
 
     def end(self, submitted: TxnId, outcome: Outcome) -> TransactionRecord | None:
         """The client gets ``outcome``: every record ends here, once. ``None`` if the transaction is not running any more: then

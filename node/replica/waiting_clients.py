@@ -5,9 +5,10 @@ change on this node, unless the disk is slow.
 """
 
 import asyncio
+from dataclasses import replace
 
 from node.protocol.ids import TxnId
-from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.outcome import Base, Outcome, OutcomeKind
 from node.protocol.quorum import VoterSet
 from node.replica.applier import Applier
 from node.replica.context import Context
@@ -51,6 +52,8 @@ class WaitingClients:
 
     def _answer(self, txn: TxnId, outcome: Outcome) -> None:
         answer = self._waiting.pop(txn, None)
+        if outcome.kind is OutcomeKind.UNKNOWN:
+            outcome = self._with_base(txn, outcome)
         if answer is not None and not answer.done():
             answer.set_result(outcome)
         if self._context.transactions.end(txn, outcome) is None:
@@ -66,10 +69,20 @@ class WaitingClients:
 
     def close(self, reason: str, voters: VoterSet) -> None:
         for txn, answer in self._waiting.items():
-            outcome = self._unknown(txn, reason, voters)
+            outcome = self._with_base(txn, self._unknown(txn, reason, voters))
             self._context.transactions.end(txn, outcome)
             if not answer.done():
                 answer.set_result(outcome)
+
+    def _with_base(self, submitted: TxnId, outcome: Outcome) -> Outcome:
+        """With these two, any node can tell the outcome (``settling.py``). A request is never proposed again after an
+        ``unknown``. So one that was never proposed is in no change, and any base tells that."""
+        if (last_try := self._context.transactions.last_try(submitted)) is None:
+            return outcome
+        (txn, version), applied = last_try, self._applier.register
+        return replace(
+            outcome, txn=txn, base=Base(applied.repository, applied.position.version if version is None else version)
+        )
 
     def _unknown(self, txn: TxnId, reason: str, voters: VoterSet) -> Outcome:
         told = f"{reason}; the transaction is settled by the others, or when it is back"

@@ -24,6 +24,7 @@ from node.service.access_edits import AccessEdits
 from node.service.access_log import AccessLogReader
 from node.service.disk import Disk
 from node.service.hooks import HookService
+from node.service.outcomes import Outcomes
 from node.service.push import Pushes
 from node.service.read import Reads
 from node.service.shared_fetches import Fetches
@@ -65,6 +66,7 @@ class ClientService:
         self.push = pushes.push
         self.access = access
         edits = AccessEdits(access, reads, writes, pushes, [issuer.name for issuer in config.issuers], sender.exchange)
+        self.outcome_at = Outcomes(context, registry, records, access, reads.gate).at
         self.create, self.delete = edits.create, edits.delete
         self.edit_access, self.create_token = edits.edit, edits.create_token
         self.hooks = HookService(context, access, edits, sender)

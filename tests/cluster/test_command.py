@@ -275,7 +275,7 @@ def test_exit_codes_tell_aborted_from_unknown(direct: Cluster) -> None:
             break
         _resume(direct)
     line = told(doubtful, Exit.UNKNOWN)
-    assert f"gitquorum tx show {doubtful.transaction}" in line
+    assert f"gitquorum tx show {doubtful.transaction} --repo {name} --base " in line
     assert doubtful.seconds < 6
     wait(lambda: direct.get(1, "/readyz?role=write").status == 503, 5, "node-1 knows that it is alone")
     refused = told(_cli(direct, "repo", "create", f"{name}-2", "--node", "1"), Exit.UNAVAILABLE)

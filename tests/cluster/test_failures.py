@@ -205,7 +205,7 @@ def test_a_push_that_nobody_answers_is_unknown_then_settled_and_tx_show_tells_ho
     assert "outcome unknown" in line, line
     assert "node-2" in line, "it names the nodes"
     assert "node-3" in line
-    assert f"/transactions/{refused.transaction}" in line
+    assert f"/transactions/{refused.transaction}?repo={name}&base=2 " in line
     assert refused.seconds < DEADLINE_S + ABORT_S + GIT_S
     if fate == "restarts":
         cluster.kill(2, 3)

@@ -253,7 +253,7 @@ def test_a_creation_without_a_quorum_is_503_and_one_in_doubt_202_with_a_location
         unknown = direct.post(1, "/repos", {"repo_id": name})
         assert seconds() < DEADLINE_S + ABORT_S + 1
     assert unknown.status == 202, unknown
-    assert unknown.location == f"/transactions/{unknown.body['transaction_id']}"
+    assert str(unknown.location).startswith(f"/transactions/{unknown.body['transaction_id']}?repo=")
     assert "node-2" in unknown.body["detail"]
     assert direct.get(1, unknown.location).body["outcome"] == "unknown"
     wait(lambda: direct.get(1, "/readyz?role=write").status == 503, 5, "the silence is noticed")

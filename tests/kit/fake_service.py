@@ -27,7 +27,7 @@ from node.protocol.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.ids import Ballot, NodeId, Position, RefName, RepoId, TxnId, digest_of
 from node.protocol.messages import HistoryEntry
 from node.protocol.names import RepositoryName
-from node.protocol.outcome import Outcome, OutcomeKind, VoterReport
+from node.protocol.outcome import Base, Outcome, OutcomeKind, VoterReport
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from tests.kit.access import FakeAccess
@@ -71,6 +71,7 @@ class FakeService:
     registers: dict[RepoId, Register] = field(default_factory=dict)
     entries: dict[RepoId, list[HistoryEntry]] = field(default_factory=dict)
     records: dict[TxnId, TransactionRecord] = field(default_factory=dict)
+    outcomes_at: dict[tuple[TxnId, Base], TransactionRecord] = field(default_factory=dict)
     access_changes: list[RecordChange] = field(default_factory=list)
     access: AccessControl = field(default_factory=lambda: FakeAccess())
     hooks: FakeHooks = field(default_factory=FakeHooks)
@@ -169,6 +170,10 @@ class FakeService:
         if earlier or record is None or record.position is None:
             return record
         return record if record.position.version >= self._register(record.repository).deleted_at_version else None
+
+    async def outcome_at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
+        self._called(f"outcome of {txn} at {base.repository} {base.version}")
+        return self.outcomes_at.get((txn, base))
 
     async def size_bytes(self, name: RepositoryName) -> int:
         return 4096

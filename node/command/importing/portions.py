@@ -69,12 +69,12 @@ def _push(url: str, name: str, refs: Mapping[str, str], pack: Path | None, outpu
 
 
 def _outcome(url: str, said: str) -> str:
-    """Of the transaction that the node names: ``committed`` or ``aborted``; empty if that does not turn out in time."""
-    found = re.search(r"transaction ([\w.-]+)", said)
+    """At the address that the node names: ``committed`` or ``aborted``; empty if that does not turn out in time."""
+    found = re.search(r"/transactions/\S+", said)
     give_up_at = time.monotonic() + SETTLED_S
     while found and time.monotonic() < give_up_at:
         with suppress(NodeSilent):
-            outcome = get(url, f"/transactions/{found[1]}").body.get("outcome")
+            outcome = get(url, found[0]).body.get("outcome")
             if outcome in ("committed", "aborted"):
                 return str(outcome)
         time.sleep(PAUSE_S)

@@ -52,8 +52,8 @@ def test_an_aborted_write_is_exit_4_and_says_why(server: Server) -> None:
 
 
 def test_an_unknown_outcome_is_exit_5_and_names_the_transaction(server: Server) -> None:
-    server.answer("POST /repos", 202, {}, Location="/transactions/tx-7")
-    with refused(Exit.UNKNOWN, "gitquorum tx show tx-7"):
+    server.answer("POST /repos", 202, {}, Location="/transactions/tx-7?repo=a/b&base=0")
+    with refused(Exit.UNKNOWN, "gitquorum tx show tx-7 --repo a/b --base 0"):
         repos.create(server.url, "alice/project", Recorder())
 
 
@@ -143,6 +143,17 @@ def test_tx_show_returns_what_the_node_knows(server: Server) -> None:
     server.answer("GET /transactions/tx-1", 200, record)
     assert transactions.show(server.url, "tx-1", Recorder(as_json=True)) == record
     assert transactions.show(server.url, "tx-1", Recorder()) == record
+
+
+def test_tx_show_takes_the_address_of_an_unknown_outcome_and_asks_its_own_node(server: Server) -> None:
+    record = {"outcome": "aborted"}
+    server.answer("GET /transactions/tx-1.2?repo=a/b&base=0", 200, record)
+    assert transactions.show(server.url, "http://gone:1/transactions/tx-1.2?repo=a/b&base=0", Recorder()) == record
+    assert transactions.show(server.url, "tx-1.2", Recorder(), "a/b", 0) == record
+    with refused(Exit.USAGE, "put it in quotes"):
+        transactions.show(server.url, "http://gone:1/transactions/tx-1.2?repo=a/b", Recorder())
+    with refused(Exit.USAGE, "both --repo and --base"):
+        transactions.show(server.url, "tx-1.2", Recorder(), "a/b")
 
 
 def test_tx_show_of_a_bad_or_unknown_id(server: Server) -> None:

@@ -5,13 +5,15 @@ from typing import Any
 
 import pytest
 
+from api.addresses import transaction_path
 from api.app import create_app
 from node.access.rules import Credential
 from node.ports.errors import Busy, DiskRefused
+from node.ports.journal import TransactionRecord
 from node.protocol.change import RefUpdate
-from node.protocol.ids import ZERO_OID, Oid, RefName, RepoId
+from node.protocol.ids import ZERO_OID, NodeId, Oid, RefName, RepoId, TxnId
 from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
+from node.protocol.outcome import Base, Outcome, OutcomeKind
 from tests.kit.asgi import ask
 from tests.kit.fake_service import FakeService, make_config
 
@@ -361,3 +363,23 @@ async def test_an_answer_from_history_without_votes_counts_the_certificates(serv
     await service.create(RepositoryName("a", "b"), by=Credential(), head=None, key="k")
     answer = await create(app, "a/b", **{"Idempotency-Key": "k"})
     assert (answer.json["committed_on"], answer.json["peers_confirmed"]) == (["node-1", "node-2"], 1)
+
+
+async def test_the_address_of_an_unknown_outcome_is_answered_from_its_base(app: Any, service: FakeService) -> None:
+    txn, base = TxnId("tx-1"), Base(RepoId("alice/project"), 41)
+    address = transaction_path(Outcome(OutcomeKind.UNKNOWN, txn, base=base))
+    assert address == "/transactions/tx-1?repo=alice/project&base=41"
+    assert (await ask(app, "GET", address)).status == 404
+    service.outcomes_at[txn, base] = TransactionRecord(txn, base.repository, "", NodeId(""), "", 0, OutcomeKind.ABORTED)
+    bare = (await ask(app, "GET", address.replace("alice", "Alice"))).json
+    assert (bare["outcome"], bare["actor"], bare["submitted_at"]) == ("aborted", "", None)
+    service.fate = OutcomeKind.UNKNOWN
+    await create(app)
+    whole = (await ask(app, "GET", address)).json
+    assert (whole["outcome"], whole["kind"], len(whole["votes"])) == ("aborted", "create", 3)
+
+
+@pytest.mark.parametrize("query", ["repo=a/b", "base=1", "repo=a/b&base=-1", "repo=../b&base=1", "repo=a/b&base=1&base=2"])
+async def test_half_an_address_or_a_bad_one_is_refused(app: Any, service: FakeService, query: str) -> None:
+    assert (await ask(app, "GET", f"/transactions/tx-1?{query}")).status == 422
+    assert not service.calls

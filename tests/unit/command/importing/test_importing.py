@@ -178,7 +178,9 @@ def test_an_unknown_outcome_is_waited_for_and_what_was_aborted_is_tried_in_halve
         if len(refs) > 3:
             raise CommandError("quorum not reached (1/3)", Exit.UNAVAILABLE)
         pushed(url, name, refs, pack, output)
-        raise CommandError(f"outcome unknown, transaction {txn}; it is being settled", Exit.UNKNOWN)
+        raise CommandError(
+            f"outcome unknown, transaction {txn}; see {url}/transactions/{txn}?repo=team/first&base=1 (why)", Exit.UNKNOWN
+        )
 
     pushed = portions.push
     monkeypatch.setattr(portions, "push", push)

@@ -1,0 +1,18 @@
+"""Unknown outcomes whose node loses its disk; ``python -m tests.nemesis.unknowns`` does a hundred."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_every_unknown_leads_to_a_true_answer_though_its_disk_is_lost() -> None:
+    command = [sys.executable, "-m", "tests.nemesis.unknowns", "--count", "3", "--together", "2"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=280)
+    assert done.returncode == 0, done.stdout + done.stderr
+    result = json.loads(done.stdout)
+    assert (result["not known"], result["violations"]) == (0, [])
+    assert result["not known by its id alone"], "no record was lost"

@@ -1,0 +1,275 @@
+"""Every ``unknown`` leads to an answer, also if the taker loses its disk. ``aborted`` is said only when certain."""
+
+import asyncio
+import random
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+
+from node.access.rules import Credential
+from node.ports.errors import NodeError, VersionNotReached
+from node.ports.journal import TransactionRecord
+from node.protocol.ids import NodeId, RefName, RepoId, TxnId
+from node.protocol.messages import Abort, Claim, Commit, Message, Prepare, Query, Vote
+from node.protocol.outcome import Base, Outcome, OutcomeKind
+from node.replica.settling import SETTLE_EVERY_S
+from tests.kit.runtime import NAME, A, B, C, Cluster, simulated, until
+
+COMMITTED, ABORTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
+OTHER = RefName("refs/heads/other")
+QUICK = 0.001
+
+
+def lose(cluster: Cluster, lost: Callable[[NodeId, NodeId, Message], bool] = lambda *_: False) -> None:
+    cluster.network.rule = lambda sender, to, message: None if lost(sender, to, message) else QUICK
+
+
+async def ask(cluster: Cluster, node: NodeId, told: Outcome) -> TransactionRecord:
+    record: TransactionRecord = await cluster[node].service.outcome_at(told.txn, told.base, by=Credential())
+    return record
+
+
+async def lose_disk(cluster: Cluster, node: NodeId) -> None:
+    await cluster[node].crash()
+    cluster[node].wipe()
+    lose(cluster)
+
+
+async def unknown_that_nobody_got(cluster: Cluster) -> Outcome:
+    """A's push reaches nobody, and A loses its disk."""
+    lose(cluster, lambda sender, to, message: isinstance(message, Prepare | Abort))
+    told = await cluster.push(A, 1, content=b"x")
+    assert told.kind is UNKNOWN
+    await lose_disk(cluster, A)
+    return told
+
+
+@simulated
+async def test_a_base_that_is_still_the_last_is_settled_and_the_push_never_appears() -> None:
+    async with Cluster() as cluster:
+        await cluster.create(A)
+        told = await unknown_that_nobody_got(cluster)
+        assert told.base == Base(NAME.key, 1)
+        assert await cluster[B].service.transaction(told.txn) is None
+        prepare = next(message for *_, message in reversed(cluster.network.log) if isinstance(message, Prepare))
+        for node in (B, C):
+            record = await ask(cluster, node, told)
+            assert (record.outcome, "blocking set" in record.settled_by) == (ABORTED, True)
+        for node in (B, C):
+            (await cluster[node].replica()).request(A, "late", prepare)
+        await cluster[A].start()
+        await cluster.settle()
+        assert (await ask(cluster, A, told)).outcome is ABORTED
+        assert [await cluster.main(node) for node in (A, B, C)] == [0, 0, 0]
+
+
+@simulated
+async def test_history_tells_without_a_majority_once_another_change_has_its_place() -> None:
+    async with Cluster() as cluster:
+        await cluster.create(A)
+        told = await unknown_that_nobody_got(cluster)
+        await cluster.push(B, 2, ref=OTHER)
+        await cluster[C].crash()
+        record = await ask(cluster, B, told)
+        assert (record.outcome, record.settled_by) == (ABORTED, "another change took its place at version 2")
+
+
+@simulated
+async def test_without_a_majority_it_stays_unknown() -> None:
+    async with Cluster() as cluster:
+        await cluster.create(A)
+        told = await unknown_that_nobody_got(cluster)
+        await cluster[C].crash()
+        record = await ask(cluster, B, told)
+        assert (record.outcome, "needs 2 of 3 voters" in record.reason) == (UNKNOWN, True)
+
+
+@simulated
+async def test_a_push_that_one_voter_holds_is_finished_and_called_committed() -> None:
+    async with Cluster() as cluster:
+        await cluster.create(A)
+        await cluster.settle(1)
+        lose(cluster, lambda sender, to, m: isinstance(m, Abort | Vote | Claim) or (isinstance(m, Prepare) and to == B))
+        told = await cluster.push(A, 1, content=b"x")
+        await lose_disk(cluster, A)
+        record = await ask(cluster, B, told)
+        assert record.position is not None
+        assert (told.kind, record.outcome, record.position.version, await cluster.main(B)) == (UNKNOWN, COMMITTED, 2, 1)
+
+
+@simulated
+async def test_no_change_that_was_accepted_before_the_push_proves_nothing() -> None:
+    """B and C hold B's "no change" on the very base. The push survives on A, which nobody hears, and is committed later."""
+    async with Cluster() as cluster:
+        await cluster.create(A)
+        await cluster.settle(1)
+        earlier = await ask(cluster, B, Outcome(UNKNOWN, TxnId("earlier"), base=Base(NAME.key, 1)))
+        assert earlier.outcome is ABORTED
+        lose(cluster, lambda sender, to, message: isinstance(message, Prepare | Abort))
+        txn = cluster[A].next_txn
+        pushing = asyncio.create_task(cluster.push(A, 1, content=b"x"))
+        await asyncio.sleep(0.5)
+        await cluster[A].crash()
+        told = await pushing
+        assert (told.kind, told.txn, told.base) == (UNKNOWN, txn, Base(NAME.key, 1))
+        lose(cluster, lambda sender, to, message: isinstance(message, Claim | Abort))
+        assert (await ask(cluster, B, told)).outcome is UNKNOWN
+        lose(cluster, lambda sender, to, message: C in (sender, to))
+        await cluster[A].start()
+        await cluster.settle()
+        assert (await ask(cluster, B, told)).outcome is COMMITTED
+
+
+@simulated
+async def test_no_change_that_only_this_node_has_accepted_proves_nothing() -> None:
+    async with Cluster() as cluster:
+        await cluster.create(A)
+        told = await unknown_that_nobody_got(cluster)
+        lose(cluster, lambda sender, to, message: isinstance(message, Abort))
+        assert (await ask(cluster, B, told)).outcome is UNKNOWN
+        accepted = (await cluster[B].replica()).voter.record.accepted
+        assert accepted is not None
+        assert (accepted.ballot.node, accepted.change) == (B, None)
+
+
+@pytest.mark.parametrize("how", ["its time is over", "its node stops"])
+@simulated
+async def test_a_push_that_was_tried_again_is_told_with_its_last_id_and_base(how: str) -> None:
+    """The first try is aborted on base 1, and the second is committed on base 2."""
+    async with Cluster() as cluster:
+        await cluster.create(A)
+        await cluster.settle(1)
+        first = cluster[A].next_txn
+        lose(cluster, lambda sender, to, m: (isinstance(m, Prepare) and sender == A) or (isinstance(m, Vote) and to == A))
+        pushing = asyncio.create_task(cluster.push(A, 1, content=b"x"))
+        await asyncio.sleep(0.1)
+        assert (await cluster.push(B, 9, ref=OTHER)).kind is COMMITTED
+        lose(cluster, lambda sender, to, m: isinstance(m, Abort) or (isinstance(m, Vote | Commit | Claim) and sender != A))
+        replica = await cluster[C].replica()
+        await until(lambda: replica.in_doubt and replica.register.position.version == 2)
+        if how == "its time is over":
+            await asyncio.wait([pushing])
+        await lose_disk(cluster, A)
+        told = await pushing
+        assert (told.kind, told.txn, told.base) == (UNKNOWN, f"{first}.2", Base(NAME.key, 2))
+        assert (await ask(cluster, B, told)).outcome is COMMITTED
+        assert await cluster.main(B) == 1
+
+
+@simulated
+async def test_a_wrong_address_never_calls_a_committed_push_aborted() -> None:
+    async with Cluster() as cluster:
+        await cluster.create(A)
+        await cluster.push(A, 1)
+        done = await cluster.push(A, 2, 1)
+        assert (await ask(cluster, B, replace(done, base=Base(NAME.key, 1)))).outcome is COMMITTED
+        assert await ask(cluster, B, replace(done, base=Base(RepoId("alice/other"), 0))) is None
+        with pytest.raises(VersionNotReached):
+            await ask(cluster, B, Outcome(UNKNOWN, TxnId("other"), base=Base(NAME.key, 99)))
+
+
+@simulated
+async def test_a_creation_and_a_push_before_a_deletion_are_answered_too() -> None:
+    async with Cluster() as cluster:
+        lose(cluster, lambda sender, to, message: isinstance(message, Prepare | Abort))
+        creation = await cluster.create(A)
+        assert (creation.kind, creation.base) == (UNKNOWN, Base(NAME.key, 0))
+        await lose_disk(cluster, A)
+        assert (await ask(cluster, B, creation)).outcome is ABORTED
+        await cluster[A].start()
+        await cluster.settle()
+        await cluster.create(A)
+        lost = await unknown_that_nobody_got(cluster)
+        done = replace(await cluster.push(B, 2), base=Base(NAME.key, 1))
+        await cluster.delete(B)
+        await cluster.create(B)
+        await cluster[A].start()
+        await cluster.settle()
+        for node in (A, B, C):
+            records = [await ask(cluster, node, told) for told in (creation, lost, done)]
+            assert [record.outcome for record in records] == [ABORTED, ABORTED, COMMITTED]
+            assert not any(record.actor or record.votes for record in records), "they are an earlier repository's"
+
+
+@simulated
+async def test_a_crowd_of_questions_costs_few_proposals() -> None:
+    async with Cluster() as cluster:
+        await cluster.create(A)
+        began_at = cluster[B].clock.now()
+        for wave in range(5):
+            asked = [Outcome(UNKNOWN, TxnId(f"t{wave}-{number}"), base=Base(NAME.key, 1)) for number in range(20)]
+            assert {record.outcome for record in await asyncio.gather(*(ask(cluster, B, told) for told in asked))} == {ABORTED}
+        assert cluster.network.sent[B, "Abort"] / 2 <= 1 + (cluster[B].clock.now() - began_at) / SETTLE_EVERY_S
+
+
+@pytest.mark.parametrize("nodes", [3, 5])
+@simulated
+async def test_under_random_faults_no_answer_is_ever_contradicted(nodes: int) -> None:
+    """Messages are lost and late while rivals push, takers crash or lose their disks, and every node is asked all the time."""
+    chance, seen = random.Random(nodes), Counter[str]()
+    for _ in range(12):
+        async with Cluster(tuple(NodeId(f"node-{number + 1}") for number in range(nodes))) as cluster:
+            await _random_faults(cluster, chance, seen)
+    assert min(seen[what] for what in ("committed", "aborted", "unknown", "wiped")) > 0, seen
+
+
+async def _random_faults(cluster: Cluster, chance: random.Random, seen: Counter[str]) -> None:
+    def rule(sender: NodeId, to: NodeId, message: Message) -> float | None:
+        if chance.random() < (
+            0.6 if isinstance(message, Prepare | Abort | Vote | Commit) else 0.2 * isinstance(message, Query)
+        ):
+            return None
+        return chance.choice((QUICK, QUICK, 0.05, 1.0, 4.0)) if isinstance(message, Prepare | Abort | Vote) else QUICK
+
+    async def push(number: int, node: NodeId) -> None:
+        await asyncio.sleep(chance.random())
+        ref = RefName(f"refs/heads/b{number}")
+        try:
+            told = await cluster.push(node, number + 1, ref=ref, content=b"%d" % number) if cluster[node].up else None
+        except NodeError:
+            return
+        if told is not None and told.kind is UNKNOWN:
+            unknown[ref] = told
+            while not calm:
+                await asyncio.sleep(chance.random())
+                await note(ref, chance.choice([box.node for box in cluster.boxes.values() if box.up]))
+
+    async def note(ref: RefName, node: NodeId) -> None:
+        try:
+            outcome = (await ask(cluster, node, unknown[ref])).outcome
+        except NodeError:  # it rejoins, or has crashed meanwhile
+            assert not calm
+        else:
+            answers.append((ref, outcome))
+
+    unknown: dict[RefName, Outcome] = {}
+    answers: list[tuple[RefName, OutcomeKind | None]] = []
+    calm, victim = False, chance.choice(cluster.nodes)
+    await cluster.create(victim)
+    await cluster.settle(1)
+    cluster.network.rule = rule
+    takers = [victim, victim, *chance.sample(cluster.nodes, chance.randrange(3))]
+    pushes = [asyncio.create_task(push(number, node)) for number, node in enumerate(takers)]
+    await asyncio.sleep(chance.uniform(1.1, 4))
+    await cluster[victim].crash()
+    if chance.random() < 0.6:
+        cluster[victim].wipe()
+        seen["wiped"] += 1
+    await asyncio.sleep(chance.uniform(0, 6))
+    await cluster[victim].start()
+    await asyncio.sleep(6)
+    lose(cluster)
+    await cluster.settle(15)
+    calm = True
+    await asyncio.gather(*pushes)
+    for ref in unknown:
+        for node in cluster.nodes:
+            await note(ref, node)
+            assert answers[-1][1] in (COMMITTED, ABORTED)
+    await cluster.push(victim, 99, ref=OTHER)
+    refs = (await cluster.read(victim)).refs
+    for ref, outcome in answers:
+        assert outcome in (UNKNOWN, COMMITTED if ref in refs else ABORTED), (ref, unknown[ref], answers)
+        seen[outcome.value] += 1

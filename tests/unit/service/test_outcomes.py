@@ -1,0 +1,66 @@
+"""Who may ask at the address of an unknown outcome, and who may make a node settle it."""
+
+import pytest
+
+from node.access.records import REGISTER
+from node.access.rules import Credential
+from node.ports.errors import AccessRefused
+from node.protocol.ids import RepoId, TxnId
+from node.protocol.outcome import Base, OutcomeKind
+from tests.kit.access import user
+from tests.kit.runtime import NAME, A, B, C, Cluster, simulated
+
+OPERATOR = Credential(operator=A)
+ABORTED, UNKNOWN = OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
+
+
+async def furnish(cluster: Cluster) -> TxnId:
+    """Returns the transaction that created the repository."""
+    await cluster[A].service.edit_access(OPERATOR, {"alice": user("alice"), "eve": user("eve")})
+    created = await cluster[A].service.create(NAME, by=OPERATOR, head=None, key=None)
+    await cluster.settle(1)
+    return TxnId(created.txn)
+
+
+@pytest.mark.parametrize(
+    ("secret", "base", "told"),
+    [
+        ("alice-write", Base(NAME.key, 1), ABORTED),
+        ("alice-read", Base(NAME.key, 1), UNKNOWN),
+        ("alice-read", Base(NAME.key, 0), ABORTED),
+        ("eve-all", Base(NAME.key, 0), None),
+        ("eve-all", Base(NAME.key, 1), None),
+        ("eve-all", Base(NAME.key, 99), None),
+        ("eve-all", Base(RepoId("alice/absent"), 0), None),
+        ("eve-all", Base(REGISTER.key, 2), ABORTED),
+        ("eve-read", Base(REGISTER.key, 2), UNKNOWN),
+        ("revoked", Base(REGISTER.key, 0), None),
+        ("", Base(REGISTER.key, 0), None),
+    ],
+)
+@simulated
+async def test_readers_are_told_history_and_only_writers_make_a_node_write(
+    secret: str, base: Base, told: OutcomeKind | None
+) -> None:
+    async with Cluster(access="tokens") as cluster:
+        await furnish(cluster)
+        record = await cluster[B].service.outcome_at(TxnId("lost"), base, by=Credential.of(secret) if secret else Credential())
+        assert (record and record.outcome) is told
+        assert bool(cluster.network.sent[B, "Claim"]) == (told is ABORTED and base.version > 0)
+
+
+@simulated
+async def test_a_repository_of_ones_own_opens_no_transaction_of_another() -> None:
+    async with Cluster(access="tokens") as cluster:
+        txn = await furnish(cluster)
+        assert await cluster[B].service.outcome_at(txn, Base(RepoId("eve/own"), 0), by=Credential.of("eve-all")) is None
+
+
+@simulated
+async def test_a_node_that_does_not_know_the_rights_says_so() -> None:
+    async with Cluster(access="tokens") as cluster:
+        await furnish(cluster)
+        cluster.network.cut |= {frozenset((A, C)), frozenset((B, C))}
+        await cluster.settle(11)
+        with pytest.raises(AccessRefused, match="cannot ask the others"):
+            await cluster[C].service.outcome_at(TxnId("lost"), Base(NAME.key, 0), by=Credential.of("alice-all"))
