@@ -61,6 +61,11 @@ class Backlog:
         self._failing: Failing | None = None
         self._away = False
 
+    @property
+    def fails(self) -> bool:
+        """Whether the receiver did not take the last event."""
+        return self._failing is not None
+
     def moved(self, repository: RepoId, version: int, now: float) -> None:
         self.waiting.setdefault(repository, Waiting(version, now)).version = version
 

@@ -30,8 +30,8 @@ from node.replica.registry import Registry
 from node.tasks import Tasks
 
 ROUND_S = 0.5
-AT_ONCE = 16
-"""Events of all hooks together."""
+AT_ONCE, FAILING_AT_ONCE = 16, 8
+"""Events of all hooks together, and of those whose last event failed: receivers that hang leave room for the others."""
 SUMMARY_PAGE = 256
 
 _preferred = lru_cache(maxsize=16_384)(preferred)
@@ -162,8 +162,9 @@ class Sender:
     def _start(self) -> None:
         """Hooks take turns."""
         while self._sending < AT_ONCE:
+            room = sum(len(backlog.sending) for backlog in self.backlogs.values() if backlog.fails) < FAILING_AT_ONCE
             for backlog in self.backlogs.values():
-                if turn := backlog.next_turn():
+                if (room or not backlog.fails) and (turn := backlog.next_turn()):
                     break
             else:
                 return
@@ -178,7 +179,8 @@ class Sender:
             log.debug("hook event is made again in the next round", hook=backlog.name, repository=repository)
         except Exception as error:
             ours = not isinstance(error, NodeError)
-            log.warning("hook event not made", hook=backlog.name, repository=repository, error=str(error), exc_info=ours)
+            if ours or not backlog.trouble:
+                log.warning("hook event not made", hook=backlog.name, repository=repository, error=str(error), exc_info=ours)
             backlog.failed(
                 repository, f"{self._context.config.me} cannot make an event; see its log", self._context.clock.now()
             )
@@ -196,6 +198,6 @@ class Sender:
             backlog.taken()
             self._mark([HookMark(backlog.id, repository, version, version)])
         else:
-            if reception.said != backlog.trouble:
+            if not backlog.trouble:
                 log.warning("hook event not taken", hook=backlog.name, repository=repository, reason=reception.said)
             backlog.refused(repository, reception.said, self._context.clock.now())

@@ -57,7 +57,7 @@ class Hooks(Protocol):
         ...
 
     async def test(self, by: Credential, name: str) -> Reception:
-        """Send one ``hook.test`` from this node. Raises ``HookAbsent``, ``RecordRefused``, ``Busy``."""
+        """Send one ``hook.test`` from this node. Raises ``HookAbsent`` and ``Busy``."""
         ...
 
     async def remove(self, by: Credential, name: str) -> Outcome:

@@ -41,7 +41,8 @@ class HookService:
 
         def wished(access: Snapshot, who: Who) -> Changed:
             maker = OPERATOR if who.holder == CLUSTER else who.holder
-            made[:] = [new_hook(access, record, url, repos, maker, self._context.clock.wall_ms())]
+            now_ms = min(self._context.clock.wall_ms(), self._context.peers.heartbeats.wall_ms())  # ours may be ahead
+            made[:] = [new_hook(access, record, url, repos, maker, now_ms)]
             if obstacle := self._sender.delivery.obstacle(made[0]):
                 raise RecordRefused(f"{obstacle}: ask an operator to list it in node.toml on every node")
             return {record: made[0]}

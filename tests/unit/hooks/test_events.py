@@ -9,7 +9,7 @@ from standardwebhooks import Webhook
 from node.hooks import events
 from node.protocol.ids import RefName
 from node.protocol.names import RepositoryName
-from tests.kit.runtime import oid, simulated
+from tests.kit.runtime import A, B, oid, simulated
 from tests.unit.hooks.world import ADA, BOB, URL, World
 
 
@@ -40,6 +40,19 @@ async def test_one_push_is_one_signed_event_and_earlier_ones_are_none() -> None:
         }
         at = datetime.fromtimestamp(int(posted.headers["webhook-timestamp"]), UTC)
         assert posted.headers["webhook-signature"] == Webhook(secret).sign(posted.headers["webhook-id"], at, posted.body)
+
+
+@simulated
+async def test_a_hook_that_is_added_on_a_node_whose_clock_is_ahead_misses_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with World() as world:
+        await world.make("bob/web")
+        with monkeypatch.context() as patch:
+            patch.setattr(world[A].clock, "wall_ms", lambda: world[B].clock.wall_ms() + 3_600_000)
+            await world.hook("bob/*")
+        await world.settle(1)
+        await world.move("bob/web")
+        await world.settle()
+        assert world.spans() == [("bob/web", 1, 2)]
 
 
 @simulated

@@ -1,11 +1,14 @@
 """The request to a receiver, over real sockets."""
 
 import asyncio
+import ssl
 from collections.abc import AsyncIterator
+from pathlib import Path
 
 import pytest
 
 from node.hooks.receivers import HttpReceivers
+from tests.kit.certificates import certify
 from tests.kit.hooks import HttpReceiver
 
 
@@ -61,3 +64,12 @@ async def test_a_failed_connection_is_told_without_the_url(receivers: HttpReceiv
         assert (await receivers.post(f"https://127.0.0.1:{receiver.port}/s3cr3t", {}, b"")).status == 0
         receiver.leave()
         assert (await receivers.post(f"{receiver.url}/s3cr3t", {}, b"")).said == "the receiver cannot be connected to"
+
+
+async def test_a_receiver_whose_certificate_is_not_known_gets_nothing(receivers: HttpReceivers, tmp_path: Path) -> None:
+    context, served = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), []
+    context.load_cert_chain(*certify(tmp_path))
+    async with await asyncio.start_server(lambda *streams: served.append(streams), "127.0.0.1", 0, ssl=context) as server:
+        reception = await receivers.post(f"https://localhost:{server.sockets[0].getsockname()[1]}/", {}, b"{}")
+        await asyncio.sleep(0.05)  # the server closes its side
+    assert ("certificate is not accepted" in reception.said, served) == (True, [])

@@ -34,6 +34,24 @@ async def test_another_node_goes_on_where_a_dead_sender_stopped() -> None:
 
 
 @simulated
+async def test_a_sender_that_lost_its_disk_repeats_nothing_and_sends_again() -> None:
+    async with World() as world:
+        await world.make("bob/web")
+        await world.hook("bob/*")
+        box = world[world.sender("bob/web")]
+        await world.move("bob/web")
+        await world.settle()
+        await box.crash()
+        box.wipe()
+        await box.start()
+        await world.settle(30)
+        await world.move("bob/web")
+        await world.settle()
+        assert world.spans() == [("bob/web", 1, 2), ("bob/web", 2, 3)]
+        assert {posted.node for posted in world.receiver.taken} == {box.node}
+
+
+@simulated
 async def test_a_sender_that_is_cut_off_sends_nothing_and_another_does() -> None:
     async with World() as world:
         await world.make("bob/web")
@@ -138,12 +156,16 @@ async def test_receivers_that_hang_delay_no_push_and_no_other_hook() -> None:
         assert world[A].clock.now() - began_at < 0.1
         await world.settle(2)
         assert world.spans() == [(other, 1, 2)]
-        for number in range(3, 9):
+        for number in range(3, 20):
             await world.hook("bob/*", name=f"dead-{number}")
         for name in mine:
             await world.move(name)
         await world.settle(60)
         assert world.receiver.open_most == AT_ONCE
+        for _ in range(8):
+            version = await world.move(other)
+            await world.settle(2)
+            assert world.spans()[-1] == (other, version - 1, version)
 
 
 @simulated
