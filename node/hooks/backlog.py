@@ -7,6 +7,7 @@ failing. If several fail and none succeeds, the receiver is away: the whole hook
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from itertools import islice
 from math import inf
 
 from node.access.hooks import Hook
@@ -60,6 +61,7 @@ class Backlog:
         self._resting: dict[RepoId, float] = {}
         self._failing: Failing | None = None
         self._away = False
+        self._place = 0
 
     @property
     def fails(self) -> bool:
@@ -78,8 +80,9 @@ class Backlog:
         if repository == self._troubled:
             self.trouble = ""
 
-    def due(self, mine: Callable[[RepoId], bool], now: float) -> list[tuple[RepoId, int]]:
-        """What this node should send now. What has not failed comes first, then what failed longest ago."""
+    def due(self, mine: Callable[[RepoId], bool], now: float, limit: int) -> list[tuple[RepoId, int]]:
+        """What this node should send now, of the next ``limit`` repositories. What has not failed comes first, then what failed
+        longest ago."""
         self._resting = {repository: until for repository, until in self._resting.items() if until > now}
         away = self._failing if self._away else None
         if away and (self.sending or now < away.last_at + PAUSE_S):
@@ -87,11 +90,17 @@ class Backlog:
         paused = away is not None and now < away.again_at
         found = [
             (waiting.failing.last_at if waiting.failing else -inf, repository, waiting.version)
-            for repository, waiting in self.waiting.items()
+            for repository, waiting in self._next(limit)
             if waiting.failing is None or (not paused and now >= waiting.failing.again_at)
             if repository not in self._resting and repository not in self.sending and mine(repository)
         ]
         return [(repository, version) for _, repository, version in sorted(found, key=lambda each: each[0])]
+
+    def _next(self, limit: int) -> list[tuple[RepoId, Waiting]]:
+        """Goes on where the last call ended, and begins again after the last one."""
+        first = self._place if len(self.waiting) > max(limit, self._place) else 0
+        self._place = first + limit
+        return list(islice(self.waiting.items(), first, self._place))
 
     def next_turn(self) -> tuple[RepoId, int] | None:
         """The caller sends it, and removes it from ``sending`` afterwards."""

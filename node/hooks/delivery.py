@@ -46,7 +46,7 @@ class Delivery:
     def obstacle(self, hook: Hook) -> str:
         """Why this node sends nothing to this hook, or empty."""
         config = self._context.config
-        return "" if hook.target in config.hook_targets else f"{hook.target} is not in hook_targets of {config.me}"
+        return "" if hook.target in config.hook_targets else f"the target {hook.target} is not in hook_targets of {config.me}"
 
     def ruling(self, hook: Hook, on: str) -> Ruling:
         """Whether the hook's maker may read this, by the records that are here."""

@@ -3,6 +3,7 @@
 A mark is set only after the receiver has answered. So a mark that is lost repeats an event, and never drops one.
 """
 
+import asyncio
 import secrets
 from collections.abc import Collection, Iterable
 from itertools import takewhile
@@ -14,7 +15,7 @@ from node.ports.hooks import MarkFile
 from node.protocol.ids import RepoId, digest_of
 from node.protocol.messages import HookMark, HookMarkPage, HookMarks
 
-PAGE = 2000
+PAGE = 500
 
 log = structlog.get_logger()
 
@@ -64,7 +65,10 @@ class Marks:
         self._hooks = hooks
         self._marks = {key: found for key, found in self._marks.items() if key[0] in hooks}
         try:
-            self.merge(await self._file.load(hooks))
+            stored = await self._file.load(hooks)
+            for first in range(0, len(stored), PAGE):
+                self.merge(stored[first : first + PAGE])
+                await asyncio.sleep(0)  # there may be 100,000
         except StorageError as error:
             self._failed(error)
         self.hooks_digest = digest_of(*sorted(hooks))

@@ -9,7 +9,6 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from functools import lru_cache
 
 import structlog
 
@@ -33,8 +32,8 @@ ROUND_S = 0.5
 AT_ONCE, FAILING_AT_ONCE = 16, 8
 """Events of all hooks together, and of those whose last event failed: receivers that hang leave room for the others."""
 SUMMARY_PAGE = 256
-
-_preferred = lru_cache(maxsize=16_384)(preferred)
+LOOKED_AT_MAX = 1000
+"""Waiting repositories that one round looks at, of all hooks together: it must not hold up the event loop."""
 
 log = structlog.get_logger()
 
@@ -153,10 +152,10 @@ class Sender:
     def _due(self, alive: frozenset[NodeId]) -> dict[Backlog, list[tuple[RepoId, int]]]:
         config, now = self._context.config, self._context.clock.now()
         me, voters, nodes = config.me, config.voters, alive | {config.me}
+        busy = [backlog for backlog in self.backlogs.values() if backlog.waiting and not self.delivery.obstacle(backlog.hook)]
         return {
-            backlog: backlog.due(lambda repository: _preferred(repository, voters, nodes) == me, now)
-            for backlog in self.backlogs.values()
-            if backlog.waiting and not self.delivery.obstacle(backlog.hook)
+            backlog: backlog.due(lambda repository: preferred(repository, voters, nodes) == me, now, LOOKED_AT_MAX // len(busy))
+            for backlog in busy
         }
 
     def _start(self) -> None:

@@ -1,4 +1,4 @@
-"""The pauses of a hook over a long time."""
+"""The pauses of a hook over a long time, and a long backlog."""
 
 from itertools import pairwise
 
@@ -12,10 +12,19 @@ def test_a_receiver_that_is_away_for_a_day_is_tried_every_ten_minutes() -> None:
     for number in range(5):
         backlog.moved(RepoId(f"acme/r{number}"), 2, 0)
     for now in range(86_400):
-        backlog.turns.extend(backlog.due(lambda repository: True, now))
+        backlog.turns.extend(backlog.due(lambda repository: True, now, 100))
         while turn := backlog.next_turn():
             backlog.refused(turn[0], "502", now)
             backlog.sending.clear()
             tries.append(now)
     assert all(later - earlier <= max(1, earlier / 30) + 1 for earlier, later in pairwise(tries))
     assert (tries[-1] - tries[-2], len(tries) < 350) == (600, True)
+
+
+def test_a_long_backlog_is_looked_at_in_parts_and_none_is_left_out() -> None:
+    backlog = Backlog("hook:ci", Hook("https://ci.example.org", ("*",), "ada", 0))
+    for number in range(250):
+        backlog.moved(RepoId(f"acme/r{number}"), 2, 0)
+    parts = [backlog.due(lambda repository: True, 0, 100) for _ in range(4)]
+    assert [len(part) for part in parts] == [100, 100, 50, 100]
+    assert {repository for part in parts for repository, _ in part} == backlog.waiting.keys()

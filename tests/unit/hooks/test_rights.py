@@ -178,7 +178,7 @@ async def test_a_target_that_is_not_listed_is_refused_and_one_taken_off_pauses()
                 await world.hook("bob/*", url=url)
         await world.hook("bob/*", url="https://CI.example.org:443/x")
         await world.make("bob/web")
-        for targets, problem in (((), f"{TARGET} is not in hook_targets of node-1"), ((TARGET,), "")):
+        for targets, problem in (((), f"the target {TARGET} is not in hook_targets of node-1"), ((TARGET,), "")):
             assert not world.receiver.tried
             world.set(hook_targets=targets)
             for box in world.boxes.values():
