@@ -119,9 +119,10 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
 
 def _of_record(change: RecordChange) -> Line:
     """In words, and for programs the records themselves: without secrets, which are no auditor's business."""
-    before, after = (None if record is None else for_logs(record) for record in (change.before, change.after))
+    before, after = (None if record is None else for_logs(record, hashes=True) for record in (change.before, change.after))
     common = _line(change.at_ms, change.actor, change.node, REGISTER.key, change.version)
-    said = "" if change.problem else "; ".join(words(before, after))
+    said = "" if change.problem else "; ".join(words(before, after))  # by its hash a token has a new secret
+    before, after = (None if record is None else for_logs(record) for record in (change.before, change.after))
     return {**common, "what": change.name, "change": said, "problem": change.problem, "before": before, "after": after}
 
 
