@@ -36,9 +36,9 @@ from node.replica.host import ReplicaHost
 from node.runtime import Runtime
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
-from node.storage.hook_marks import SqliteMarks
 from node.storage.journal.journal import SqliteJournal
 from tests.crash.values import NAME, A, B, Chain, Packed, config, keyring
+from tests.kit.hooks import MemoryMarks
 from tests.kit.insides import breakers, registry
 from tests.kit.mail import reply_to
 
@@ -117,7 +117,7 @@ class Subject:
             transport=FakeTransport(self._network, A, lives),
             direct=FakePeers(self._network, A, lives),
             lives=lives,
-            hooks=HookEdges(b"", HttpReceivers(), SqliteMarks(config.data_dir)),
+            hooks=HookEdges(b"", HttpReceivers(), MemoryMarks()),
         )
         # The peer answers no heartbeat. However slow the machine is, it must be asked for history and packs.
         breakers(self.runtime).admits = lambda node: True  # type: ignore[method-assign]
