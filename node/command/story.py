@@ -72,12 +72,12 @@ def _parts(vote: Body, body: Body) -> dict[str, float]:
 
 
 def causes(body: Body) -> list[str]:
-    """One sentence for each long wait, the longest first; then one for each voter that refused."""
+    """One sentence for each voter that refused; then one for each long wait, the longest first."""
     waits = [*_slow_phases(body), *_slow_voters(body)]
     refusals = [vote for vote in body.get("votes", ()) if vote["vote"] == "refused"]
     return [
-        *(sentence for ms, sentence in sorted(waits, reverse=True) if ms >= SLOW_MS),
         *(f"{vote['node_id']} refused it: {vote['reason'] or 'another node has claimed the repository'}." for vote in refusals),
+        *(sentence for ms, sentence in sorted(waits, reverse=True) if ms >= SLOW_MS),
     ]
 
 
@@ -98,6 +98,9 @@ def _slow_voters(body: Body) -> Iterator[tuple[float, str]]:
     silent = [vote["node_id"] for vote in body.get("votes", ()) if vote["vote"] == "no answer" and not vote["reason"]]
     if silent and own:
         yield left_ms, f"It waited {left_ms:.0f} ms for {' and '.join(silent)}, and got no answer."
+    late = [vote["node_id"] for vote in peers if vote["after_decision"] and vote["vote"] != "yes"]
+    if late and not silent and (ms := body["phases_ms"].get("answer")):
+        yield ms, f"The answer waited {ms:.0f} ms for a yes from {' and '.join(late)}."
 
 
 def _cause(vote: Body, body: Body) -> str:

@@ -13,6 +13,7 @@ import fcntl
 import os
 import platform
 import struct
+from collections.abc import Collection
 from dataclasses import dataclass
 
 PR_SET_NO_NEW_PRIVS = 38
@@ -92,10 +93,10 @@ def why_not() -> str:
     return ""
 
 
-def install() -> int:
-    """Watch this process from now on; returns the listener. It must be single-threaded. Raises ``OSError``."""
+def install(names: Collection[str] = NUMBERS) -> int:
+    """Watch these calls of this process from now on; returns the listener. It must be single-threaded. Raises ``OSError``."""
     libc = ctypes.CDLL(None, use_errno=True)
-    program = _program()
+    program = _program([NUMBERS[name] for name in names])
     code = ctypes.create_string_buffer(program, len(program))
     fprog = struct.pack("HxxxxxxQ", len(program) // 8, ctypes.addressof(code))
     header = ctypes.create_string_buffer(fprog, len(fprog))
@@ -154,10 +155,10 @@ def _answer(listener: int, response: bytes) -> None:
         return  # the process is gone
 
 
-def _program() -> bytes:
+def _program(numbers: Collection[int]) -> bytes:
     """Classic BPF over ``struct seccomp_data``: architecture, number, and for opens whether O_CREAT is set."""
     load, equal, bits, give = 0x20, 0x15, 0x45, 0x06
-    plain = [number for number in NUMBERS.values() if number not in OPEN_FLAGS_AT]
+    plain = [number for number in numbers if number not in OPEN_FLAGS_AT]
     lines: list[tuple[int, int, int, int]] = [
         (load, 0, 0, 4),
         (equal, 1, 0, AUDIT_ARCH_X86_64),
@@ -166,7 +167,7 @@ def _program() -> bytes:
     ]
     for number in plain:
         lines += [(equal, 0, 1, number), (give, 0, 0, RET_USER_NOTIF)]
-    for number, at in OPEN_FLAGS_AT.items():
+    for number, at in (each for each in OPEN_FLAGS_AT.items() if each[0] in numbers):
         lines += [
             (equal, 0, 4, number),
             (load, 0, 0, at),

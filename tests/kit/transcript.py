@@ -43,6 +43,7 @@ VARYING: dict[str, str] = {
     "process id": r"(?<=pid )\d+",
     "port of the broker": r"(?<=\b127\.0\.0\.1:)(?!300[123]\b)\d+",
     "duration": r"\b\d+(?:\.\d+)?(?= m?s\b)",
+    "bar": "█+",
     "temporary folder": r"/tmp/[\w./-]+",
     "answers in time": r"(?<=committed on )3(?=/3 )",
 }

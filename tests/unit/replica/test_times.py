@@ -96,7 +96,10 @@ async def test_a_full_disk_is_named_also_if_its_no_comes_after_the_decision(way_
         cluster.network.rule = lambda sender, to, message: way_s if C in (sender, to) else QUICK
         body = await shown(cluster, await cluster.push(A, 1, content=b"x"))
         assert body["votes"][2]["after_decision"] == (way_s > QUICK)
-        assert story.causes(body) == ["node-3 refused it: disk full."]
+        assert story.causes(body) == [
+            "node-3 refused it: disk full.",
+            *["The answer waited 100 ms for a yes from node-3."] * (way_s > QUICK),
+        ]
 
 
 @simulated

@@ -1,0 +1,24 @@
+"""``python slow_disk.py SECONDS PROGRAM…``: becomes that program, and the kernel holds each of its fsyncs for so long.
+
+A child of the program lets them go on (``tests/crash/seccomp.py``). It ends with the program.
+"""
+
+import os
+import select
+import sys
+from threading import Timer
+
+from tests.crash import seccomp
+
+
+def main(delay_s: float, command: list[str]) -> None:
+    program, listener = os.pidfd_open(os.getpid()), seccomp.install(("fsync", "fdatasync"))
+    if os.fork():
+        os.execv(command[0], command)
+    while program not in select.select([program, listener], [], [])[0]:
+        if (call := seccomp.receive(listener)) is not None:
+            Timer(delay_s, seccomp.allow, (listener, call)).start()
+
+
+if __name__ == "__main__":
+    main(float(sys.argv[1]), sys.argv[2:])

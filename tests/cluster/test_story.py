@@ -1,0 +1,46 @@
+"""The transcripts of "A push is slow" in docs/operations.md are typed on a cluster that has those troubles."""
+
+import re
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from bench.lab import lab
+from tests.cluster.harness import Work, git_environment
+from tests.cluster.troubles import TROUBLES
+from tests.kit.transcript import Comparer, Shell, steps
+
+pytestmark = pytest.mark.cluster
+
+PAGE = (Path(__file__).parents[2] / "docs/operations.md").read_text().partition("### A push is slow")[2].partition("\n#")[0]
+TRIES = 8
+"""On a busy machine another node may truly be the slowest, and ``tx show`` then says that."""
+
+
+@pytest.mark.slow
+@pytest.mark.alone
+@pytest.mark.timeout(400)
+def test_tx_show_names_a_slow_disk_a_slow_line_and_a_full_disk(work: Work) -> None:
+    blocks = re.findall(r"```console\n.*?```", PAGE, re.DOTALL)
+    with lab() as cluster, closing(Shell(work.path, git_environment(LC_ALL="C.UTF-8"))) as shell:
+        shell.run(f'gitquorum() {{ {sys.executable} -P -m node -C {cluster.home.folder} "$@"; }}', 10)
+        work.git("remote", "add", "origin", f"{cluster.node(1).url}/{cluster.create('alice/project')}.git")
+        for block, (trouble, _) in zip(blocks, TROUBLES.values(), strict=True):
+            with trouble(cluster):
+                failures = []
+                while len(failures) < TRIES and (failure := typed(shell, block)):
+                    failures.append(failure)
+                assert len(failures) < TRIES, failures[-1]
+
+
+def typed(shell: Shell, block: str) -> str:
+    """How the output differs from the page, or empty. The version depends on the number of tries."""
+    comparer = Comparer()
+    try:
+        for step in steps(re.sub(r"version \d+ committed", "version … committed", block)):
+            comparer.check(step, shell.run(comparer.command(step), 60))
+    except AssertionError as difference:
+        return str(difference)
+    return ""
