@@ -6,6 +6,7 @@ break off after a 200. So the code that writes such an answer notes its meaning 
 
 import re
 from collections import Counter, defaultdict
+from collections.abc import Callable
 from dataclasses import dataclass
 from time import monotonic
 from typing import Literal
@@ -77,7 +78,9 @@ def visit_of(scope: Scope) -> Visit:
 class Visits:
     """Counts and logs the requests of one node."""
 
-    def __init__(self, *, debug: bool = False) -> None:
+    def __init__(self, *, debug: bool = False, link: Callable[[str, str], None] | None = None) -> None:
+        """``link`` gets the transaction of a request, and its header ``traceparent``."""
+        self._link = link
         self.told: Counter[tuple[str, str]] = Counter()
         """By route, and by what the client was told."""
         self.seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
@@ -97,6 +100,10 @@ class Visits:
             self.seconds[route].add(seconds)
         if (self._debug or told != "ok" or seconds >= SLOW_S) and route not in UNLOGGED:
             self._log(visit, told, seconds)
+        if self._link is not None and visit.transaction:
+            given = [value for name, value in scope["headers"] if name == b"traceparent"]
+            if len(given) == 1:
+                self._link(visit.transaction, given[0].decode("latin-1"))
 
     def unread(self, problem: Problem) -> None:
         """The server refused a connection or a request before it knew what the client wanted."""

@@ -150,6 +150,18 @@ class Config(BaseSettings):
         description="Adds the sizes of the 20 largest repositories to the metrics. Everybody who reaches metrics_port then "
         "sees their names.",
     )
+    otlp_url: str | None = Field(
+        default=None,
+        description="Where transactions are sent as spans, by OTLP/HTTP: http://127.0.0.1:4318/v1/traces. They name "
+        "repositories. Unset or empty: nowhere.",
+    )
+    trace_share: float = Field(
+        default=0.01,
+        ge=0,
+        le=1,
+        description="The share of ordinary transactions that otlp_url gets. It gets all that are aborted, unknown or slower "
+        "than 1 s.",
+    )
     log_level: Literal["debug", "info", "warning"] = Field(
         default="info", description="The least level that is logged. debug adds lines for every request and every vote."
     )
@@ -342,6 +354,13 @@ class Config(BaseSettings):
     def _public(cls, value: str | None) -> str | None:
         return value and _http_url(value)
 
+    @field_validator("otlp_url")
+    @classmethod
+    def _receiver(cls, value: str | None) -> str | None:
+        if value and not urlsplit(value := _http_url(value)).path:
+            raise ValueError(f"write the whole URL, with its path: {value}/v1/traces")
+        return value or None
+
     @field_validator("hook_targets")
     @classmethod
     def _origins(cls, value: tuple[str, ...]) -> tuple[str, ...]:
@@ -387,7 +406,7 @@ class Config(BaseSettings):
                 f'access = "open" lets everybody do everything, so it is for one machine only, and {elsewhere[0][0]} is not: '
                 'set access = "tokens"'
             )
-        unprotected = [what for what, tls in (*elsewhere, *self._brokers_elsewhere()) if not tls]
+        unprotected = [what for what, tls in (*elsewhere, *self._brokers_elsewhere(), *self._receiver_elsewhere()) if not tls]
         if unprotected and not self.plaintext:
             raise ValueError(
                 f"{unprotected[0]} connects this machine with others without TLS: use tls_certificate, https:// and amqps://, "
@@ -413,6 +432,10 @@ class Config(BaseSettings):
             parts = urlsplit(url.strip())
             if not _is_loopback(parts.hostname):
                 yield f"the broker on {parts.hostname}", parts.scheme == "amqps"
+
+    def _receiver_elsewhere(self) -> Iterator[tuple[str, bool]]:
+        if self.otlp_url and not _is_loopback((parts := urlsplit(self.otlp_url)).hostname):
+            yield f"otlp_url = {self.otlp_url}", parts.scheme == "https"
 
     @property
     def me(self) -> NodeId:

@@ -40,6 +40,7 @@ from node.service.peers import PeerService
 from node.service.status import NodeStatus
 from node.tasks import Lasting, Tasks
 from node.telemetry.readings import Readings
+from node.telemetry.traces import Traces
 from node.tls import ServerCertificate
 from node.upkeep.anti_entropy import AntiEntropy
 from node.upkeep.audit import Examiner
@@ -118,6 +119,9 @@ class Runtime:
             context, disk, registry, records, distributor, self.membership, self.anti_entropy, sender, self._tasks
         )
         self.service = ClientService(context, registry, records, distributor, disk, self.healing, access, status, sender)
+        self.traces = Traces(context)
+        if config.otlp_url:
+            context.transactions.on_end = self.traces.add
         usage = Usage(context, self._tasks)
         self.readings = Readings(
             context,
@@ -132,6 +136,7 @@ class Runtime:
             usage,
             certificate,
             sender,
+            self.traces,
         )
         peers.on_pong = self._on_pong
         peers.on_change = lambda: registry.suspect(peers.suspected)
@@ -153,6 +158,8 @@ class Runtime:
         spawn(lasting("the scrub", self.care.run))
         spawn(lasting("the repairs", self.care.run_repairs))
         spawn(lasting("the webhooks", self.hooks.run))
+        if self._context.config.otlp_url:
+            spawn(lasting("the traces", self.traces.run))
         await self.membership.start()
         self.status.started = True
         identity = self._context.journal.identity

@@ -163,7 +163,7 @@ async def _live(
     if isolation is not None:
         direct = GatedEndpoint(direct, isolation)
     smart_http = SmartHttp(runtime.service, config)
-    visits = Visits(debug=config.log_level == "debug")
+    visits = Visits(debug=config.log_level == "debug", link=runtime.traces.link if config.otlp_url else None)
     connections = Connections(Limits.of(config), visits)
     app = create_app(
         runtime.service,

@@ -14,7 +14,7 @@ from api.problems import problem
 from api.rest.answers import answer, link_next
 from api.rest.bodies import check_media_type, decode_json, read_body
 from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
-from api.rest.outcomes import committed_on, raise_aborted, unsettled
+from api.rest.outcomes import committed_on, note, raise_aborted, unsettled
 from api.rest.parameters import Cursor, Fresh, HistoryLimit, Limit, Name, Since, only, read_cursor, write_cursor
 from api.rest.schemas import (
     AccessChange,
@@ -232,7 +232,9 @@ class AccessRoutes:
     async def change(self, request: Request) -> Response:
         """Change accounts, groups, tokens and rights; answered when a quorum of nodes has it on disk."""
         patch = decode_json(await self._body(request), dict[str, Any])
-        return changed_answer(await self._service.edit_access(by(request), patch))
+        outcome = await self._service.edit_access(by(request), patch)
+        note(request, outcome)
+        return changed_answer(outcome)
 
     async def create_token(self, request: Request) -> Response:
         """Make a token. Its secret is in this answer, and nowhere else."""
@@ -240,6 +242,7 @@ class AccessRoutes:
         days = (None if "/" in wish.holder else DAYS) if isinstance(wish.days, msgspec.UnsetType) else wish.days
         may = None if isinstance(wish.may, msgspec.UnsetType) else wish.may
         made = await self._service.create_token(by(request), TokenWish(wish.holder, wish.name, may, days, wish.rotate))
+        note(request, made.outcome)
         if refused := not_committed(made.outcome):
             return refused
         return answer(TokenMade(token=made.secret, name=made.name, may=made.token.may, ends=made.token.ends), 201)

@@ -2,15 +2,22 @@
 
 from typing import NoReturn
 
-from fastapi import Response
+from fastapi import Request, Response
 
 from api.addresses import transaction_path
 from api.problems import problem
 from api.rest.answers import answer
 from api.rest.schemas import NodeVote, Unsettled
+from api.visits import visit_of
 from node.protocol.ids import NodeId
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, VoterReport
+
+
+def note(request: Request, outcome: Outcome | None) -> None:
+    """The request's line in the log, and its ``traceparent``, belong to this transaction."""
+    if outcome is not None:
+        visit_of(request.scope).transaction = outcome.txn
 
 
 def committed_on(outcome: Outcome) -> list[NodeId]:

@@ -18,7 +18,7 @@ from api.rest.bodies import check_media_type, decode_json, read_body
 from api.rest.histories import history_page
 from api.rest.idempotency import Content, KeyMemory, check_outcome
 from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, create_body, documented
-from api.rest.outcomes import committed_on, origin, raise_aborted, unsettled
+from api.rest.outcomes import committed_on, note, origin, raise_aborted, unsettled
 from api.rest.parameters import (
     PAGE_MAX,
     Cursor,
@@ -170,6 +170,7 @@ class RepositoryRoutes:
         content = Content(ChangeKind.CREATE, name.key, head)
         self._keys.check(_of(request, key), content)
         outcome = await self._service.create(name, by=by(request), head=head, key=key)
+        note(request, outcome)
         check_outcome(key, content, outcome)
         match outcome.kind:
             case OutcomeKind.COMMITTED:
@@ -191,6 +192,7 @@ class RepositoryRoutes:
         content = Content(ChangeKind.DELETE, name.key)
         self._keys.check(_of(request, key), content)
         outcome = await self._service.delete(name, by=by(request), key=key)
+        note(request, outcome)
         check_outcome(key, content, outcome)
         match outcome.kind:
             case OutcomeKind.COMMITTED:
@@ -208,6 +210,7 @@ class RepositoryRoutes:
         body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
         head = _branch(decode_json(body, EditRepository).head)
         outcome = await self._service.set_head(name, head, by=by(request))
+        note(request, outcome)
         match outcome.kind:
             case OutcomeKind.COMMITTED:
                 return answer(Edited(**self._committed(name, outcome), head=head), 200, _version(outcome))

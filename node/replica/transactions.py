@@ -4,7 +4,7 @@ A record is in memory while its transaction runs, and in the journal afterwards.
 every node. These records have the others too, but only on the node that received the request.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 import structlog
@@ -42,6 +42,8 @@ class Transactions:
     """Records of the transactions that this node received."""
 
     def __init__(self, journal: Journal, clock: Clock, report: Report) -> None:
+        self.on_end: Callable[[TransactionRecord], None] | None = None
+        """Gets each record when its client is answered."""
         self._report = report
         self._journal = journal
         self._clock = clock
@@ -122,6 +124,8 @@ class Transactions:
         record = self._end(running.record, dict(running.watch.phases_ms), times.heard if times else {}, outcome)
         if times and len(times.heard) < outcome.voters and _awaits_a_vote(record):
             times.incomplete.append(record)
+        if self.on_end is not None:
+            self.on_end(record)
         return record
 
     # ------------------------------------------------------------ afterwards

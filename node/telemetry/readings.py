@@ -19,6 +19,7 @@ from node.service.clients import ClientService
 from node.service.disk import Disk
 from node.service.status import NodeStatus
 from node.telemetry.text import Reading
+from node.telemetry.traces import Traces
 from node.tls import ServerCertificate
 from node.upkeep.follower import Follower
 from node.upkeep.scrub import Scrub
@@ -43,6 +44,7 @@ class Readings:
     usage: Usage
     certificate: ServerCertificate | None
     hooks: Sender
+    traces: Traces
 
     def __call__(self) -> Iterator[Reading]:
         for part in (self._writes, self._standing, self._peers, self._trouble, self._disk, self._sizes, self._hooks):
@@ -86,6 +88,7 @@ class Readings:
         yield Reading("alarms", len(self.context.alarms) + len(self.access.snapshot.unreadable))
         yield Reading("fault_timestamp_seconds", logs.TALLY.fault_at)
         yield Reading("dropped_total", logs.TALLY.dropped, ("log lines",))
+        yield Reading("dropped_total", self.traces.dropped, ("traces",))
 
     def _disk(self) -> Iterator[Reading]:
         config, scrub = self.context.config, self.scrub.state()

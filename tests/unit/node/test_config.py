@@ -85,6 +85,7 @@ OUTSIDE = "connects this machine with others without TLS: use tls_certificate, h
     [
         ('host = "0.0.0.0"', "host = 0.0.0.0"),
         ('host = "::"', "host = ::"),
+        ('otlp_url = "http://jaeger:4318/v1/traces"', "otlp_url = http://jaeger:4318/v1/traces"),
         ('transport = "amqp"\namqp_url = "amqp://a:geheim@broker/v"', "the broker on broker"),
         ('transport = "amqp"\namqp_url = "amqp://a:p@localhost/v,amqp://a:p@10.0.0.1/v"', "the broker on 10.0.0.1"),
         ('members = [{id = "node-1", url = "http://git1.example.org", public_keys = ["k"]}]', "http://git1.example.org"),
@@ -188,3 +189,10 @@ def test_several_brokers_may_be_named_and_the_environment_may_set_the_queue_type
     assert (config.amqp_url, config.queue_type) == (urls, "quorum")
     monkeypatch.delenv("GITQUORUM_QUEUE_TYPE")
     assert Config.from_file(path).queue_type == "classic"
+
+
+def test_otlp_url_is_a_whole_url_or_empty(tmp_path: Path) -> None:
+    assert Config.from_file(write(tmp_path, 'otlp_url = ""')).otlp_url is None
+    (tmp_path / "key.pem").unlink()
+    with pytest.raises(ValidationError, match=r"with its path: http://localhost:4318/v1/traces"):
+        Config.from_file(write(tmp_path, 'otlp_url = "http://localhost:4318/"'))

@@ -1,0 +1,107 @@
+"""Sends transactions to ``otlp_url`` as spans: all that went wrong or were slow, and ``trace_share`` of the others.
+
+No push waits for it (W4). A transaction that ends is only put into a queue. One task sends from there, one request at a time.
+What finds no room, or is not taken by the receiver, is dropped and counted: the record is still there for ``tx show``.
+"""
+
+import asyncio
+from dataclasses import dataclass
+from itertools import islice
+
+import aiohttp
+import structlog
+
+from node.ports.errors import StorageError
+from node.ports.journal import TransactionRecord
+from node.protocol.outcome import OutcomeKind
+from node.replica.context import Context
+from node.telemetry.spans import Json, Link, export, link_of, spans_of
+
+WAITING_MAX = 256
+BATCH_MAX = 10
+PAUSE_S = 1.0
+"""Before each request, so 10 transactions a second at most. Meanwhile a late vote and the client's link arrive."""
+TIMEOUT_S = 10.0
+SLOW_MS = 1000.0
+
+log = structlog.get_logger()
+
+
+@dataclass(slots=True)
+class _Trace:
+    record: TransactionRecord
+    link: Link | None = None
+
+
+class Traces:
+    """One node's queue and sender. Without ``otlp_url`` nothing calls it."""
+
+    def __init__(self, context: Context) -> None:
+        self.dropped = 0
+        """Transactions that should have been sent, and were not."""
+        self._context = context
+        self._waiting: dict[str, _Trace] = {}
+        self._any = asyncio.Event()
+        self._failing = False
+
+    def add(self, record: TransactionRecord) -> None:
+        """A transaction has ended."""
+        notable = record.outcome in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN) or sum(record.phases_ms.values()) > SLOW_MS
+        if not notable and self._context.entropy.uniform(1.0) >= self._context.config.trace_share:
+            return
+        if len(self._waiting) >= WAITING_MAX:
+            self.dropped += 1
+            return
+        self._waiting[record.txn] = _Trace(record)
+        self._any.set()
+
+    def link(self, txn: str, traceparent: str) -> None:
+        """The client of that transaction has sent this header. It never decides whether the transaction is sent."""
+        if (trace := self._waiting.get(txn)) is not None:
+            trace.link = link_of(traceparent)
+
+    async def run(self) -> None:
+        """Send until cancelled. No redirects, no cookies, no proxy from the environment."""
+        timeout = aiohttp.ClientTimeout(total=TIMEOUT_S)
+        async with aiohttp.ClientSession(timeout=timeout, cookie_jar=aiohttp.DummyCookieJar()) as session:
+            while await self._any.wait():
+                txns = list(islice(self._waiting, BATCH_MAX))
+                await asyncio.sleep(PAUSE_S)
+                traces = [self._waiting.pop(txn) for txn in txns]
+                if not self._waiting:
+                    self._any.clear()
+                spans = [span for trace in traces for span in spans_of(await self._latest(trace.record), trace.link)]
+                self._note(await self._post(session, spans), len(traces))
+
+    async def _latest(self, record: TransactionRecord) -> TransactionRecord:
+        """With the votes that came after the answer. The outcome stays what the client was told."""
+        if record.outcome is not OutcomeKind.COMMITTED:
+            return record
+        try:
+            kept = await self._context.journal.transaction(record.txn)
+        except StorageError:  # a failed disk has its own alarm, and must not end the traces
+            return record
+        return kept if kept is not None and kept.outcome is record.outcome else record
+
+    async def _post(self, session: aiohttp.ClientSession, spans: list[Json]) -> str:
+        """Why the receiver has not taken them, or empty. Of its answer only the status is read."""
+        config = self._context.config
+        assert config.otlp_url
+        try:
+            body = export(config.cluster, config.me, spans)
+            async with session.post(config.otlp_url, json=body, allow_redirects=False) as answer:
+                return "" if 200 <= answer.status < 300 else f"status {answer.status}"
+        except TimeoutError:
+            return f"no answer within {TIMEOUT_S:g} s"
+        except (aiohttp.ClientError, OSError) as error:
+            return str(error) or type(error).__name__
+
+    def _note(self, problem: str, count: int) -> None:
+        """Logs only when it changes."""
+        if problem:
+            self.dropped += count
+        if problem and not self._failing:
+            log.warning("traces not taken", reason=problem)
+        elif self._failing and not problem:
+            log.info("traces taken again")
+        self._failing = bool(problem)

@@ -1,0 +1,49 @@
+"""Real nodes send spans to a receiver that parses them with ``opentelemetry-proto``; no push waits for it (W4)."""
+
+from contextlib import closing
+
+import pytest
+
+from node.command.drill.push import ZERO, Client, Fate, commit
+from node.telemetry.spans import trace_id
+from tests.cluster.harness import Cluster, Work, wait
+from tests.cluster.test_metrics import scraped
+from tests.kit.otlp import attributes, receiver
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+CLIENTS_TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
+TRACEPARENT = f"00-{CLIENTS_TRACE}-00f067aa0ba902b7-01"
+
+
+def test_an_aborted_push_arrives_as_spans_with_a_link_to_its_client(direct: Cluster, work: Work) -> None:
+    name = direct.create()
+    work.commit()
+    with receiver() as jaeger:
+        direct.start_with({"GITQUORUM_OTLP_URL": jaeger.url, "GITQUORUM_TRACE_SHARE": "1", "GITQUORUM_QUORUM": "all"}, 1)
+        created = direct.post(1, "/repos", {"repo_id": f"{name}-2"}, {"traceparent": TRACEPARENT}).body["transaction_id"]
+        work.hook("pre-push", direct.will_be_paused(3))
+        refused = work.git(
+            "-c", f"http.extraHeader=traceparent: {TRACEPARENT}", "push", direct.url(1, name), "HEAD:main", ok=False
+        )
+        assert "quorum not reached" in refused.err
+        push = wait(lambda: [span for span in jaeger.spans() if span.name == "update"], 30, "the push's spans arrive")[0]
+    about = attributes(push)
+    assert (about["gitquorum.outcome"], about["gitquorum.repository"], push.status.code) == ("aborted", name, 2)
+    spans = {span.name: span for span in jaeger.spans(trace_id(about["gitquorum.transaction"]))}
+    assert {"judge", "stage", "queue", "prepare", "abort"} < spans.keys()
+    assert attributes(spans["vote of node-3"])["gitquorum.vote"] == "no answer"
+    for root in (push, jaeger.spans(trace_id(created))[0]):
+        assert [link.trace_id.hex() for link in root.links] == [CLIENTS_TRACE]
+
+
+def test_pushes_go_on_while_the_receiver_hangs_and_what_is_dropped_is_counted(direct: Cluster) -> None:
+    """A push that waited for the receiver would take longer than its client's 8 s."""
+    with receiver() as jaeger:
+        jaeger.answers.clear()
+        direct.start_with({"GITQUORUM_OTLP_URL": jaeger.url, "GITQUORUM_TRACE_SHARE": "1"}, 1)
+        with closing(Client("node-1", direct.url(1), direct.create(), 8)) as client:
+            wait(lambda: jaeger.bodies, 30, "the receiver has a request, and hangs")
+            for number in range(300):
+                assert client.push(f"refs/heads/b{number}", ZERO, *commit(ZERO, str(number))).fate is Fate.ACKNOWLEDGED
+        scraped(direct, 1, lambda now: now("dropped_total", what="traces") > 0)
