@@ -1,0 +1,111 @@
+"""Debian's Prometheus scrapes three nodes under load, and every metric has a value that the test has caused."""
+
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from node.telemetry.metrics import METRICS, PREFIX
+from tests.cluster.harness import Cluster, Work, wait
+from tests.cluster.sources import sources
+from tests.observability.programs import installed
+from tests.observability.watched import Watched, watched
+
+pytestmark = [installed, pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
+
+CLIENTS, PUSHES = 4, 25
+
+ELSEWHERE = {
+    "tests/unit/telemetry/test_readings.py": """access_age_seconds alarms behind_seconds certificate_end_timestamp_seconds
+        disk_failed doubt_seconds gate_refused_total gate_waiting repository_bytes""",
+    "tests/cluster/test_metrics.py": "dropped_total",
+    "tests/unit/node/test_logs.py": "fault_timestamp_seconds",
+    "tests/cluster/test_hooks.py": "hook_events_total hook_oldest_seconds",
+}
+"""Metrics that need other settings or other faults, and who causes them."""
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    if (source := sources().own) is None:
+        pytest.skip(sources().missing())
+    with closing(Cluster(tmp_path / "cluster", "rabbitmq", source)) as started:
+        started.up()
+        yield started
+
+
+def expect(watch: Watched, wanted: dict[str, float]) -> None:
+    """Waits until the sum of each selector has its value."""
+    found: dict[str, float] = {}
+
+    def equal() -> bool:
+        found.update({each: sum(value for _, value in watch.prometheus.query(PREFIX + each)) for each in wanted})
+        return found == wanted
+
+    try:
+        wait(equal, 60, "Prometheus has the figures", 0.5)
+    finally:
+        assert found == wanted
+
+
+def push_all(cluster: Cluster, work: Work, name: str) -> None:
+    for _ in range(PUSHES):
+        work.commit()
+        work.git("push", cluster.url(1, name), "main")
+
+
+def damage(cluster: Cluster, node: int, name: str) -> None:
+    (cluster.bare(node, name) / "HEAD").write_text("ref: refs/heads/other\n")
+    assert cluster.post(node, f"/repair/{name}", {}).ok
+
+
+def test_every_metric_has_a_value_that_was_caused(cluster: Cluster, tmp_path: Path) -> None:
+    with watched(cluster, tmp_path, 15) as watch:
+        names = [cluster.create() for _ in range(CLIENTS)]
+        works = [Work.init(tmp_path / f"work-{number}") for number in range(CLIENTS)]
+        with ThreadPoolExecutor(CLIENTS) as pool:
+            list(pool.map(push_all, [cluster] * CLIENTS, works, names))
+        for number in range(3):
+            assert "remote rejected" in works[0].git("push", cluster.url(1, names[0]), f"main:refs/x/{number}", ok=False).err
+        cluster.clone(2, names[0], tmp_path / "clone")
+        damage(cluster, 3, names[1])
+        assert cluster.post(2, "/replicate/ping", {"forged": True}).status >= 400
+        expect(watch, {"ready": 6, "peer_up": 6, "broker_up": 3, "repositories": 3 * CLIENTS})
+
+        cluster.broker_kill()
+        expect(watch, {"broker_up": 0, 'ready{role="write"}': 0, 'ready{role="read"}': 3})
+        works[0].commit()
+        for _ in range(2):
+            assert "quorum not" in works[0].git("push", cluster.url(1, names[0]), "main", ok=False).err
+
+        writes = CLIENTS * PUSHES + CLIENTS
+        expect(
+            watch,
+            {
+                'requests_total{route="push",told="ok",node="node-1"}': 100,
+                'requests_total{route="push",told="refused"}': 3,
+                'requests_total{route="push",told="failed"}': 2,
+                'requests_total{route="push"}': 105,
+                'request_seconds_count{route="push"}': 105,
+                'requests_total{route="clone",told="ok",node="node-2"}': 1,
+                'git_seconds_count{command="upload-pack"}': 1,
+                'writes_total{outcome="committed"}': writes,
+                'writes_total{outcome="aborted"}': 2,
+                "write_seconds_count": writes + 2,
+                'phase_seconds_count{phase="judge"}': 102,
+                'phase_seconds_count{phase="decide"}': writes,
+                'damage_total{result="repaired",node="node-3"}': 1,
+                'messages_refused_total{node="node-2",reason="malformed"}': 1,
+            },
+        )
+        ((_, yes),) = watch.prometheus.query(f'sum({PREFIX}votes_total{{vote="yes"}})')
+        ((_, asked),) = watch.prometheus.query(f"sum({PREFIX}asked_total)")
+        assert writes <= yes <= asked, "a busy machine may leave a peer out"
+
+        def caused(name: str) -> bool:
+            series = PREFIX + name + ("_count" if METRICS[name].kind == "histogram" else "")
+            return bool(watch.prometheus.query(f"max_over_time({series}[10m]) > 0"))
+
+        assert {name for name in METRICS if not caused(name)} <= set(" ".join(ELSEWHERE.values()).split())
