@@ -4,7 +4,7 @@ What is different from a newcomer's first five minutes, and nothing else is:
 
 - The folder of the clone is a temporary one with a link to everything that is in this repository, so that ``make up`` is run in
   it as it is written, and the cluster of whoever runs the tests is neither found nor disturbed.
-- Nodes listen on a free range of ports: the Makefile's ``PORT`` is set, and 3001 to 3003 in the commands are replaced.
+- Nodes listen on a free range of ports: the Makefile's ``PORT`` is set, and 3001 to 3003 and 4001 in the commands are replaced.
 - Home and temporary folder are the test's own; git knows a name and an address, and the system calls the user ada.
 """
 
@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from node.command.local.home import METRICS_ABOVE
 from node.command.local.rabbitmq import server_script
 from tests.cluster.harness import Cluster, free_port_range, run
 from tests.kit.transcript import Comparer, Shell, steps
@@ -46,7 +47,7 @@ def test_the_first_five_minutes_are_as_the_readme_tells_them(clone: Path) -> Non
     if server_script() is None:
         pytest.skip("rabbitmq-server is not installed")
     base_port = free_port_range(3)
-    comparer = Comparer({str(3001 + number): str(base_port + number) for number in range(3)})
+    comparer = Comparer({str(3001 + above): str(base_port + above) for above in (0, 1, 2, METRICS_ABOVE)})
     shell = Shell(clone, _environment(clone.parent, base_port))
     try:
         for step in steps((ROOT / "README.md").read_text()):
