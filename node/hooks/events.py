@@ -16,6 +16,8 @@ CHANGES_MAX, UPDATES_MAX = 1000, 100_000
 NAMES_MAX = 100
 """How many refs, and how many accounts, an event lists."""
 PAGE = 64
+DISORDER_MS = 600_000
+"""How much earlier than the change before it a change may have been asked for: it was large, or its node's clock is behind."""
 
 
 @dataclass(slots=True)
@@ -76,11 +78,21 @@ class Past:
         self._repository = repository
 
     async def version_at(self, at_ms: int, newest: int) -> int:
+        """The version before the first change that was asked for at this time or later. The times in history are not quite
+        in order, so one page before the place that a search finds is read too."""
+        early = await self._search(at_ms - DISORDER_MS, newest)
+        found = newest if early == newest else await self._search(at_ms, newest)
+        async for change in self._changes(max(early, found - PAGE), found):
+            if _asked_ms(change) >= at_ms:
+                return change.base.version
+        return found
+
+    async def _search(self, at_ms: int, newest: int) -> int:
         """The last version that was asked for before this time. Most repositories are idle, so ``newest`` is tried first."""
         low, high, tried = 0, newest, newest
         while low < high:
             (change,) = await self._page(tried - 1, 1)
-            low, high = (tried, high) if max(each.at_ms for each in change.requests) < at_ms else (low, tried - 1)
+            low, high = (tried, high) if _asked_ms(change) < at_ms else (low, tried - 1)
             tried = (low + high + 1) // 2
         return low
 
@@ -106,3 +118,7 @@ class Past:
         if not changes or (changes[0].base.version, changes[-1].position.version) != (after, after + len(changes)):
             raise ReadUnavailable(f"history after version {after} is not whole on this node")
         return changes
+
+
+def _asked_ms(change: Change) -> int:
+    return max(request.at_ms for request in change.requests)

@@ -56,6 +56,21 @@ async def test_a_hook_that_is_added_on_a_node_whose_clock_is_ahead_misses_nothin
 
 
 @simulated
+async def test_a_first_push_is_not_hidden_by_a_later_change_with_an_earlier_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Such a time has a large push that was judged before the hook was made, or one on a node whose clock is behind."""
+    async with World() as world:
+        await world.make("bob/web")
+        before_ms = world[A].clock.wall_ms()
+        await world.hook("bob/*")
+        await world.move("bob/web")
+        with monkeypatch.context() as patch:
+            patch.setattr(world[A].clock, "wall_ms", lambda: before_ms)
+            await world.move("bob/web", ["large"])
+        await world.settle()
+        assert world.spans() == [("bob/web", 1, 3)]
+
+
+@simulated
 async def test_pushes_are_merged_while_the_receiver_is_away() -> None:
     async with World() as world:
         await world.make("bob/web")
