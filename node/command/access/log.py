@@ -9,7 +9,7 @@ from node.command.client import get, refuse
 from node.command.output import Output, table
 from node.command.repos import next_page
 
-ONE_OF = {"tokens": "token", "keys": "key", "members": "member", "grants": "grant", "links": "login", "jobs": "job"}
+ONE_OF = {"keys": "key", "members": "member", "grants": "grant", "links": "login", "jobs": "job"}
 
 
 def show(url: str, account: str | None, output: Output) -> list[dict[str, Any]]:
@@ -53,7 +53,9 @@ def _settings(record: Record) -> dict[str, Any]:
     """By name. Each entry for a holder or a ref is a separate setting."""
     found: dict[str, Any] = {}
     for name, value in record.items():
-        if isinstance(value, dict):
+        if name == "tokens":  # without its hash, a token can be as empty as a protection
+            found |= {f"token {each}": {"may": "write", **token} for each, token in value.items()}
+        elif isinstance(value, dict):
             found |= {f"{ONE_OF.get(name, name)} {each}": setting for each, setting in value.items()}
         elif name not in ("kind", "since"):
             found[name] = value

@@ -408,13 +408,14 @@ def test_the_log_says_in_words_what_changed(node: AccessNode, capsys: Capture) -
         change("bob", {"kind": "user", "tokens": {"pc": {"sha256": "1"}}}, {"kind": "user", "tokens": {"pc": new}}),
         change("acme/web", {"grants": {"bob": "read", "eve": "read"}}, {"grants": {"bob": "write"}, "protect": {"HEAD": {}}}),
         change("acme/web", {"jobs": {"ci": job}}, {"jobs": {"ci": {**job, "claims": {"event": "push"}}}}),
+        change("acme/web", {}, {"tokens": {"ci": {}}}),  # only admins of the cluster see a hash
         change("eve", {"kind": "user"}, {"kind": "removed"}),
         change("dave", None, None, "the record is missing"),
     ]
     link = '</access/log?since=1&limit=100&account=bob>; rel="next"'
     node.answer("GET /access/log?account=bob", 200, {"changes": [change("bob", None, {"kind": "user"})], "next": 1}, Link=link)
     node.answer("GET /access/log?since=1&limit=100&account=bob", 200, {"changes": last, "next": None})
-    assert len(log.show(node.url, "bob", Output())) == 7
+    assert len(log.show(node.url, "bob", Output())) == 8
     lines = [line.rstrip() for line in capsys.readouterr().out.splitlines()]
     assert lines[1] == "2027-06-01 08:15:30  ada/laptop  bob       added a user"
     assert [line[43:] for line in lines[2:]] == [
@@ -426,6 +427,7 @@ def test_the_log_says_in_words_what_changed(node: AccessNode, capsys: Capture) -
         "grant eve: read → none",
         "protect HEAD: protected",
         "job ci: write by github repo:octo/web → write by github repo:octo/web event=push",
+        "token ci: write",
         "removed",
         "the record is missing",
     ]
