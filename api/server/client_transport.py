@@ -52,9 +52,14 @@ class ClientTransport(asyncio.Transport):
             self._inner.close()
             return
         self._close_by = now + self._limits.linger_s
-        if not self._inner.is_closing():
+        if self._inner.is_closing():
+            return
+        try:
             if self._inner.can_write_eof():
                 self._inner.write_eof()
+        except OSError:  # the client has reset the connection, and the loop has not seen that yet
+            self._inner.abort()
+        else:
             self._inner.resume_reading()
 
     def abort(self) -> None:

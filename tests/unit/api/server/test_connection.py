@@ -3,8 +3,10 @@
 import asyncio
 import contextlib
 import json
+import select
 import signal
 import socket
+import struct
 import sys
 import time
 from collections.abc import AsyncIterator
@@ -152,6 +154,20 @@ async def test_a_connection_that_was_lost_is_not_watched_again_by_a_late_answer(
     await asyncio.sleep(0.01)
     theirs.close()
     assert not loop.remove_writer(number)
+
+
+async def test_closing_after_a_reset_is_no_error() -> None:
+    """An error would be logged with a traceback, and any stranger could raise the alert Fault."""
+    loop = asyncio.get_running_loop()
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as theirs:
+        inner, _ = await loop.connect_accepted_socket(asyncio.Protocol, listener.accept()[0])
+        theirs.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    assert select.select([inner.get_extra_info("socket")], [], [], 10)[0], "the reset has come, and the loop has not seen it"
+    transport = ClientTransport(inner, loop, Limits())
+    transport.expects_input = True
+    transport.close()
+    assert inner.is_closing()
+    await asyncio.sleep(0)
 
 
 async def test_a_head_without_a_body_is_not_kept_back(server: Server) -> None:
