@@ -107,6 +107,8 @@ class _Output:
         with self._lock:
             data = (b"\n" if self._torn else b"") + line.encode()
             try:
+                if self._file is not None and not os.fstat(sys.stderr.fileno()).st_nlink:  # somebody has removed it
+                    self._bytes = _redirect(self._file)
                 while data:
                     written = os.write(sys.stderr.fileno(), data)
                     data, self._bytes = data[written:], self._bytes + written

@@ -48,3 +48,9 @@ print('{{"event": "printed"}}', file=sys.stderr)"""
     older, newer = events((tmp_path / "log.1").read_text()), events(file.read_text())
     assert 1000 < (tmp_path / "log.1").stat().st_size < 1100
     assert older + newer == [*map(str, range(int(older[0]), 100)), "printed"]
+
+
+def test_a_log_that_was_removed_is_made_again(tmp_path: Path) -> None:
+    file = tmp_path / "log"
+    run(f"file = Path({str(file)!r}); logs.configure(file=file); log.info('before'); file.unlink(); log.info('after')")
+    assert events(file.read_text()) == ["after"]
