@@ -13,9 +13,9 @@ from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
 from api.git.fetch_answer import RESULT, FetchAnswer
 from api.git.fetch_request import FetchRequest, LsRefs, Nothing, Objects, read_request
-from api.visits import Visit
+from api.visits import Told, Visit
 from node.config import Config
-from node.ports.errors import FetchBroke, NodeError, RepositoryAbsent, TooSlow
+from node.ports.errors import FetchBroke, FetchRefused, NodeError, RepositoryAbsent, TooSlow
 from node.ports.objects import Stored
 from node.ports.service import Service, Waiting, Wanted
 from node.protocol.register import Register
@@ -95,15 +95,19 @@ async def _send_all(client: FetchAnswer, visit: Visit, answer: AsyncIterator[byt
         async for piece in answer:
             await (client.wait(piece) if isinstance(piece, Waiting) else client.write(piece))
     except NodeError as error:
+        visit.tell(_told(error), f"the answer was cut short: {error}" if client.begun else str(error))
         if client.begun:
-            visit.tell("left" if isinstance(error, TooSlow) else "failed", f"the answer was cut short: {error}")
             return  # so that the client knows: an answer that ended properly would look whole
         if isinstance(error, FetchBroke) and error.answer:
-            visit.tell("refused", str(error))
             await client.write(error.answer)
         elif client.waited:
-            visit.tell("refused" if isinstance(error, RepositoryAbsent) else "failed", str(error))
             await client.refuse(str(error))
         else:
             raise
     await client.end()
+
+
+def _told(error: NodeError) -> Told:
+    if isinstance(error, TooSlow):
+        return "left"
+    return "refused" if isinstance(error, FetchRefused | RepositoryAbsent) else "failed"

@@ -14,6 +14,7 @@ NodeError
 │       └── WrongKind           the disk works, but a folder is where a file should be, or the other way round
 ├── PackRefused                 the client's objects, in git's own words
 ├── FetchBroke                  git could not answer a fetch
+│   └── FetchRefused            because of what the client asked for
 ├── Busy                        a stated bound is reached
 ├── AccessRefused               the caller may not do this
 └── ReadRefused                 a read of one repository; has this node's position, if it is known
@@ -122,6 +123,10 @@ class FetchBroke(NodeError):
         super().__init__(said)
         self.answer = answer
         """Git's whole answer, if it tells the client why and no part of it has been passed on."""
+
+
+class FetchRefused(FetchBroke):
+    """git found the request wrong: an object that is not there, or ``--shallow-since`` a day after the last commit."""
 
 
 class Busy(NodeError):

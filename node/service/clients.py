@@ -176,7 +176,9 @@ class ClientService:
                 if begun:
                     self._healing.doubt(register, str(broke))
                     raise
-                if run == RUNS_MAX or not await self._healing.failed(register, str(broke), repairs):
+                if run == RUNS_MAX:  # each run showed damage, so the request is not the cause
+                    raise FetchBroke(str(broke), broke.answer) from broke
+                if not await self._healing.failed(register, str(broke), repairs):
                     raise
 
     async def size_bytes(self, name: RepositoryName) -> int:

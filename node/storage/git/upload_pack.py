@@ -13,7 +13,7 @@ from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from node.ports.errors import FetchBroke
+from node.ports.errors import FetchBroke, FetchRefused
 from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, git_words
 
 HELD_BYTES = 1024**2
@@ -29,6 +29,11 @@ _PROTOCOL = re.compile(r"version=[012](?::[a-z0-9-]+(?:=[A-Za-z0-9._/-]+)?)*")
 
 _REASON = re.compile(rb"([0-9a-f]{4})(?:ERR |\x03)")
 """How a packet begins with which git says why it ends."""
+
+DIED = 128
+_OURS = re.compile(r"error: (?!object \w+ is a )|fatal: (Out of memory|mmap failed|git upload-pack: unable to fork)")
+"""How git's first line begins if the request was not the cause. What it repeats of a request comes later."""
+_BAD_SPARSE = re.compile(rb"\x02fatal: unable to (access sparse blob|parse sparse filter)")
 
 SETTINGS = {"pack.threads": "2", "uploadpack.allowSidebandAll": "true"}
 
@@ -65,9 +70,18 @@ async def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request
         process.release()
         code, errors = await git.threads.finish(process.spawned.wait)
     if code:
-        raise FetchBroke(git_words(errors) or f"git upload-pack failed ({code})", held if _says_why(held) else b"")
+        raise _failure(code, errors, held)
     for piece in _pieces(held):
         yield piece
+
+
+def _failure(code: int, errors: str, held: bytes) -> FetchBroke:
+    """Whose doing it is (W1). upload-pack judges the request itself, and ends with ``DIED`` if it is wrong. Only a sparse
+    filter is judged by its child, pack-objects."""
+    said, answer = git_words(errors) or f"git upload-pack failed ({code})", held if _says_why(held) else b""
+    if _BAD_SPARSE.search(held):
+        return FetchRefused("the sparse filter names no list of paths", answer)
+    return (FetchRefused if code == DIED and not _OURS.match(errors) else FetchBroke)(said, answer)
 
 
 def _pieces(held: bytes) -> Iterator[bytes]:

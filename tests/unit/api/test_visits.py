@@ -18,13 +18,23 @@ from api.server.limits import Limits
 from api.server.server import listen, serve
 from api.visits import Visits
 from node import logs
-from node.ports.errors import Busy, DiskRefused, FetchBroke, PackRefused, ReadUnavailable, TooSlow, VersionNotReached
+from node.ports.errors import (
+    Busy,
+    DiskRefused,
+    FetchBroke,
+    FetchRefused,
+    PackRefused,
+    ReadUnavailable,
+    TooSlow,
+    VersionNotReached,
+)
 from node.ports.objects import EMPTY_PACK
 from node.protocol.ids import ZERO_OID, Position, TxnId, digest_of
 from node.protocol.outcome import Outcome, OutcomeKind
+from node.storage.git.upload_pack import SETTINGS
 from tests.kit.asgi import Answer, ask
 from tests.kit.front_end import Client
-from tests.kit.git_node import GitNode, git_node
+from tests.kit.git_node import GitNode, git, git_node
 from tests.kit.wire import CAPABILITIES, PUSH_TYPE, push_body
 
 GIT = ("User-Agent", "git/2.39.5")
@@ -48,9 +58,9 @@ class Front:
             self.app, "POST", "/alice/project.git/git-receive-pack", body, (GIT, ("Content-Type", PUSH_TYPE)), **options
         )
 
-    async def fetch(self) -> Answer:
+    async def fetch(self, body: bytes = FETCH) -> Answer:
         kind = ("Content-Type", "application/x-git-upload-pack-request")
-        return await ask(self.app, "POST", "/alice/project.git/git-upload-pack", FETCH, (GIT, kind))
+        return await ask(self.app, "POST", "/alice/project.git/git-upload-pack", body, (GIT, kind))
 
     def ends(self, method: str, outcome: Outcome, after_s: float = 0.0) -> None:
         async def write(*given: Any, **named: Any) -> Outcome:
@@ -128,12 +138,41 @@ async def test_a_fetch_of_an_object_that_is_not_there_is_refused(front: Front) -
     assert front.told == [("clone", "refused")]
 
 
+async def wish(front: Front, folder: Path, line: bytes) -> bytes:
+    """A fetch of a commit that is there, with one more line."""
+    git("init", "--quiet", str(folder))
+    git("-c", "user.name=a", "-c", "user.email=a@b", "commit", "--quiet", "--allow-empty", "-m", "one", cwd=folder)
+    await front.node.mirror(folder, "alice/project")
+    want = b"want %b side-band-64k filter\n" % git("rev-parse", "HEAD", cwd=folder).strip()
+    return pkt(want) + pkt(line) + FLUSH_PKT + pkt(b"done\n")
+
+
+@pytest.mark.parametrize("line", [b"deepen-since 4000000000", b"deepen-not nope", b"filter nope", b"filter sparse:oid=nope"])
+async def test_a_fetch_that_git_finds_wrong_is_refused(front: Front, tmp_path: Path, line: bytes) -> None:
+    """Stock git sends these, as ``clone --shallow-since`` of a quiet repository does."""
+    await front.fetch(await wish(front, tmp_path / "work", line))
+    assert front.told == [("clone", "refused")]
+
+
+@pytest.mark.parametrize("end", ["exit 1", "kill -9 $PPID"])
+async def test_a_fetch_whose_git_dies_has_failed(
+    front: Front, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
+) -> None:
+    """Also if git itself tells the client, in an answer that ends properly."""
+    body = await wish(front, tmp_path / "work", b"filter blob:none")
+    monkeypatch.setitem(SETTINGS, "uploadpack.packObjectsHook", f"cat >/dev/null; {end};")
+    await front.fetch(body)
+    assert front.told == [("clone", "failed")]
+
+
 async def test_a_fetch_that_waited_in_vain_has_failed(front: Front) -> None:
     front.node.queue, front.node.fails["upload_pack"] = (3,), Busy("no turn")
     assert ((await front.fetch()).status, front.told) == (200, [("clone", "failed")])
 
 
-@pytest.mark.parametrize(("error", "told"), [(FetchBroke("git died"), "failed"), (TooSlow("slow"), "left")])
+@pytest.mark.parametrize(
+    ("error", "told"), [(FetchBroke("git died"), "failed"), (FetchRefused("not our ref"), "refused"), (TooSlow("slow"), "left")]
+)
 async def test_a_clone_that_breaks_off_is_no_success(front: Front, error: Exception, told: str) -> None:
     async def upload_pack(*given: Any, **named: Any) -> AsyncGenerator[bytes, None]:
         yield b"0008NAK\n"
