@@ -73,6 +73,7 @@ class Scraped:
     def no_quorum(self, start: int, end: int = FOREVER) -> None:
         """No node hears another one, as without a broker."""
         self.set("peer_up", 0, start, end)
+        self.set("broker_up", 0, start, end)
         self.set("ready", 0, start, end, role="write")
         self.set("behind_seconds", lambda time: time - start, start, end)
 
@@ -105,6 +106,7 @@ def _healthy(node: str) -> Iterator[tuple[str, dict[str, str], Value]]:
         "behind_seconds": 0,
         "doubt_seconds": 0,
         "alarms": 0,
+        "broker_up": 1,
         "fault_timestamp_seconds": -FOREVER,  # a node says 0, which is long ago; but promtool's clock begins at 0
         "looked_timestamp_seconds": 0,
         "look_interval_seconds": 6 * HOUR,

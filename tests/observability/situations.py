@@ -195,6 +195,13 @@ def a_node_is_cut_off_in_the_middle_of_a_push(main: Scraped) -> None:
         main.set(name, lambda time: time - MINUTE, MINUTE, node="node-3")
 
 
+@situation(4, "NodeCutOff node-3")
+def a_node_has_a_wrong_password_for_the_broker(main: Scraped) -> None:
+    """It answers heartbeats and catches up, both by HTTP. But it cannot vote."""
+    main.set("broker_up", 0, MINUTE, node="node-3")
+    main.set("ready", 0, MINUTE, node="node-3", role="write")
+
+
 @situation(32, "NotAMember node-3")
 def a_node_rejoins_for_half_an_hour(main: Scraped) -> None:
     main.set("member", 1, MINUTE, node="node-3", state="rejoining")

@@ -76,14 +76,19 @@ groups:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} does not answer Prometheus"
           runbook: docs/alerts.md#nodedown
 
+      # A node that alone has lost the broker still answers heartbeats, but it cannot vote.
       - alert: NodeCutOff
         expr: |
-          label_replace(max by (cluster, peer) (gitquorum_peer_up) == 0, "node", "$1", "peer", "(.*)")
-          and on (cluster, node) up{job="gitquorum"} == 1
+          max by (cluster, node) (
+              label_replace(max by (cluster, peer) (gitquorum_peer_up) == 0, "node", "$1", "peer", "(.*)")
+              and on (cluster, node) up{job="gitquorum"} == 1
+            or
+              gitquorum_broker_up == 0 and on (cluster) gitquorum_broker_up == 1
+          )
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} runs, but no other node hears it"
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} runs, but does not reach the other nodes or the broker"
           runbook: docs/alerts.md#nodecutoff
 
       - alert: NotAMember
