@@ -17,7 +17,7 @@ from api.git.side_band import RESULT, SideBand
 from api.visits import Told, Visit
 from node.access.rules import Credential, Ruling
 from node.config import Config
-from node.ports.errors import AccessRefused, DiskRefused, NodeError, PackRefused, RepositoryAbsent
+from node.ports.errors import AccessRefused, DiskRefused, NodeError, PackRefused, PreReceiveBroke, RepositoryAbsent
 from node.ports.objects import EMPTY_PACK
 from node.ports.service import Service
 from node.protocol.names import RepositoryName
@@ -109,7 +109,7 @@ async def _push(
             progress=band.progress,
             say=band.say,
         )
-    except (PackRefused, DiskRefused) as error:
+    except (PackRefused, DiskRefused, PreReceiveBroke) as error:
         return error
     except NodeError as error:
         if exchange.started or exchange.stock_git:

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 
 from api.addresses import transaction_path
 from api.git.pkt import FLUSH_PKT, pkt
-from node.ports.errors import Busy, NodeError
+from node.ports.errors import Busy, NodeError, PreReceiveBroke
 from node.ports.service import Command
 from node.protocol.outcome import Outcome, OutcomeKind
 
@@ -26,6 +26,8 @@ def report(commands: Sequence[Command], outcome: Outcome | NodeError, *, atomic:
             unpack, reasons = "ok", _reasons(commands, outcome, atomic=atomic, url=url)
         case Busy():
             unpack, reasons = f"{BUSY}: {outcome}", {command.ref: BUSY for command in commands}
+        case PreReceiveBroke():
+            unpack, reasons = "ok", {command.ref: str(outcome) for command in commands}
         case _:
             unpack, reasons = str(outcome), {command.ref: UNPACK_FAILED for command in commands}
     lines = [pkt(b"unpack " + _one_line(unpack) + b"\n")]

@@ -13,6 +13,7 @@ NodeError
 │       ├── DiskFailed          what was written before may be lost as well
 │       └── WrongKind           the disk works, but a folder is where a file should be, or the other way round
 ├── PackRefused                 the client's objects, in git's own words
+├── PreReceiveBroke             the operator's program did not judge a push
 ├── FetchBroke                  git could not answer a fetch
 │   └── FetchRefused            because of what the client asked for
 ├── Busy                        a stated bound is reached
@@ -114,6 +115,10 @@ class WrongKind(DiskRefused):
 
 class PackRefused(NodeError):
     """Received objects were refused; the text is git's own, ready for ``unpack`` in a report-status."""
+
+
+class PreReceiveBroke(NodeError):
+    """The program ``pre_receive`` cannot be run, or took too long. Nothing was written, and the client is not the cause."""
 
 
 class FetchBroke(NodeError):

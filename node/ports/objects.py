@@ -61,6 +61,7 @@ class Quarantine(Protocol):
 
         Raises:
             Busy: too many pushes are under way.
+            PreReceiveBroke: the program cannot be run, or took too long.
         """
         ...
 

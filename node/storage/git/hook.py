@@ -9,6 +9,7 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
+from node.ports.errors import PreReceiveBroke
 from node.protocol.change import RefUpdate
 from node.storage.git.index_pack import objects_of
 from node.storage.git.process import Git, GitProcess, Spawned
@@ -30,7 +31,7 @@ async def judge(
     environment: Mapping[str, str],
     say: Callable[[str], None],
 ) -> str:
-    """Why it refuses, or empty. Its errors are among what it prints."""
+    """Why it refuses, or empty. Its errors are among what it prints. Raises ``PreReceiveBroke``."""
 
     def spawn() -> Spawned:
         objects = objects_of(repository, quarantine)
@@ -39,7 +40,7 @@ async def judge(
         return git.spawn(["-c", _SHELL, str(program)], whole, repository, binary="/bin/sh")
 
     if not os.access(program, os.X_OK):
-        return "this node cannot run its pre-receive hook: tell its operator"
+        raise PreReceiveBroke("this node cannot run its pre-receive hook: tell its operator")
     try:
         async with asyncio.timeout(HOOK_S), await git.start(spawn) as process:
             lines = "".join(f"{update.old} {update.new} {update.ref}\n" for update in updates)
@@ -47,7 +48,7 @@ async def judge(
             process.release()
             code, _ = await git.threads.finish(process.spawned.wait)
     except TimeoutError:
-        return f"pre-receive hook took more than {HOOK_S:g} s"
+        raise PreReceiveBroke(f"pre-receive hook took more than {HOOK_S:g} s") from None
     say(said.decode("utf-8", "replace"))
     return "pre-receive hook declined" if code else ""
 

@@ -35,6 +35,7 @@ from node.storage.git.upload_pack import SETTINGS
 from tests.kit.asgi import Answer, ask
 from tests.kit.front_end import Client
 from tests.kit.git_node import GitNode, git, git_node
+from tests.kit.storage import history, pack_of
 from tests.kit.wire import CAPABILITIES, PUSH_TYPE, push_body
 
 GIT = ("User-Agent", "git/2.39.5")
@@ -117,6 +118,16 @@ async def test_a_push_that_was_never_submitted_counts_by_whose_fault_that_is(fro
     front.node.fails["push"] = error
     assert (await front.push()).status == 200
     assert front.told == [("push", told)]
+
+
+async def test_a_push_that_the_operators_program_cannot_judge_has_failed(tmp_path: Path) -> None:
+    """Else nobody can push, and no alert says so."""
+    async with git_node(tmp_path, pre_receive=tmp_path / "removed") as node:
+        await node.make("alice/project")
+        front, things = in_front_of(node), history(1)
+        answer = await front.push(push_body([(ZERO_OID, things[-1].oid, "refs/heads/main")], pack_of(*things), CAPABILITIES))
+        assert b"ng refs/heads/main this node cannot run its pre-receive hook" in answer.body
+        assert front.told == [("push", "failed")]
 
 
 async def test_a_client_that_hangs_up_in_its_push_has_left(front: Front) -> None:

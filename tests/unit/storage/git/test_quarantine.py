@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.errors import Busy, DiskRefused, PackRefused
+from node.ports.errors import Busy, DiskRefused, PackRefused, PreReceiveBroke
 from node.protocol.change import RefUpdate
 from node.protocol.ids import ZERO_OID, Oid, RefName, TxnId
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
@@ -116,11 +116,14 @@ async def test_a_program_that_judges_a_push_has_its_time(
     program, said, updates = tmp_path / "hook", list[str](), [RefUpdate(MAIN, ZERO_OID, Oid("1" * 40))] * 10_000
     await created(objects)
     async with await receive(objects, pack_of()) as received:
-        for script, answer in (("exit 0", ""), ("exec >&-; kill $$", "declined"), ("sleep 9", "took more than 0.3 s")):
+        for script, answer in (("exit 0", ""), ("exec >&-; kill $$", "declined")):
             program.write_text(f"#!/bin/sh\n{script}\n")
             program.chmod(0o755)
             reason = await received.judge(program, updates, {}, said.append)
             assert reason.removeprefix("pre-receive hook ") == answer
+        program.write_text("#!/bin/sh\nsleep 9\n")
+        with pytest.raises(PreReceiveBroke, match=r"took more than 0\.3 s"):
+            await received.judge(program, updates, {}, said.append)
 
 
 async def test_a_push_of_no_objects_makes_no_pack(objects: DiskObjects) -> None:
