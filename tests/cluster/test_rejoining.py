@@ -98,7 +98,7 @@ def double(cluster: Cluster, folder: Path, copy: Path) -> Iterator[str]:
     shutil.copytree(copy, folder / "data", symlinks=True)
     config = folder / "node.toml"
     lines = [f"port = {port}" if line.startswith("port = ") else line for line in config.read_text().splitlines()]
-    config.write_text("\n".join(lines))
+    config.write_text("\n".join(line for line in lines if not line.startswith("metrics_port = ")))
     log = (folder / "log").open("w")
     process = subprocess.Popen(
         [sys.executable, "-P", "-m", "node", "serve", "--config", str(config)], stdout=log, stderr=log, cwd=folder
