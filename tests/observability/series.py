@@ -70,12 +70,9 @@ class Scraped:
         self._away[node] |= {index for index, time in enumerate(self._times) if start <= time < end}
         self.set("peer_up", 0, start, end, peer=node)
 
-    def no_quorum(self, start: int, end: int = FOREVER) -> None:
-        """No node hears another one, as without a broker."""
-        self.set("peer_up", 0, start, end)
-        self.set("broker_up", 0, start, end)
-        self.set("ready", 0, start, end, role="write")
-        self.set("behind_seconds", lambda time: time - start, start, end)
+    def no_broker(self, start: int, end: int = FOREVER, **labels: str) -> None:
+        self.set("broker_up", 0, start, end, **labels)
+        self.set("ready", 0, start, end, role="write", **labels)
 
     def input_series(self) -> Iterator[dict[str, str]]:
         """As ``promtool test rules`` reads them."""

@@ -87,7 +87,7 @@ def a_node_starts_with_5_tb(main: Scraped) -> None:
 @situation(15)
 def the_broker_restarts_in_20_s(main: Scraped) -> None:
     start, end = 6 * MINUTE, 6 * MINUTE + 20
-    main.no_quorum(start, end)
+    main.no_broker(start, end)
     main.set("doubt_seconds", lambda time: time - start, start, end)
     main.set("requests_total", 0, start + 1, end + STEP_S, route="push", told="ok")
     for node in NODES:
@@ -96,9 +96,9 @@ def the_broker_restarts_in_20_s(main: Scraped) -> None:
 
 
 @situation(15, busy=False)
-def the_broker_restarts_at_night_while_somebody_tries_four_times(main: Scraped) -> None:
-    main.no_quorum(6 * MINUTE, 6 * MINUTE + 20)
-    main.pushes(3, 6 * MINUTE, 6 * MINUTE + 20, told="failed")
+def the_broker_restarts_at_night_while_a_script_tries_forty_times(main: Scraped) -> None:
+    main.no_broker(6 * MINUTE, 6 * MINUTE + 20)
+    main.pushes(40, 6 * MINUTE, 6 * MINUTE + 20, told="failed")
     main.pushes(1, 7 * MINUTE)
 
 
@@ -150,7 +150,7 @@ def one_of_two_clusters_is_dead(main: Scraped) -> Scraped:
 def two_nodes_are_down(main: Scraped) -> None:
     main.down("node-2", MINUTE)
     main.down("node-3", MINUTE)
-    main.no_quorum(MINUTE)
+    main.set("ready", 0, MINUTE)
 
 
 @situation(4, "NodeDown node-3")

@@ -29,7 +29,7 @@ groups:
           summary: "{{ $labels.cluster }}: no node accepts pushes"
           runbook: docs/alerts.md#nowritequorum
 
-      # Many of many fail, and still do. Or nearly all of a few.
+      # Many of many fail, and still do. Or all of a few: the first success ends that.
       # The route "unread" (too many connections) has no successes of its own, so it is compared with all requests.
       - alert: Failing
         expr: |
@@ -38,7 +38,7 @@ groups:
               and cluster_route:gitquorum_failures:increase5m >= 10
               and cluster_route:gitquorum_failures:increase1m > 0.05 * cluster_route:gitquorum_requests:increase1m
             or
-              cluster_route:gitquorum_failures:increase1h > 0.9 * cluster_route:gitquorum_requests:increase1h
+              cluster_route:gitquorum_requests:increase1h - cluster_route:gitquorum_failures:increase1h < 0.5
               and cluster_route:gitquorum_failures:increase1h >= 3
           ) unless (
             cluster_route:gitquorum_failures:increase1m{route="unread"}
