@@ -9,7 +9,7 @@ route:
     - matchers: ['alertname = "Watchdog"']
       receiver: watchdog
       group_interval: 1m
-      repeat_interval: 1m
+      repeat_interval: 50s  # below group_interval; else only every second minute
 
 # These follow from a lost quorum. NodeDown and DiskRefuses are still sent: they name the cause.
 inhibit_rules:
