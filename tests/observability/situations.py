@@ -240,9 +240,9 @@ def one_clock_is_ahead_and_one_behind(main: Scraped) -> None:
     main.set("clock_seconds", lambda time: time - 10, node="node-2")
 
 
-@situation(7, "HooksLate node-1")
+@situation(7, "HooksLate")
 def a_receiver_has_been_away_for_an_hour(main: Scraped) -> None:
-    main.set("hook_oldest_seconds", lambda time: HOUR + time, node="node-1")
+    main.set("hook_oldest_seconds", lambda time: HOUR + time)
 
 
 if __name__ == "__main__":

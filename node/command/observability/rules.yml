@@ -173,12 +173,13 @@ groups:
           summary: "{{ $labels.cluster }}: the clocks of {{ $labels.node }} and Prometheus differ by {{ $value | humanizeDuration }}"
           runbook: docs/alerts.md#clockoff
 
+      # Every node knows of the same events.
       - alert: HooksLate
-        expr: gitquorum_hook_oldest_seconds > 3600
+        expr: max by (cluster) (gitquorum_hook_oldest_seconds) > 3600
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: a webhook's event has waited {{ $value | humanizeDuration }} on {{ $labels.node }}"
+          summary: "{{ $labels.cluster }}: a webhook's event has waited {{ $value | humanizeDuration }}"
           runbook: docs/alerts.md#hookslate
 
       # For a service outside that calls you when this alert stops.
