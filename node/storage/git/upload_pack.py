@@ -33,9 +33,9 @@ _REASON = re.compile(rb"([0-9a-f]{4})(?:ERR |\x03)")
 DIED = 128
 _OURS = re.compile(r"error: (?!object \w+ is a )|fatal: (Out of memory|mmap failed|git upload-pack: unable to fork)")
 """How git's first line begins if the request was not the cause. What it repeats of a request comes later."""
-_BAD_SPARSE = re.compile(rb"\x02fatal: unable to (access sparse blob|parse sparse filter)")
 
-SETTINGS = {"pack.threads": "2", "uploadpack.allowSidebandAll": "true"}
+SETTINGS = {"pack.threads": "2", "uploadpack.allowSidebandAll": "true", "uploadpackfilter.sparse:oid.allow": "false"}
+"""With a sparse filter any reader can make pack-objects die, which looks like damage."""
 
 
 def safe_protocol(text: str) -> str:
@@ -76,11 +76,8 @@ async def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request
 
 
 def _failure(code: int, errors: str, held: bytes) -> FetchBroke:
-    """Whose doing it is (W1). upload-pack judges the request itself, and ends with ``DIED`` if it is wrong. Only a sparse
-    filter is judged by its child, pack-objects."""
+    """Whose doing it is (W1). upload-pack judges the request itself, and ends with ``DIED`` if it is wrong."""
     said, answer = git_words(errors) or f"git upload-pack failed ({code})", held if _says_why(held) else b""
-    if _BAD_SPARSE.search(held):
-        return FetchRefused("the sparse filter names no list of paths", answer)
     return (FetchRefused if code == DIED and not _OURS.match(errors) else FetchBroke)(said, answer)
 
 

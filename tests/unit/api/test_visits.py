@@ -158,7 +158,7 @@ async def wish(front: Front, folder: Path, line: bytes) -> bytes:
     return pkt(want) + pkt(line) + FLUSH_PKT + pkt(b"done\n")
 
 
-@pytest.mark.parametrize("line", [b"deepen-since 4000000000", b"deepen-not nope", b"filter nope", b"filter sparse:oid=nope"])
+@pytest.mark.parametrize("line", [b"deepen-since 4000000000", b"deepen-not nope", b"filter nope", b"filter sparse:oid=@{u}"])
 async def test_a_fetch_that_git_finds_wrong_is_refused(front: Front, tmp_path: Path, line: bytes) -> None:
     """Stock git sends these, as ``clone --shallow-since`` of a quiet repository does."""
     await front.fetch(await wish(front, tmp_path / "work", line))
