@@ -1,4 +1,4 @@
-"""The application: REST routes in FastAPI, git and peers beside it, an edge around each. Built once, by the composition root.
+"""The application: REST routes in FastAPI; git, peers and the page beside it; an edge around each.
 
 Three of FastAPI's features are switched off: its documentation pages (they load scripts from other sites), its redirects for
 trailing slashes (they would change git URLs), and its telemetry (it is not used, and costs time on every request).
@@ -31,6 +31,7 @@ from api.rest.repositories import RepositoryRoutes
 from api.rest.transactions import TransactionRoutes
 from api.server.edge import Edge, explained
 from api.visits import Visits
+from api.web.app import Web
 from node.config import Config
 from node.machine import Sampler
 from node.peers.partition import Isolation
@@ -43,7 +44,7 @@ VERSION = "1.0.0"
 
 ERRORS_SHOWN_MAX = 8
 
-_SMART_PATH = re.compile(r"/[^/]+/[^/]+\.git(/.*)?", re.DOTALL)
+_SMART_PATH = re.compile(r"/[^/]+/[^/]+\.git/.+", re.DOTALL)
 
 
 def create_app(
@@ -52,6 +53,7 @@ def create_app(
     *,
     direct: DirectEndpoint | None = None,
     smart_http: ASGIApp | None = None,
+    web: Web | None = None,
     care: Care | None = None,
     rejoins: Rejoins | None = None,
     isolation: Isolation | None = None,
@@ -68,7 +70,7 @@ def create_app(
         finally:
             await sampler.stop()
 
-    app = _Application(lifespan, visits, smart_http, None if direct is None else Replicate(direct, config))
+    app = _Application(lifespan, visits, web, smart_http, None if direct is None else Replicate(direct, config))
     routers = [
         HealthRoutes(service, sampler).router,
         RepositoryRoutes(service, config).router,
@@ -95,7 +97,10 @@ class _Application(FastAPI):
     """FastAPI, with problem documents for everything that it refuses by itself. ``smart_http`` and ``replicate`` are served
     beside it: FastAPI's work per request costs more than everything that is done for a peer's question."""
 
-    def __init__(self, lifespan: Any, visits: Visits, smart_http: ASGIApp | None, replicate: ASGIApp | None) -> None:
+    def __init__(
+        self, lifespan: Any, visits: Visits, web: Web | None, smart_http: ASGIApp | None, replicate: ASGIApp | None
+    ) -> None:
+        self._web = None if web is None else (web.takes, Edge(web, visits, "page"))
         self._smart_http = None if smart_http is None else Edge(smart_http, visits, "refs")
         self._replicate = None if replicate is None else Edge(replicate, visits, "peer")
         super().__init__(
@@ -120,6 +125,8 @@ class _Application(FastAPI):
                 return await self._smart_http(scope, receive, send)
             if self._replicate is not None and scope["path"].startswith(REPLICATE_PATH):
                 return await self._replicate(scope, receive, send)
+            if self._web is not None and self._web[0](scope):
+                return await self._web[1](scope, receive, send)
         await super().__call__(scope, receive, send)
 
     def openapi(self) -> dict[str, Any]:

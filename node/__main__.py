@@ -15,7 +15,7 @@ import typer
 
 from node.command import client
 from node.command.line import access, broker, group, hook, repo, token, tx, user
-from node.command.line.options import Json, NodeName, RepoName, Settings, confirm, home_of
+from node.command.line.options import At, Json, NodeName, RepoName, Settings, confirm, home_of, url_of
 from node.command.local.home import FOLDER, Home
 from node.command.output import CommandError, Exit, Output
 from node.command.wallet import Wallet
@@ -235,6 +235,19 @@ def status(context: typer.Context, as_json: Json = False) -> None:
     from node.command.status import status as show
 
     show(home_of(context), Output(as_json))
+
+
+@app.command("open")
+def open_(
+    context: typer.Context,
+    repository: Annotated[str, typer.Argument(help="OWNER/REPO. Default: the list of all.")] = "",
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Open the page in a browser, signed in as operator for an hour."""
+    from node.command.browser import open_page
+
+    open_page(home_of(context), url_of(context, node), repository, Output(as_json))
 
 
 @app.command()

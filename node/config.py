@@ -166,6 +166,8 @@ class Config(BaseSettings):
         default="info", description="The least level that is logged. debug adds lines for every request and every vote."
     )
 
+    pages: bool = Field(default=True, description="Whether browsers get pages (docs/page.md).")
+
     plaintext: bool = Field(
         default=False,
         description="Allows connections with other machines without TLS. For a private network only.",

@@ -29,6 +29,7 @@ from api.server.connection import Connections
 from api.server.limits import Limits
 from api.server.server import serve as serve_http
 from api.visits import Visits
+from api.web.app import Web
 from broker.amqp import AmqpTransport
 from broker.codec import Codec
 from broker.direct import DirectTransport, HttpPeers
@@ -37,6 +38,7 @@ from node.config import Config, plain
 from node.hooks.receivers import HttpReceivers
 from node.keys import KeyRefused, Keyring, read_hook_key, read_private
 from node.logs import configure
+from node.pages.workers import Workers
 from node.peers.lives import SeenLives
 from node.peers.partition import GatedEndpoint, GatedPeers, GatedTransport, Isolation
 from node.peers.retry_budget import RetryBudget
@@ -162,6 +164,7 @@ async def _live(
     )
     if isolation is not None:
         direct = GatedEndpoint(direct, isolation)
+    workers = Workers(store.git_environment)
     smart_http = SmartHttp(runtime.service, config)
     visits = Visits(debug=config.log_level == "debug", link=runtime.traces.link if config.otlp_url else None)
     connections = Connections(Limits.of(config), visits)
@@ -170,12 +173,13 @@ async def _live(
         config,
         direct=direct,
         smart_http=smart_http,
+        web=Web(runtime.service, config, workers) if config.pages else None,
         isolation=isolation,
         care=runtime.care,
         rejoins=runtime.membership,
         visits=visits,
     )
-    adapters = partial(_readings, config, visits, connections, codec, journal, store)
+    adapters = partial(_readings, config, visits, connections, codec, journal, store, workers)
     cut = asyncio.Event()
 
     async def follow() -> SqliteJournal:
@@ -189,6 +193,7 @@ async def _live(
         front = partial(serve_http, app, config, connections=connections, certificate=certificate, cut=cut)
         told = await _run(runtime, front, _metrics(config, runtime, adapters))
     finally:
+        await workers.close()
         if not cut.is_set():
             task.cancel()
         (following,) = await asyncio.gather(task, return_exceptions=True)
@@ -218,13 +223,20 @@ async def _metrics(config: Config, runtime: Runtime, adapters: Source) -> AsyncI
 
 
 def _readings(
-    config: Config, visits: Visits, connections: Connections, codec: Codec, journal: SqliteJournal, store: DiskObjects
+    config: Config,
+    visits: Visits,
+    connections: Connections,
+    codec: Codec,
+    journal: SqliteJournal,
+    store: DiskObjects,
+    workers: Workers,
 ) -> Iterator[Reading]:
     """What the adapters have counted."""
     yield from each("requests_total", visits.told)
     yield from each("request_seconds", visits.seconds)
     yield from each("connections", connections.by_side(REPLICATE_PATH))
     yield from of_gate("connections", connections.load)
+    yield from of_gate("pages", workers.gate.load)
     yield from of_gate("packs", store.load)
     yield from each("messages_refused_total", codec.refused)
     yield from each("git_seconds", store.git_seconds)

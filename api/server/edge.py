@@ -24,7 +24,15 @@ from api.visits import Visit, Visits, visit_of
 from node.access.edit import HookAbsent, HookExists, TokenExists
 from node.access.records import RecordRefused
 from node.config import Config
-from node.ports.errors import AccessRefused, Busy, ReadUnavailable, RepositoryAbsent, StorageError, VersionNotReached
+from node.ports.errors import (
+    AccessRefused,
+    Busy,
+    FetchBroke,
+    ReadUnavailable,
+    RepositoryAbsent,
+    StorageError,
+    VersionNotReached,
+)
 from node.protocol.names import NameRefused
 
 log = structlog.get_logger(__name__)
@@ -92,13 +100,18 @@ class _Answer:
 
 def explained(error: Exception, scope: Scope) -> Response:
     """The answer to a request that ended with this exception."""
+    return noted(error, scope).response(path=scope["path"], request_id=visit_of(scope).request_id)
+
+
+def noted(error: Exception, scope: Scope) -> Problem:
+    """What the client is told of it. The visit and the log learn it too."""
     what, visit = as_problem(error), visit_of(scope)
     if what.kind.slug == "internal-error":
         log.error("internal error", path=scope["path"], request_id=visit.request_id, exc_info=error)
-    elif isinstance(error, StorageError):
+    elif isinstance(error, StorageError | FetchBroke):
         log.error("storage failed", error=str(error), request_id=visit.request_id)
     visit.refuse(what)
-    return what.response(path=scope["path"], request_id=visit.request_id)
+    return what
 
 
 def as_problem(error: Exception) -> Problem:
@@ -123,7 +136,7 @@ def as_problem(error: Exception) -> Problem:
             return problem(slug, f"{_sentence(str(error))}.", headers=position_headers(error.position))
         case Busy():
             return problem("busy", f"{_sentence(str(error))}.")
-        case StorageError():
+        case StorageError() | FetchBroke():
             return problem("storage-failed")
         case _:
             return problem("internal-error")

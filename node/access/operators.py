@@ -19,6 +19,10 @@ VALID_S = 600
 """Between two clocks, in either direction."""
 LENGTH_MAX = 512
 
+PAGE = NodeId(":page")
+"""In place of a node: the secret is for the form of the page, on any node, and for nothing else. No node has this id."""
+PAGE_VALID_S = 60
+
 
 def secret(cluster: str, node: NodeId, now_s: int, sign: Callable[[bytes], bytes], to: str = "") -> str:
     """A new one. ``sign`` is the key of ``node``; ``to`` is the one node that takes it, or empty for all."""
@@ -37,9 +41,11 @@ def credential(text: str, cluster: str, me: NodeId, now_s: int, verify: Callable
         return Credential(flaw="this is no operator's secret: copy all of it")
     if not verify(node, _statement(cluster, node, at_s, to), signature):
         return Credential(flaw=f"this operator's secret was not made with a key that {node} has in this cluster")
+    if (to == PAGE) != (me == PAGE):
+        return Credential(flaw="an operator signs in to the page with the word of gitquorum open, which works nowhere else")
     if to not in ("", me):
         return Credential(flaw=f"this operator's secret is for {to}, and this is {me}: make one with gitquorum token operator")
-    if abs(now_s - at_s) > VALID_S:
+    if abs(now_s - at_s) > (PAGE_VALID_S if me == PAGE else VALID_S):
         made, here = (datetime.fromtimestamp(time_s, UTC).strftime("%Y-%m-%d %H:%M:%S UTC") for time_s in (at_s, now_s))
         return Credential(
             flaw=f"this operator's secret was made at {made}, and here it is {here}: make a new one, or set the clocks"

@@ -47,6 +47,13 @@ class Wallet:
             return ""  # any process that listens there now is not this node
         return "" if _is_open(cluster) else self.operator(node.id) or self.own(url)
 
+    def page_word(self, url: str) -> str:
+        """What signs an operator in to the page at ``url``. Empty if ``secret`` would not be an operator's."""
+        from node.access import operators
+
+        signed = self.secret(url) in [secret for _, secret in self._signed.values() if secret]
+        return self._sign(operators.PAGE) if signed else ""
+
     def own(self, url: str) -> str:
         """This user's own token, even where the command can act as operator: for questions about "me"."""
         if given := os.environ.get(TOKEN_VARIABLE, "").strip():

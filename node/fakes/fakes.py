@@ -22,7 +22,7 @@ from dulwich.pack import PackData
 
 from node.ports.errors import DiskRefused, NoAnswer, NodeError, PackRefused, PeerUnreachable, RepositoryAbsent, TransportError
 from node.ports.lives import Origin, Origins
-from node.ports.objects import EMPTY_PACK, NEW_GROUND, Finding, Ground, Spend, Suspicion
+from node.ports.objects import EMPTY_PACK, NEW_GROUND, Export, Finding, Ground, Spend, Suspicion
 from node.ports.transport import Answers, Letter, Mailbox
 from node.protocol.change import Change, ChangeKind, PackRef, RefUpdate
 from node.protocol.ids import Digest, NodeId, Oid, RefName, TxnId
@@ -585,6 +585,9 @@ class FakeObjects:
 
     async def restore_pack(self, name: str, pack: PackRef) -> None:
         self.repositories[name].packs[pack.sha256] = self.staged.pop(pack.sha256)
+
+    def export(self, name: str, wanted: Export) -> AsyncGenerator[bytes, None]:
+        return self.upload_pack(name, protocol="", request=repr(wanted).encode())
 
     async def size_bytes(self, name: str) -> int:
         if name not in self.repositories:

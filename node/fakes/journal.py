@@ -13,7 +13,7 @@ from functools import partial
 from node.fakes.care import MemoryCare
 from node.fakes.lives import MemoryLives
 from node.ports.errors import DamagedPart, DiskRefused, JournalDamaged, StorageError
-from node.ports.journal import Identity, Loaded, TransactionRecord
+from node.ports.journal import Changed, Identity, Loaded, TransactionRecord
 from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, RejoinOp, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import Change, PackRef
@@ -256,6 +256,15 @@ class MemoryJournal:
         self._read_history()
         registers = [row.register for _, row in sorted(self._rows.items()) if row.register and row.register.exists]
         return [replace(register, refs=EMPTY) for register in registers if register.repository > after][:limit]
+
+    async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
+        self._read_history()
+        found = [
+            Changed(row.sequence, key, row.register.name, row.history[-1].committed_at_ms)
+            for key, row in self._rows.items()
+            if row.register and row.register.exists and (before is None or row.sequence < before)
+        ]
+        return sorted(found, reverse=True)[:limit]
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
         self._read_history()

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from node.ports.care import JournalCare
 from node.ports.errors import JournalDamaged
@@ -17,6 +17,15 @@ from node.protocol.outcome import OutcomeKind, VoterReport
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.protocol.set_aside import SetAside
+
+
+class Changed(NamedTuple):
+    """When a repository last changed. ``sequence`` is its place in this journal."""
+
+    sequence: int
+    repository: RepoId
+    name: str
+    at_ms: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,6 +189,10 @@ class Journal(Protocol):
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
         """Existing repositories after ``after``, sorted by key; without their refs."""
+        ...
+
+    async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
+        """Existing repositories with a sequence below ``before``, the highest first."""
         ...
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:

@@ -5,7 +5,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
-from typing import IO, NamedTuple, Protocol
+from typing import IO, Literal, NamedTuple, Protocol
 
 from node.protocol.change import Change, PackRef, RefUpdate
 from node.protocol.ids import Digest, Oid, RefName, TxnId
@@ -244,6 +244,10 @@ class ObjectStore(Protocol):
         """A place for bytes that several readers need; created with the first byte."""
         ...
 
+    def export(self, name: str, wanted: "Export") -> AsyncGenerator[bytes, None]:
+        """Streamed like ``upload_pack``, and raises the same."""
+        ...
+
     async def size_bytes(self, name: str) -> int:
         """Disk usage of a repository."""
         ...
@@ -312,6 +316,15 @@ class ObjectStore(Protocol):
     def free_bytes(self) -> int:
         """Free space on the disk that holds the data directory, as it was a moment ago; never waits for the disk."""
         ...
+
+
+@dataclass(frozen=True, slots=True)
+class Export:
+    """A download: a file's bytes, a commit as a patch, or its tree as an archive whose paths begin with ``prefix``."""
+
+    form: Literal["blob", "patch", "tar.gz", "zip"]
+    oid: str
+    prefix: str = ""
 
 
 @dataclass(frozen=True, slots=True)

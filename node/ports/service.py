@@ -11,6 +11,7 @@ from node.access.records import Name
 from node.access.rules import CLUSTER, Credential, Decision, Right, Who
 from node.access.snapshot import Snapshot
 from node.access.tokens import Token
+from node.ports.contents import Contents
 from node.ports.hooks import Hooks
 from node.ports.journal import TransactionRecord
 from node.ports.objects import Stored
@@ -186,6 +187,18 @@ class AccessControl(Protocol):
         """What a client has shown: a token, an operator's secret, a company login, or nothing."""
         ...
 
+    def signing_in(self, secret: str) -> Credential:
+        """What the page's form was given: a token, or the word of ``gitquorum open``."""
+        ...
+
+    def begin_session(self, credential: Credential) -> str:
+        """The cookie that names it."""
+        ...
+
+    def session(self, cookie: str) -> Credential:
+        """What a cookie names; nothing, if it is forged or has ended. Only pages take one."""
+        ...
+
     async def decide(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Decision: ...
 
     async def require(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Who:
@@ -203,6 +216,9 @@ class Service(Protocol):
 
     @property
     def hooks(self) -> Hooks: ...
+
+    @property
+    def contents(self) -> Contents: ...
 
     async def edit_access(self, by: Credential, patch: Mapping[str, object]) -> Outcome | None:
         """Change accounts, groups and rights (``access/edit.py``). ``None``: everything is so already.

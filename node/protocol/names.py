@@ -179,6 +179,11 @@ def check_txn_id(text: str) -> TxnId:
     return TxnId(text)
 
 
+def looks_like_txn(text: str) -> bool:
+    """Whether it has the shape of the ids that nodes make: a date, 80 bits, perhaps a try."""
+    return bool(re.fullmatch(r"[0-9]{8}-[0-9a-f]{20}(\.[0-9]{1,3})?", text))
+
+
 def check_oid(text: str) -> Oid:
     if not _OID.fullmatch(text):
         raise BadIdentifier("an object name is 40 hexadecimal digits in lower case")

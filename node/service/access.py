@@ -16,7 +16,7 @@ from datetime import UTC, date, datetime
 
 import structlog
 
-from node.access import logins, operators, rules
+from node.access import logins, operators, rules, sessions
 from node.access.records import REGISTER, Name
 from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who
 from node.access.snapshot import Snapshot
@@ -89,6 +89,22 @@ class Access:
         if logins.is_jwt(secret):
             return await self._issuers.credential(secret, self._wall_ms // 1000)
         return Credential.of(secret)
+
+    def signing_in(self, secret: str) -> Credential:
+        """What the page's form was given: a token, or the word of ``gitquorum open``."""
+        if not secret.startswith(operators.PREFIX):
+            return Credential.of(secret)
+        cluster, verify = self._context.config.cluster, self._context.signer.verify
+        return operators.credential(secret, cluster, operators.PAGE, self._wall_ms // 1000, verify)
+
+    def begin_session(self, credential: Credential) -> str:
+        config = self._context.config
+        return sessions.begin(credential, config.cluster, config.me, self._wall_ms // 1000, self._context.signer.sign)
+
+    def session(self, cookie: str) -> Credential:
+        if not cookie:
+            return Credential()
+        return sessions.credential(cookie, self._context.config.cluster, self._wall_ms // 1000, self._context.signer.verify)
 
     async def require(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Who:
         """Who it is. Raises ``AccessRefused``."""

@@ -22,6 +22,7 @@ from node.replica.registry import Registry
 from node.service.access import Access
 from node.service.access_edits import AccessEdits
 from node.service.access_log import AccessLogReader
+from node.service.contents import RepositoryContents
 from node.service.disk import Disk
 from node.service.hooks import HookService
 from node.service.outcomes import Outcomes
@@ -57,6 +58,7 @@ class ClientService:
         self._records = records
         self._healing = healing
         self._fetches = Fetches(config.fetches_max, context.clock, store, config.free_bytes_min)
+        self.contents = RepositoryContents(context, registry, healing, self._fetches)
         self.state = status.state
         self.reads = reads = Reads(context, registry, healing)
         self.read, self.look = reads.read, reads.look

@@ -45,14 +45,24 @@ def optional(metric: Metric) -> Metric:
     return Metric(metric.name, metric.kind, metric.help, metric.labels, optional=True)
 
 
-GATES = ("writes", "reads", "fetches", "packs", "connections")
+GATES = ("writes", "reads", "fetches", "packs", "pages", "connections")
 TIMED_ROUTES = ("clone", "push", "rest", "page")
 ROUTES = ("refs", *TIMED_ROUTES, "peer", "probe", "unread")
 REFUSALS = (
     "bad signature", "malformed", "not UTF-8", "outdated", "oversize", "unknown kind", "unknown sender",
     "wrong cluster", "wrong path", "wrong receiver", "wrong version",
 )  # fmt: skip
-GIT_COMMANDS = ("upload-pack", "index-pack", "multi-pack-index", "fsck", "merge-base", "cat-file", "pre-receive")
+GIT_COMMANDS = (
+    "upload-pack",
+    "index-pack",
+    "multi-pack-index",
+    "fsck",
+    "merge-base",
+    "cat-file",
+    "format-patch",
+    "archive",
+    "pre-receive",
+)
 
 GROUPS: Mapping[str, tuple[Metric, ...]] = {
     "Can people push and clone?": (

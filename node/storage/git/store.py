@@ -21,7 +21,7 @@ from typing import IO
 
 from node.counts import Histogram, Load
 from node.ports.errors import DiskFailed, DiskRefused, StorageError
-from node.ports.objects import NEW_GROUND, Finding, Ground, Spend, Suspicion
+from node.ports.objects import NEW_GROUND, Export, Finding, Ground, Spend, Suspicion
 from node.protocol.change import Change, ChangeKind, PackRef
 from node.protocol.ids import Oid, TxnId
 from node.protocol.messages import InlinePack
@@ -37,7 +37,7 @@ from node.storage.git.repositories import HOME, QUARANTINE, STAGE, TRASH, Reposi
 from node.storage.git.spool import DiskSpool
 from node.storage.git.stage import DiskStage
 from node.storage.git.sweep import staged, sweep
-from node.storage.git.upload_pack import safe_protocol, upload_pack
+from node.storage.git.upload_pack import export, safe_protocol, upload_pack
 from node.storage.threads import Threads
 
 READ_BYTES = 256 * 1024
@@ -71,6 +71,11 @@ class DiskObjects:
     @property
     def git_version(self) -> str:
         return self._git.version
+
+    @property
+    def git_environment(self) -> Mapping[str, str]:
+        """For the processes that make pages."""
+        return self._git.environment({}, {})
 
     @property
     def git_seconds(self) -> Mapping[str, Histogram]:
@@ -316,6 +321,9 @@ class DiskObjects:
 
     def upload_pack(self, name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
         return upload_pack(self._git, partial(self._repositories.need, name), safe_protocol(protocol), request)
+
+    def export(self, name: str, wanted: Export) -> AsyncGenerator[bytes, None]:
+        return export(self._git, partial(self._repositories.need, name), wanted)
 
     def spool(self) -> DiskSpool:
         return DiskSpool(self._data_dir / QUARANTINE, self._threads)

@@ -1,4 +1,4 @@
-"""``git upload-pack --stateless-rpc``: the answer to one fetch request, streamed with back-pressure.
+"""``git upload-pack --stateless-rpc``: the answer to one fetch request, streamed with back-pressure. Downloads go the same way.
 
 The request is written while the answer is read, so neither can block the other. The process starts with the first read. It
 ends, with its child, when the iterator is closed or exhausted.
@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from node.ports.errors import FetchBroke, FetchRefused
+from node.ports.objects import Export
 from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, git_words
 
 HELD_BYTES = 1024**2
@@ -43,7 +44,7 @@ def safe_protocol(text: str) -> str:
     return text if len(text) <= PROTOCOL_LENGTH_MAX and _PROTOCOL.fullmatch(text) else ""
 
 
-async def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
+def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
     """``find`` returns the repository's folder; it runs in a thread. Raises its errors, ``FetchBroke``, ``ShortOfMemory``."""
 
     def spawn() -> Spawned:
@@ -54,10 +55,32 @@ async def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request
         git.memory.add(spawned)
         return spawned
 
+    return _streamed(git, spawn, request, HELD_QUIET_S if b"no-progress" in request else HELD_S)
+
+
+def export(git: Git, find: Callable[[], Path], wanted: Export) -> AsyncGenerator[bytes, None]:
+    """Raises as ``upload_pack``."""
+    if wanted.form == "blob":
+        arguments = ["cat-file", "blob", wanted.oid]
+    elif wanted.form == "patch":
+        arguments = ["format-patch", "--stdout", "--no-signature", "--root", "-1", wanted.oid]
+    else:
+        arguments = ["archive", f"--format={wanted.form}", f"--prefix={wanted.prefix}", wanted.oid]
+
+    def spawn() -> Spawned:
+        folder = find()
+        spawned = git.spawn(arguments, git.environment({}, {"GIT_DIR": str(folder)}), folder, nice=NICE)
+        git.memory.add(spawned)
+        return spawned
+
+    return _streamed(git, spawn, b"", HELD_S)
+
+
+async def _streamed(git: Git, spawn: Callable[[], Spawned], request: bytes, held_s: float) -> AsyncGenerator[bytes, None]:
     async with await git.start(spawn) as process:
         feeding = asyncio.create_task(_feed(process, request), name="upload-pack request")
         try:
-            held, ended = await _beginning(process, HELD_QUIET_S if b"no-progress" in request else HELD_S)
+            held, ended = await _beginning(process, held_s)
             if not ended:
                 for piece in _pieces(held):
                     yield piece

@@ -14,7 +14,7 @@ from types import MappingProxyType
 from typing import TypeVar
 
 from node.ports.errors import DamagedPart, DiskRefused, JournalDamaged, StorageError
-from node.ports.journal import Loaded, TransactionRecord
+from node.ports.journal import Changed, Loaded, TransactionRecord
 from node.protocol.ids import ORIGIN, Digest, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
 from node.protocol.quorum import VoterSet
@@ -168,6 +168,12 @@ def repositories(db: sqlite3.Connection, after: str, limit: int) -> list[Registe
     return [register_of(row, EMPTY) for row, value_sum in found if row.value_sum == value_sum]
 
 
+def latest(db: sqlite3.Connection, before: int | None, limit: int) -> list[Changed]:
+    """For a list only: no checksum is looked at. A name that does not fit its key is left out."""
+    rows = map(Changed._make, db.execute(_READ_LATEST, (2**62 if before is None else before, limit)))
+    return [row for row in rows if row.name.lower() == row.repository]
+
+
 def summaries(db: sqlite3.Connection, since: int, limit: int) -> tuple[int, list[Summary]]:
     """The returned sequence is that of the last row of the page; for an empty page, the journal's own."""
     rows = db.execute(_READ_SUMMARIES, (since, limit)).fetchall()
@@ -251,5 +257,8 @@ _FIND_KEY = f"""
 _READ_REPOSITORIES = f"""
     SELECT {", ".join(RegisterRow._fields)}, value_sum FROM registers
     WHERE present = 1 AND repository > ? ORDER BY repository LIMIT ?"""
+_READ_LATEST = """
+    SELECT r.sequence, r.repository, r.name, h.committed_at_ms FROM registers r JOIN history h USING (sequence)
+    WHERE r.present = 1 AND r.sequence < ? ORDER BY r.sequence DESC LIMIT ?"""
 _READ_SUMMARIES = """
     SELECT sequence, repository, version, digest FROM registers WHERE sequence > ? ORDER BY sequence LIMIT ?"""

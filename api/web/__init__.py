@@ -1,0 +1,1 @@
+"""The page: gitquorum in a browser."""

@@ -1,0 +1,68 @@
+"""Every address of the page: what it needs, and who answers it. What is not in this table is not served.
+
+``Right.READ`` on a repository takes a sign-in, also for a public one. Crawlers walk every line of every commit of what is open.
+"""
+
+import re
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+
+from starlette.types import ASGIApp
+
+from api.access import EVERYBODY, Needs, On
+from api.web import contents, downloads, repositories, sign_in
+from api.web.look import Look, Page
+from node.access.rules import Right
+
+Handler = Callable[[Look], Awaitable[Page | ASGIApp]]
+
+FETCH, READ, ADMIN = (Needs(right, On.REPOSITORY) for right in (Right.FETCH, Right.READ, Right.ADMIN))
+VISITOR = Needs(Right.NONE, On.SELF)
+"""With or without a sign-in, but the node must know who may see what. ``EVERYBODY`` gets the page in any case."""
+
+
+@dataclass(frozen=True, slots=True)
+class Address:
+    pattern: re.Pattern[str]
+    needs: Needs
+    answer: Handler
+    method: str = "GET"
+    download: bool = False
+    """It answers any ``Accept``, and takes a token as ``Bearer`` too."""
+
+
+def _site(path: str, needs: Needs, answer: Handler, method: str = "GET") -> Address:
+    return Address(re.compile(path), needs, answer, method)
+
+
+def _of(path: str, needs: Needs, answer: Handler, method: str = "GET", *, download: bool = False) -> Address:
+    return Address(re.compile(f"/(?P<repository>[^/]+/[^/]+){path}", re.DOTALL), needs, answer, method, download)
+
+
+ADDRESSES = (
+    _site("/", VISITOR, repositories.index),
+    _site("/-/sign-in", EVERYBODY, sign_in.ask),
+    _site("/-/sign-in", EVERYBODY, sign_in.begin, "POST"),
+    _site("/-/sign-out", EVERYBODY, sign_in.end, "POST"),
+    _site("/(?P<owner>[^/]+)/?", VISITOR, repositories.index),
+    _of("/?", FETCH, contents.front),
+    _of("/files/(?P<place>.+)", FETCH, contents.files),
+    _of("/(?:blob|tree|src/branch|src/tag|src/commit)/(?P<place>.+)", FETCH, contents.of_other_servers),
+    _of("/raw/(?P<place>.+)", FETCH, downloads.raw, download=True),
+    _of("/log(?:/(?P<place>.+))?", FETCH, contents.log),
+    _of(r"/commit/(?P<rev>.+)\.patch", FETCH, downloads.patch, download=True),
+    _of("/commit/(?P<rev>.+)", FETCH, contents.commit),
+    _of(r"/compare/(?:(?P<base>.+)\.\.\.)?(?P<rev>.+)", FETCH, contents.compare),
+    _of("/refs", FETCH, contents.refs),
+    _of("/find/(?P<place>.+)", READ, contents.find),
+    _of("/blame/(?P<place>.+)", READ, contents.blame),
+    _of(r"/archive/(?P<rev>.+)\.(?P<form>tar\.gz|zip)", READ, downloads.archive, download=True),
+)
+
+
+def find(method: str, path: str) -> tuple[Address, dict[str, str]] | None:
+    """The first that fits, and its named parts."""
+    for address in ADDRESSES:
+        if address.method == ("GET" if method == "HEAD" else method) and (found := address.pattern.fullmatch(path)):
+            return address, found.groupdict("")
+    return None

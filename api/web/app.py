@@ -1,0 +1,88 @@
+"""The page as an ASGI application, beside REST and git: finds the address, asks the door, frames the answer.
+
+A request is the page's if a browser asks for HTML outside of REST's paths, or if it is for a download or a file of the page.
+"""
+
+import asyncio
+import re
+
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import RedirectResponse
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+from api.ceiling import Ceiling
+from api.hosts import check_host
+from api.web import addresses, door, static, trouble
+from api.web.frame import framed
+from api.web.look import Look, Page, templates
+from node.access.records import RESERVED, SYSTEM
+from node.config import Config
+from node.pages.workers import Workers
+from node.ports.errors import RepositoryAbsent
+from node.ports.service import Service
+
+_REST = RESERVED - {SYSTEM}
+_WITHOUT_DOT_GIT = re.compile(r"(/[A-Za-z0-9][\w.-]*/[\w.-]+?)(?:\.git/?|/info/refs)", re.ASCII)
+
+
+class Web:
+    """The application. Its owner ends ``workers``."""
+
+    def __init__(self, service: Service, config: Config, workers: Workers) -> None:
+        self._service = service
+        self._config = config
+        self._workers = workers
+        self._ceiling = Ceiling(config)
+        self._ready: asyncio.Task[None] | None = None
+
+    def takes(self, scope: Scope) -> bool:
+        path: str = scope["path"]
+        if static.has(path):
+            return True
+        if not path.startswith("/") or path.split("/", 2)[1] in _REST:
+            return False
+        if path.endswith("/info/refs") and _WITHOUT_DOT_GIT.fullmatch(path):
+            return True
+        if any(name == b"accept" and b"text/html" in value for name, value in scope["headers"]):
+            return True
+        found = addresses.find(scope["method"], path)
+        return found is not None and found[0].download
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        check_host(scope, self._config)
+        self._ready = self._ready or asyncio.create_task(asyncio.to_thread(_load))
+        await asyncio.shield(self._ready)
+        look = Look(Request(scope, receive), self._service, self._config, self._workers)
+        try:
+            answer = await self._answer(look)
+        except ClientDisconnect:
+            raise
+        except Exception as error:
+            answer = trouble.page(look, error)
+        await (await framed(look, answer) if isinstance(answer, Page) else answer)(scope, receive, send)
+
+    async def _answer(self, look: Look) -> Page | ASGIApp:
+        scope = look.request.scope
+        path, query = scope["path"], scope["query_string"].decode("latin-1")
+        if static.has(path):
+            return static.answer(look.request)
+        if moved := _WITHOUT_DOT_GIT.fullmatch(path):  # people give git the page's address, and browsers git's
+            return RedirectResponse(f"{moved[1]}.git/info/refs?{query}" if path.endswith("/refs") else moved[1], 301)
+        address, look.parts = addresses.find(look.request.method, path) or (None, {})
+        try:
+            await door.admit(look, address, self._ceiling)
+        except RepositoryAbsent as absent:
+            if absent.there:  # the same name with other capitals
+                return RedirectResponse(f"/{absent.there}", 302)
+            raise
+        assert address is not None
+        answer = await address.answer(look)
+        if look.found is not None and look.request.method != "POST":  # the right may have ended while the page was made
+            await door.may_still_see(look, look.name)
+        return answer
+
+
+def _load() -> None:
+    """A node that nobody looks at reads and compiles nothing of the page."""
+    templates()
+    static.files()

@@ -1,0 +1,107 @@
+"""Pages that show the content of a repository. Each names a job; a process apart makes the middle (``node/pages``)."""
+
+from typing import Any
+
+from starlette.responses import RedirectResponse, Response
+
+from api.web.look import Look, Page
+from api.web.places import Rev, branches, default_branch, guess, place_of, rev_of
+from node.access.rules import Right
+from node.pages.jobs import Job, Made
+from node.pages.links import fits
+from node.ports.errors import FetchBroke
+
+PAGES_MAX = 100_000
+QUERY_LENGTH_MAX = 200
+
+
+async def front(look: Look) -> Page:
+    register = look.register
+    rev = rev_of(register, "HEAD")
+    if not rev.oid and (others := branches(register)):  # the default branch was never pushed
+        rev = rev_of(register, others[0])
+    if not rev.oid:
+        return look.page("empty.html", "", tab="files", branch=default_branch(register))
+    return await _with_bar(look, "files", rev, "", front=True)
+
+
+async def files(look: Look) -> Page:
+    rev, path = place_of(look.register, look.parts["place"])
+    return await _with_bar(look, "files", rev, path, source=look.query("source") == "1")
+
+
+async def of_other_servers(look: Look) -> Response:
+    """Links in READMEs and in people's heads are GitHub's or Gitea's."""
+    word, path = guess(look.register, look.parts["place"])
+    return RedirectResponse(look.links.at(word).to("files", path), 302)
+
+
+async def log(look: Look) -> Page:
+    rev, path = place_of(look.register, look.parts["place"])
+    if not look.register.refs:
+        return await front(look)
+    page = look.number("page", 1, PAGES_MAX)
+    if page > 1:
+        await look.service.access.require(look.by, Right.READ, look.name.key)
+    return await _with_bar(look, "log", rev, path, page=page)
+
+
+async def find(look: Look) -> Page:
+    rev, path = place_of(look.register, look.parts["place"])
+    query = look.query("q").strip()[:QUERY_LENGTH_MAX]
+    return await _with_bar(
+        look, "find", rev, path, query=query if fits(query.replace("\\", "")) else "", names_only=bool(look.query("names"))
+    )
+
+
+async def blame(look: Look) -> Page:
+    return await _with_bar(look, "blame", *place_of(look.register, look.parts["place"]))
+
+
+async def commit(look: Look) -> Page:
+    """It names the branches that have the commit, so it depends on the version."""
+    rev = rev_of(look.register, look.parts["rev"])
+    return _page(await make(look, "commit", rev, version=look.register.position.version, **_diff_options(look)), "log")
+
+
+async def compare(look: Look) -> Page:
+    base, rev = (rev_of(look.register, look.parts[part] or "HEAD") for part in ("base", "rev"))
+    return _page(await make(look, "compare", rev, base=base.word, base_oid=base.oid, **_diff_options(look)), "refs")
+
+
+async def refs(look: Look) -> Page:
+    rev, page = Rev(default_branch(look.register), ""), look.number("page", 1, PAGES_MAX)
+    return _page(await make(look, "refs", rev, version=look.register.position.version, page=page), "refs")
+
+
+async def make(look: Look, kind: str, rev: Rev, path: str = "", **options: Any) -> Made:
+    """Raises ``Busy``, ``ReadRefused``, ``FetchBroke``."""
+    contents, register = look.service.contents, look.register
+    folder = await contents.folder(register)
+    copy = register.deleted_at_version, folder.repairs
+    job = Job(kind, str(folder.path), register.name, copy, rev.word, rev.oid, path, **options)
+    made = await look.workers.make(job, look.client if look.signed_in else None)
+    await contents.check(register)
+    if made.unreadable:
+        contents.doubt(register, made.unreadable)
+        raise FetchBroke(made.unreadable)
+    return made
+
+
+def _diff_options(look: Look) -> dict[str, Any]:
+    return {"ignore_spaces": look.query("w") == "1", "file": look.number("file", 0, PAGES_MAX)}
+
+
+def _page(made: Made, tab: str) -> Page:
+    return Page(made.title, made.html, made.status, tab)
+
+
+async def _with_bar(look: Look, kind: str, rev: Rev, path: str, *, front: bool = False, **options: Any) -> Page:
+    """The bar has the menu of branches, which changes while the middle stays."""
+    made = await make(look, kind, rev, path, **options)
+    page = _page(made, "log" if kind == "log" else "files")
+    links = look.links.at(rev.word)
+    page.rev = rev.word if rev.oid and rev.word != default_branch(look.register) else ""
+    bar = look.render("bar.html", kind=kind, links=links, path=path, made=made, front=front, branches=branches(look.register))
+    page.html, page.title = bar + made.html, "" if front else made.title
+    return page

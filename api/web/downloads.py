@@ -1,0 +1,117 @@
+"""Files, patches and archives as they are, streamed in a fetch's turn.
+
+A file may be hostile, and has the page's origin. So it is an image, plain text or a download, and always sandboxed.
+"""
+
+import asyncio
+from contextlib import aclosing
+from http import HTTPStatus
+from pathlib import PurePosixPath
+from urllib.parse import quote
+
+from starlette.responses import Response
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+from api.git.exchange import ClientStalled, GitExchange
+from api.visits import visit_of
+from api.web.contents import make
+from api.web.frame import GUARDS
+from api.web.look import Look, Page
+from api.web.places import guess, place_of, rev_of
+from node.pages.jobs import IMAGES, Made
+from node.ports.errors import NodeError, TooSlow
+from node.ports.objects import Export
+
+TEXT = "text/plain; charset=utf-8"
+POLICY = "default-src 'none'; style-src 'unsafe-inline'; sandbox; frame-ancestors 'none'"
+ARCHIVES = {"tar.gz": "application/gzip", "zip": "application/zip"}
+
+
+async def raw(look: Look) -> Page | ASGIApp:
+    place = look.parts["place"]
+    rev, path = place_of(look.register, place if ":" in place else ":".join(guess(look.register, place)))
+    made = await make(look, "blob", rev, path)
+    if not made.oid:
+        return _absent(made)
+    file = PurePosixPath(path or made.oid)
+    media_type = IMAGES.get(file.suffix.lower()) or ("" if made.binary else TEXT)
+    return await _download(
+        look, Export("blob", made.oid), media_type or "application/octet-stream", "" if media_type else file.name
+    )
+
+
+async def patch(look: Look) -> Page | ASGIApp:
+    made = await make(look, "patch", rev_of(look.register, look.parts["rev"]))
+    return await _download(look, Export("patch", made.oid), TEXT) if made.oid else _absent(made)
+
+
+async def archive(look: Look) -> Page | ASGIApp:
+    rev, form = rev_of(look.register, look.parts["rev"]), look.parts["form"]
+    made = await make(look, "archive", rev)
+    if not made.oid:
+        return _absent(made)
+    stem = f"{look.name.name}-{rev.word.replace('/', '-')}"
+    export = Export("zip" if form == "zip" else "tar.gz", made.oid, f"{stem}/")
+    return await _download(look, export, ARCHIVES[form], f"{stem}.{form}")
+
+
+def _absent(made: Made) -> Page:
+    return Page(made.title, made.html, made.status)
+
+
+async def _download(look: Look, export: Export, media_type: str, save_as: str = "") -> ASGIApp:
+    """An id names its content, so it is the ``ETag``."""
+    headers = {**GUARDS, "content-security-policy": POLICY, "etag": f'W/"{export.oid}"'}
+    if headers["etag"] in look.request.headers.get("if-none-match", ""):
+        return Response(None, 304, headers)
+    if save_as:
+        headers["content-disposition"] = f"attachment; filename*=UTF-8''{quote(save_as, safe='')}"
+    sent = [(name.encode(), value.encode()) for name, value in headers.items()]
+
+    async def stream(scope: Scope, receive: Receive, send: Send) -> None:
+        """The answer begins with git's first piece. Until then the edge can still say why there is none."""
+        exchange = GitExchange(scope, receive, send, look.config)
+        try:
+            if exchange.method != "HEAD":
+                await pour(exchange)
+            if not exchange.started:
+                await exchange.start(HTTPStatus.OK, media_type.encode(), sent)
+            await exchange.end()
+        except (ClientStalled, TooSlow) as error:
+            exchange.visit.tell("left", str(error))
+        except NodeError as error:
+            if not exchange.started:
+                raise
+            exchange.visit.tell("failed", f"the answer was cut short: {error}")
+
+    async def pour(exchange: GitExchange) -> None:
+        pieces = look.service.contents.export(look.register, export, client=look.client)
+        async with aclosing(pieces):
+            async for piece in pieces:
+                if not exchange.started:
+                    await exchange.start(HTTPStatus.OK, media_type.encode(), sent)
+                await exchange.write(piece)
+
+    return until_gone(stream)
+
+
+def until_gone(answer: ASGIApp) -> ASGIApp:
+    """Ends the answer, and git with it, when the client hangs up."""
+
+    async def watched(scope: Scope, receive: Receive, send: Send) -> None:
+        async def gone() -> None:
+            while (await receive())["type"] != "http.disconnect":
+                pass
+
+        tasks = [asyncio.ensure_future(answer(scope, receive, send)), asyncio.ensure_future(gone())]
+        try:
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            if tasks[0].done():
+                return tasks[0].result()
+            visit_of(scope).tell("left", "the client hung up")
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    return watched

@@ -1,0 +1,56 @@
+"""Puts the frame around the middle of a page, and makes the answer: headers, ``ETag``, compression.
+
+A browser may keep a page, but asks again each time. So Back is quick, and a right that was lost counts at once.
+"""
+
+import asyncio
+import gzip
+import time
+from hashlib import blake2b
+
+from starlette.requests import Request
+from starlette.responses import Response
+
+from api.web import static
+from api.web.look import Look, Page
+from node.access.rules import Right
+from node.pages.html import with_times
+
+THREAD_ABOVE_BYTES = 48 * 1024
+"""Hashing and compressing this much takes a millisecond."""
+
+POLICY = (
+    "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; "
+    "base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
+)
+
+GUARDS = {
+    "x-content-type-options": "nosniff",
+    "referrer-policy": "same-origin",  # with no-referrer browsers send "Origin: null", and every form would fail
+    "cross-origin-resource-policy": "same-origin",
+    "cache-control": "private, no-cache",
+}
+
+
+async def framed(look: Look, page: Page) -> Response:
+    record = look.service.access.snapshot.repository(look.found.repository) if look.found else None
+    frame = look.render("frame.html", page=page, record=record, address=static.address, Right=Right)
+    before, _, after = frame.rpartition(b"<!-- middle -->")
+    parts = before, page.html, after
+    if len(page.html) > THREAD_ABOVE_BYTES:
+        return await asyncio.to_thread(_answer, look.request, page, parts)
+    return _answer(look.request, page, parts)
+
+
+def _answer(request: Request, page: Page, parts: tuple[bytes, ...]) -> Response:
+    body = with_times(b"".join(parts), time.time())
+    headers = {**GUARDS, "content-security-policy": POLICY, "vary": "Accept, Accept-Encoding, Cookie", **page.headers}
+    if page.secret:
+        return Response(body, page.status, {**headers, "cache-control": "no-store"}, "text/html")
+    if page.status == 200 and request.method != "POST":
+        headers["etag"] = f'W/"{blake2b(body, digest_size=16).hexdigest()}"'
+        if headers["etag"] in request.headers.get("if-none-match", ""):
+            return Response(None, 304, headers)
+    if "gzip" in request.headers.get("accept-encoding", ""):
+        body, headers["content-encoding"] = gzip.compress(body, 3, mtime=0), "gzip"
+    return Response(body, page.status, headers, "text/html")

@@ -1,0 +1,49 @@
+"""The repositories that the viewer may read, the last changed first."""
+
+from collections.abc import Callable
+
+from starlette.responses import RedirectResponse, Response
+
+from api.web.look import Look, Nothing, Page
+from node.access.records import SYSTEM
+from node.access.rules import Right
+from node.ports.journal import Changed
+from node.protocol.names import looks_like_txn
+
+SHOWN = 50
+PAGES_MAX = 1000
+READ_AT_ONCE = 500
+
+
+async def index(look: Look) -> Page | Response:
+    """Of all owners, or of one. ``q`` narrows the list, or is the id of a push."""
+    owner, wanted, page = look.parts.get("owner", "").lower(), look.query("q").strip(), look.number("page", 1, PAGES_MAX)
+    if looks_like_txn(wanted):
+        return RedirectResponse(f"/-/push/{wanted}", 303)
+    words = wanted.lower().split()
+
+    def fits(key: str) -> bool:
+        theirs = key.startswith(f"{owner}/") if owner else not key.startswith(f"{SYSTEM}/")
+        return theirs and all(word in key for word in words)
+
+    found = await _readable(look, fits, page * SHOWN + 1)
+    if owner and not found and not wanted and not look.may(Right.READ, owner):  # type: ignore[arg-type]
+        raise Nothing
+    snapshot = look.service.access.snapshot
+    rows = [(each, snapshot.repository(each.repository)) for each in found[(page - 1) * SHOWN : page * SHOWN]]
+    more = len(found) > page * SHOWN
+    return look.page(
+        "repositories.html", owner or "Repositories", tab="repositories", rows=rows, wanted=wanted, page=page, more=more
+    )
+
+
+async def _readable(look: Look, fits: Callable[[str], bool], count: int) -> list[Changed]:
+    """Pages have numbers: a cursor would tell how much has happened in the repositories that are left out."""
+    found: list[Changed] = []
+    before, size = None, SHOWN + 3
+    while len(found) < count and (rows := await look.service.contents.latest(before, size)):
+        found += (each for each in rows if fits(each.repository) and look.may(Right.FETCH, each.repository))
+        if len(rows) < size:
+            break
+        before, size = rows[-1].sequence, READ_AT_ONCE
+    return found

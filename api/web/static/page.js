@@ -1,0 +1,125 @@
+// Every page is whole without this module. It adds copying, keys, line ranges, and names while one types.
+
+const all = (selector, root = document) => [...root.querySelectorAll(selector)];
+const one = (selector, root = document) => root.querySelector(selector);
+
+/** The page at this address, or null. */
+async function load(address, signal) {
+  try {
+    const answer = await fetch(address, { headers: { Accept: "text/html" }, signal });
+    return new DOMParser().parseFromString(await answer.text(), "text/html");
+  } catch {
+    return null;
+  }
+}
+
+// ---- copying. Without TLS a browser has no clipboard for scripts, but for this machine.
+
+function offerCopying(root = document) {
+  if (navigator.clipboard) all("[data-copy]", root).forEach((button) => (button.hidden = false));
+}
+
+document.addEventListener("click", async (event) => {
+  const button = event.target.closest("[data-copy]");
+  if (!button || button.dataset.words) return;
+  button.dataset.words = button.textContent;
+  button.setAttribute("aria-live", "polite");
+  button.textContent = await navigator.clipboard.writeText(button.dataset.copy).then(() => "Copied", () => "Not copied");
+  setTimeout(() => {
+    button.textContent = button.dataset.words;
+    delete button.dataset.words;
+  }, 1500);
+});
+
+offerCopying();
+
+// ---- keys. They can be switched off (WCAG 2.1.4).
+
+const keys = one("#keys");
+const keysOn = one("#keys-on");
+keysOn.checked = localStorage.getItem("keys") !== "off";
+keysOn.addEventListener("change", () => localStorage.setItem("keys", keysOn.checked ? "on" : "off"));
+one("#show-keys").hidden = false;
+one("#show-keys").addEventListener("click", () => keys.showModal());
+
+document.addEventListener("keydown", (event) => {
+  if (event.key === "Escape") closeMenus();
+  if (!keysOn.checked || event.ctrlKey || event.metaKey || event.altKey || keys.open) return;
+  if (event.target.closest("input, textarea, select")) return;
+  const target = all("[data-key]").find((each) => each.dataset.key === event.key);
+  if (event.key === "?") keys.showModal();
+  else if (!target) return;
+  else if (event.key === "y") history.replaceState(null, "", target.pathname + location.search + location.hash);
+  else if (target.href) target.click();
+  else target.focus();
+  event.preventDefault();
+});
+
+function closeMenus(except = null) {
+  all(".menu[open]").forEach((menu) => (menu.open = menu === except));
+}
+
+document.addEventListener("click", (event) => closeMenus(event.target.closest(".menu")));
+
+// ---- line ranges: click 12, shift-click 20.
+
+function range() {
+  const [, first, last] = location.hash.match(/^#L(\d+)(?:-L(\d+))?$/) ?? [];
+  return first ? [Number(first), Number(last ?? first)] : null;
+}
+
+function markLines() {
+  const [first, last] = range() ?? [0, 0];
+  all(".code > span").forEach((line) => {
+    const number = Number(line.id.slice(1));
+    line.classList.toggle("marked", number >= first && number <= last);
+  });
+}
+
+document.addEventListener("click", (event) => {
+  const number = Number(event.target.closest(".code > span > a")?.dataset.n);
+  if (!number) return;
+  event.preventDefault();
+  const other = event.shiftKey ? (range()?.[0] ?? number) : number;
+  const [first, last] = [Math.min(number, other), Math.max(number, other)];
+  history.replaceState(null, "", first === last ? `#L${first}` : `#L${first}-L${last}`);
+  markLines();
+});
+
+addEventListener("hashchange", markLines);
+if (range()) {
+  markLines();
+  one(".marked")?.scrollIntoView();
+}
+
+// ---- names while one types. One request at a time; Enter looks into the files as well.
+
+const find = one("form[data-live]");
+if (find) {
+  let asked = find.q.value;
+  let busy = false;
+  find.q.addEventListener("input", async () => {
+    if (busy) return;
+    busy = true;
+    while (asked !== find.q.value) {
+      asked = find.q.value;
+      const found = (await load(`?names=1&q=${encodeURIComponent(asked)}`))?.getElementById("found");
+      if (found) one("#found").replaceWith(found);
+    }
+    busy = false;
+  });
+  find.q.addEventListener("keydown", (event) => {
+    if (event.key !== "ArrowDown") return;
+    event.preventDefault();
+    one("#found a")?.focus();
+  });
+}
+
+// ---- gitquorum open: the operator's word stands behind "#", where no log sees it.
+
+const signIn = one("#sign-in");
+if (signIn && location.hash.startsWith("#gqo_")) {
+  signIn.token.value = decodeURIComponent(location.hash.slice(1));
+  history.replaceState(null, "", location.pathname + location.search);
+  signIn.submit();
+}

@@ -1,0 +1,96 @@
+"""Code as lines of HTML, in three colours beside ink: keywords, strings, comments.
+
+Pygments may never finish on a hostile file. Python's regular expressions can be interrupted, so an alarm ends it, and the file
+is shown without colours.
+"""
+
+import signal
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from functools import cache
+from itertools import groupby
+from operator import itemgetter
+
+from markupsafe import Markup, escape
+from pygments.lexer import Lexer
+from pygments.lexers import get_lexer_by_name, get_lexer_for_filename
+from pygments.token import Comment, Generic, Keyword, Name, Operator, String, _TokenType
+from pygments.util import ClassNotFound
+
+from node.pages.html import visible
+
+COLOURS_S = 2.0
+COLOURED_LENGTH_MAX = 512 * 1024
+
+_CLASSES = (
+    (Comment.Preproc, "k"),
+    (Comment, "c"),
+    (String.Doc, "c"),
+    (Generic.Prompt, "c"),
+    (String, "s"),
+    (Keyword, "k"),
+    (Operator.Word, "k"),
+    (Name.Tag, "k"),
+    (Generic.Heading, "k"),
+    (Generic.Subheading, "k"),
+)
+
+
+class OutOfTime(BaseException):
+    """No ``Exception``: a library must not catch it."""
+
+
+@contextmanager
+def within(seconds: float) -> Iterator[None]:
+    """Raises ``OutOfTime`` in the block. For the main thread, and not nested."""
+
+    def ring(*_: object) -> None:
+        raise OutOfTime
+
+    before = signal.signal(signal.SIGALRM, ring)
+    signal.setitimer(signal.ITIMER_REAL, seconds)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, before)
+
+
+def file_lines(text: str, name: str) -> tuple[list[Markup], bool]:
+    """(its lines, whether the colours were left out for lack of time)."""
+    text = visible(text.replace("\r\n", "\n")).removesuffix("\n") + "\n"
+    try:
+        with within(COLOURS_S), suppress(ClassNotFound, RecursionError):
+            if len(text) <= COLOURED_LENGTH_MAX:
+                return _lines(_tokens(text, get_lexer_for_filename(name))), False
+    except OutOfTime:
+        return _lines([("", text)]), True
+    return _lines([("", text)]), False
+
+
+def fenced(text: str, language: str, attributes: str) -> str:
+    """For Markdown, whose caller keeps the time. Empty: it has no colours."""
+    try:
+        return "\n".join(_lines(_tokens(text, get_lexer_by_name(language))))
+    except ClassNotFound:
+        return ""
+
+
+def _tokens(text: str, lexer: Lexer) -> Iterable[tuple[str, str]]:
+    """A lexer that drops or adds anything is not believed: the reader must see the file."""
+    tokens = [(_class(kind), value) for _, kind, value in lexer.get_tokens_unprocessed(text)]
+    return tokens if "".join(value for _, value in tokens) == text else [("", text)]
+
+
+@cache
+def _class(kind: _TokenType) -> str:
+    return next((name for parent, name in _CLASSES if kind[: len(parent)] == parent), "")
+
+
+def _lines(tokens: Iterable[tuple[str, str]]) -> list[Markup]:
+    """No element spans two lines."""
+    html = []
+    for name, run in groupby(tokens, itemgetter(0)):
+        text = str(escape("".join(value for _, value in run)))
+        html.append("\n".join(part and f'<span class="{name}">{part}</span>' for part in text.split("\n")) if name else text)
+    return [Markup(line) for line in "".join(html).removesuffix("\n").split("\n")]

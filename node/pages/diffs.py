@@ -1,0 +1,146 @@
+"""The difference of two commits, as git prints it, in rows for a page."""
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple
+
+from node.pages.git import Absent, Git, TooMuch
+from node.pages.html import text_of
+from node.pages.jobs import Job
+
+FOLDED_ABOVE = 400
+"""Lines of one file."""
+LINES_MAX, BYTES_MAX = 5000, 1024**2
+"""Above that there are only names, and each has a page of its own."""
+FILE_LINES_MAX = 12_000
+FILES_MAX = 1000
+
+NO_OID, NO_MODE = "0" * 40, "000000"
+EMPTY_TREE = "4b825dc642cb6eb9a060e54bf8d69288fbee4904"
+
+_HUNK = re.compile(r"@@ -(\d+)(?:,\d+)? \+(\d+)")
+_INDEX = re.compile(r"index ([0-9a-f]{40})\.\.([0-9a-f]{40})")
+
+
+class Row(NamedTuple):
+    """``sign`` is git's: space, plus, minus, or @ for a remark. A line's number is 0 on the side that lacks it."""
+
+    sign: Literal[" ", "+", "-", "@"]
+    old: int
+    new: int
+    text: str
+
+
+@dataclass(slots=True)
+class File:
+    number: int
+    old_mode: str
+    mode: str
+    old_oid: str
+    oid: str
+    old_path: str
+    path: str
+    added: int = 0
+    removed: int = 0
+    binary: bool = False
+    rows: list[Row] = field(default_factory=list)
+
+    @property
+    def folded(self) -> bool:
+        return self.added + self.removed > FOLDED_ABOVE
+
+    @property
+    def remark(self) -> str:
+        if NO_MODE in (self.old_mode, self.mode):
+            return "new" if self.old_mode == NO_MODE else "deleted"
+        return f"mode {self.old_mode} → {self.mode}" if self.old_mode != self.mode else ""
+
+
+@dataclass(frozen=True, slots=True)
+class Diff:
+    """``shown`` are some of ``files``. Without ``rows`` there are only their names."""
+
+    files: list[File]
+    shown: list[File]
+    rows: bool
+
+    @property
+    def added(self) -> int:
+        return sum(file.added for file in self.files)
+
+    @property
+    def removed(self) -> int:
+        return sum(file.removed for file in self.files)
+
+
+def between(git: Git, job: Job, old: str, new: str) -> Diff:
+    """Raises ``TooMuch``, ``Absent``."""
+    words = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv", *(("-w",) if job.ignore_spaces else ()), old, new)
+    files = _files(git.whole(*words, "-z", "--raw", "--numstat"))
+    if job.file > len(files):
+        raise Absent("This diff has no such file.")
+    shown = files[job.file - 1 : job.file] if job.file else files[:FILES_MAX]
+    lines = sum(file.added + file.removed for file in shown)
+    if (len(files) > FILES_MAX and not job.file) or lines > (FILE_LINES_MAX if job.file else LINES_MAX):
+        patch, whole = b"", False
+    else:
+        paths = (shown[0].old_path, shown[0].path) if job.file else ()
+        patch, whole = git.some(*words, "-p", "--full-index", "--", *paths, bytes_max=BYTES_MAX)
+        whole = whole and patch.count(b"\n") <= FILE_LINES_MAX + 1000
+    if job.file and not whole:
+        raise TooMuch
+    hunks = dict(_hunks(text_of(patch))) if whole else {}
+    for file in shown:  # git shows a file that became a link as deleted, and then as new
+        file.rows = hunks.get((file.old_oid, file.oid)) or _both(hunks, file)
+    return Diff(files, shown, whole)
+
+
+def _both(hunks: dict[tuple[str, str], list[Row]], file: File) -> list[Row]:
+    changes_kind = file.old_mode[:2] != file.mode[:2]
+    return hunks.get((file.old_oid, NO_OID), []) + hunks.get((NO_OID, file.oid), []) if changes_kind else []
+
+
+def _files(output: bytes) -> list[File]:
+    """Of ``-z --raw --numstat``. With ``-w`` a file may have no counts."""
+    fields, files = iter(text_of(output).split("\0")[:-1]), dict[str, File]()
+    for head in fields:
+        if head.startswith(":"):
+            old_mode, mode, old_oid, oid, status = head[1:].split()
+            old_path = next(fields)
+            path = next(fields) if status[0] in "RC" else old_path
+            files[path] = File(len(files) + 1, old_mode, mode, old_oid, oid, old_path, path)
+            continue
+        added, removed, path = head.split("\t", 2)
+        file = files[path or (next(fields), next(fields))[1]]
+        file.binary = added == "-"
+        file.added, file.removed = (0, 0) if file.binary else (int(added), int(removed))
+    return list(files.values())
+
+
+def _hunks(patch: str) -> Iterator[tuple[tuple[str, str], list[Row]]]:
+    """By the ids of both sides, which say all: names in a patch are quoted in several ways."""
+    for part in f"\n{patch}".split("\ndiff --git ")[1:]:
+        head, found, body = part.partition("\n@@ ")
+        if found and (index := next(filter(None, map(_INDEX.match, head.split("\n"))), None)):
+            yield (index[1], index[2]), list(_rows(f"@@ {body}".removesuffix("\n").split("\n")))
+
+
+def _rows(lines: list[str]) -> Iterator[Row]:
+    old = new = 0
+    for line in lines:
+        sign, text = line[:1], line[1:].removesuffix("\r")
+        if hunk := _HUNK.match(line):
+            old, new = int(hunk[1]), int(hunk[2])
+            yield Row("@", 0, 0, line)
+        elif sign == "+":
+            yield Row("+", 0, new, text)
+            new += 1
+        elif sign == "-":
+            yield Row("-", old, 0, text)
+            old += 1
+        elif sign == "\\":
+            yield Row("@", 0, 0, text.strip())
+        else:
+            yield Row(" ", old, new, text)
+            old, new = old + 1, new + 1

@@ -1,0 +1,23 @@
+"""Finds the id of what is to be downloaded. The node streams it."""
+
+from node.pages.files import SNIFF_BYTES, is_binary
+from node.pages.git import Absent, Git
+from node.pages.jobs import Job, Made
+
+
+def blob(git: Git, job: Job) -> Made:
+    _, entry = git.place(job)
+    if not entry.is_file:
+        raise Absent("This is no file.")
+    return Made(oid=entry.oid, binary=is_binary(git.blob(entry.oid, SNIFF_BYTES)))
+
+
+def patch(git: Git, job: Job) -> Made:
+    (commit,) = git.commits("-n1", git.commit_id(job.oid, job.rev))
+    if len(commit.parents) > 1:
+        raise Absent("A merge has no patch.")
+    return Made(oid=commit.oid)
+
+
+def archive(git: Git, job: Job) -> Made:
+    return Made(oid=git.commit_id(job.oid, job.rev))

@@ -1,0 +1,190 @@
+"""Git for one page: every process has a limit in time and in bytes, and has ended when its call returns.
+
+Git gets ids, never a word of the reader as an option or a revision. Paths come after ``--``, and are literal.
+"""
+
+import os
+import select
+import shlex
+import subprocess
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from tempfile import TemporaryFile
+
+from node.pages.html import text_of, visible
+from node.pages.jobs import GIT_S, Job
+
+OUTPUT_BYTES_MAX = 8 * 1024**2
+READ_BYTES = 256 * 1024
+
+COMMIT_FORMAT = "--format=%H%x00%P%x00%aN%x00%at%x00%ct%x00%<(400,trunc)%s%x00"
+COMMIT_FIELDS = 6
+
+FOLDER, SUBMODULE, LINK = "040000", "160000", "120000"
+
+
+class Absent(Exception):
+    """The repository has no such thing. The text is a sentence for the reader."""
+
+
+class TooMuch(Exception):
+    """Git took too long, or said too much."""
+
+
+class Unreadable(Exception):
+    """Git failed on what should be there. The text is git's."""
+
+
+@dataclass(frozen=True, slots=True)
+class Commit:
+    oid: str
+    parents: list[str]
+    author: str
+    written_at: int
+    committed_at: int
+    subject: str
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """Of a tree. ``size`` is 0 for what is no file."""
+
+    mode: str
+    oid: str
+    size: int
+    path: str
+
+    @property
+    def name(self) -> str:
+        return self.path.rpartition("/")[2]
+
+    @property
+    def is_folder(self) -> bool:
+        return self.mode == FOLDER
+
+    @property
+    def is_file(self) -> bool:
+        return self.mode not in (FOLDER, SUBMODULE)
+
+
+class Git:
+    """``advice`` is the command that shows this page in a clone."""
+
+    def __init__(self, folder: str) -> None:
+        self.advice = "git log"
+        self._environment = {**os.environ, "GIT_DIR": folder, "GIT_LITERAL_PATHSPECS": "1"}
+        self._ends_at = time.monotonic() + GIT_S
+
+    def advise(self, *words: str) -> None:
+        self.advice = shlex.join(("git", *words))
+
+    def whole(
+        self, *words: str, bytes_max: int = OUTPUT_BYTES_MAX, stdin: bytes = b"", may_find_nothing: bool = False
+    ) -> bytes:
+        """Raises ``TooMuch``, ``Unreadable``."""
+        output, whole = self.some(*words, bytes_max=bytes_max, stdin=stdin, may_find_nothing=may_find_nothing)
+        if not whole:
+            raise TooMuch
+        return output
+
+    def some(
+        self,
+        *words: str,
+        for_s: float = GIT_S,
+        bytes_max: int = OUTPUT_BYTES_MAX,
+        stdin: bytes = b"",
+        enough: Callable[[bytes], bool] = lambda piece: False,
+        may_find_nothing: bool = False,
+    ) -> tuple[bytes, bool]:
+        """(what git said within the limits, whether that is all). ``enough`` gets each piece. ``stdin`` fits into a pipe."""
+        with TemporaryFile() as errors, self._start(words, errors.fileno()) as git:
+            try:
+                output, whole = _read(git, stdin, min(self._ends_at, time.monotonic() + for_s), bytes_max, enough)
+                code = git.wait() if whole else 0
+            finally:
+                git.kill()
+            if code and not (code == 1 and may_find_nothing):
+                errors.seek(0)
+                said = errors.read(600).decode(errors="replace").strip()
+                raise TooMuch if code < 0 or "memory" in said else Unreadable(said or f"git {words[0]} failed")
+        return output, whole
+
+    def _start(self, words: tuple[str, ...], errors: int) -> "subprocess.Popen[bytes]":
+        pipe = subprocess.PIPE
+        return subprocess.Popen(("git", *words), stdin=pipe, stdout=pipe, stderr=errors, env=self._environment, bufsize=0)
+
+    # ------------------------------------------------------------ what many pages ask
+
+    def object(self, oid: str, word: str) -> Entry:
+        """What an id stands for: a commit is a ``SUBMODULE``, as in a tree. Raises ``Absent``."""
+        found = self.whole("cat-file", "--batch-check", stdin=f"{oid}^{{}}\n".encode()).decode().split() if oid else []
+        if len(found) != 3:
+            raise Absent(f"There is no branch, tag or commit {visible(word)}.")
+        return Entry({"commit": SUBMODULE, "tree": FOLDER}.get(found[1], "100644"), found[0], int(found[2]), "")
+
+    def commit_id(self, oid: str, word: str) -> str:
+        """Raises ``Absent``."""
+        found = self.object(oid, word)
+        if found.mode != SUBMODULE:
+            raise Absent(f"{visible(word)} is no commit.")
+        return found.oid
+
+    def place(self, job: Job) -> tuple[str, Entry]:
+        """(the commit, what is at the path). Without a commit the job names a tree or a file by its id. Raises ``Absent``."""
+        top = self.object(job.oid, job.rev)
+        commit = top.oid if top.mode == SUBMODULE else ""
+        if not job.path:
+            return commit, Entry(FOLDER, commit, 0, "") if commit else top
+        plain = not {"", ".", ".."} & set(job.path.split("/")) and not top.is_file
+        for entry in self.entries(top.oid, "--", job.path) if plain else ():
+            return commit, entry
+        raise Absent(f"There is no {visible(job.path)} in {visible(job.rev)}.")
+
+    def entries(self, *words: str) -> list[Entry]:
+        rows = (row.split(b"\t", 1) for row in self.whole("ls-tree", "-z", "-l", *words).split(b"\0")[:-1])
+        parsed = ((facts.decode().split(), text_of(path)) for facts, path in rows)
+        return [Entry(mode, oid, int(size) if size.isdigit() else 0, path) for (mode, _, oid, size), path in parsed]
+
+    def commits(self, *words: str) -> list[Commit]:
+        return commits_of(self.whole("log", COMMIT_FORMAT, *words))
+
+    def blob(self, oid: str, bytes_max: int) -> bytes:
+        """Its beginning."""
+        output, whole = self.some("cat-file", "blob", oid, bytes_max=bytes_max)
+        if not whole and len(output) < bytes_max:
+            raise TooMuch
+        return output
+
+
+def commits_of(output: bytes) -> list[Commit]:
+    """Of ``COMMIT_FORMAT``. Git ends a message at its first NUL, so no field has one."""
+    fields = text_of(output).split("\0")
+    rows = (fields[at : at + COMMIT_FIELDS] for at in range(0, len(fields) - COMMIT_FIELDS, COMMIT_FIELDS))
+    return [
+        Commit(oid.strip(), parents.split(), author[:200], seconds(written), seconds(committed), subject.rstrip())
+        for oid, parents, author, written, committed, subject in rows
+    ]
+
+
+def seconds(text: str) -> int:
+    return int(text) if text.isascii() and text.isdigit() and len(text) < 20 else 0
+
+
+def _read(
+    git: "subprocess.Popen[bytes]", stdin: bytes, ends_at: float, bytes_max: int, enough: Callable[[bytes], bool]
+) -> tuple[bytes, bool]:
+    assert git.stdin is not None
+    assert git.stdout is not None
+    with suppress(BrokenPipeError):  # git has ended; its exit code says why
+        git.stdin.write(stdin)
+    git.stdin.close()
+    output = bytearray()
+    while (left_s := ends_at - time.monotonic()) > 0 and select.select([git.stdout], [], [], left_s)[0]:
+        if not (piece := git.stdout.read(READ_BYTES)):
+            return bytes(output), True
+        output += piece
+        if len(output) > bytes_max or enough(piece):
+            break
+    return bytes(output[:bytes_max]), False

@@ -1,0 +1,100 @@
+"""Templates, and the words that all pages share: names, times, sizes, numbers.
+
+Everything that a template prints is escaped. Text from outside also passes ``visible``, so that it cannot turn the line around.
+"""
+
+import re
+from datetime import UTC, datetime
+from pathlib import Path
+
+from jinja2 import Environment, FileSystemLoader, StrictUndefined
+from markupsafe import Markup
+
+DAY_S = 86_400
+RECENT_S = 7 * DAY_S
+TIME_MAX_S = 253_402_300_799
+"""The end of the year 9999. A commit may claim any time."""
+
+TEMPLATES = Path(__file__).with_name("templates")
+
+_INVISIBLE = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+_RECENT = re.compile(rb"\x00(\d{1,12})\x00")
+
+
+def environment(*folders: Path) -> Environment:
+    """Finds templates in these folders, and in that of this package."""
+    made = Environment(
+        loader=FileSystemLoader((*folders, TEMPLATES)),
+        autoescape=True,
+        undefined=StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        auto_reload=False,
+    )
+    made.filters |= {"visible": visible, "name": name, "when": when, "size": size, "number": number, "counted": counted}
+    return made
+
+
+def text_of(raw: bytes) -> str:
+    """Bytes that are not UTF-8 are kept, and ``visible`` shows them."""
+    return raw.decode("utf-8", "surrogateescape")
+
+
+def visible(text: str) -> str:
+    """Control characters, those that change the direction of writing, and bytes that are not UTF-8, as escapes."""
+    return _INVISIBLE.sub(_escaped, text)
+
+
+def _escaped(found: re.Match[str]) -> str:
+    code = ord(found[0])
+    return f"\\x{code & 0xFF:02x}" if code < 0x100 or 0xDC80 <= code <= 0xDCFF else f"\\u{code:04x}"
+
+
+def name(text: object) -> Markup:
+    """A name from outside, on one line."""
+    return Markup("<bdi>{}</bdi>").format(visible(str(text)).replace("\n", "\\n").replace("\t", "\\t"))
+
+
+def when(at_s: float) -> Markup:
+    """A recent time is only marked: the page may be kept, and ``with_times`` says how long ago that is now."""
+    at_s = min(max(int(at_s), 0), TIME_MAX_S)
+    at, now = datetime.fromtimestamp(at_s, UTC), datetime.now(UTC)
+    words = f"\x00{at_s}\x00" if -DAY_S < now.timestamp() - at_s < RECENT_S else day(at, now)
+    return Markup(f'<time datetime="{at:%Y-%m-%dT%H:%M:%SZ}" title="{at.day} {at:%B %Y, %H:%M:%S} UTC">{words}</time>')
+
+
+def with_times(html: bytes, now_s: float) -> bytes:
+    return _RECENT.sub(lambda found: ago(int(found[1]), now_s).encode(), html)
+
+
+def ago(at_s: int, now_s: float) -> str:
+    seconds = now_s - at_s
+    if seconds >= RECENT_S:
+        return day(datetime.fromtimestamp(at_s, UTC), datetime.fromtimestamp(now_s, UTC))
+    for unit, unit_s in (("day", DAY_S), ("hour", 3600), ("minute", 60)):
+        if seconds >= unit_s:
+            return f"{counted(int(seconds // unit_s), unit)} ago"
+    return "a moment ago"
+
+
+def day(at: datetime, now: datetime) -> str:
+    """Without the year only while no reader can mistake it."""
+    return f"{at.day} {at:%B}" if at.year == now.year else f"{at.day} {at:%B %Y}"
+
+
+def size(count: float) -> str:
+    if count < 1000:
+        return counted(int(count), "byte")
+    for unit in ("KB", "MB", "GB", "TB"):
+        count /= 1000
+        if count < 999.5 or unit == "TB":
+            break
+    return f"{count:.1f} {unit}" if count < 9.95 else f"{count:,.0f} {unit}"
+
+
+def number(count: float) -> str:
+    return f"{count:,.0f}"
+
+
+def counted(count: int, one: str, many: str = "") -> str:
+    return f"1 {one}" if count == 1 else f"{count:,} {many or one + 's'}"

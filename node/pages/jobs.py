@@ -1,0 +1,73 @@
+"""What a node asks of a process that makes pages, and what it gets back. Both travel as MessagePack behind their length."""
+
+import msgspec
+
+HEAD_BYTES = 4
+HTML_BYTES_MAX = 2 * 1024**2
+
+GIT_S = 4.5
+"""For all of a page. The node ends the process half a second later."""
+
+IMAGES = {
+    ".png": "image/png",
+    ".jpg": "image/jpeg",
+    ".jpeg": "image/jpeg",
+    ".gif": "image/gif",
+    ".webp": "image/webp",
+    ".avif": "image/avif",
+    ".ico": "image/x-icon",
+    ".svg": "image/svg+xml",
+}
+
+
+class Job(msgspec.Struct, frozen=True):
+    """Everything that a page depends on, so it is also the key under which the page is kept."""
+
+    kind: str
+    folder: str
+    repository: str
+    copy: tuple[int, int]
+    """The last deletion of this name, and the number of repairs."""
+    rev: str
+    oid: str
+    """What ``rev`` stands for, perhaps abbreviated. Empty: nothing."""
+    path: str = ""
+    version: int = 0
+    """Only of pages that read refs."""
+    page: int = 1
+    query: str = ""
+    names_only: bool = False
+    source: bool = False
+    """Markdown as it is written."""
+    base: str = ""
+    base_oid: str = ""
+    ignore_spaces: bool = False
+    file: int = 0
+    """Only this file of a diff, counted from 1."""
+
+
+class Made(msgspec.Struct):
+    """The middle of a page."""
+
+    title: str = ""
+    html: bytes = b""
+    status: int = 200
+    commit: str = ""
+    """The whole id of the commit that is shown."""
+    oid: str = ""
+    """Of what is to be downloaded."""
+    binary: bool = False
+    is_file: bool = False
+    facts: str = ""
+    """Of a file: lines and size."""
+    hurried: bool = False
+    """Something was left out for lack of time, so the page is kept only for a minute."""
+    unreadable: str = ""
+    """Why git could not read the repository."""
+    fault: str = ""
+    """The traceback of a bug."""
+
+
+def framed(message: Job | Made) -> bytes:
+    encoded = msgspec.msgpack.encode(message)
+    return len(encoded).to_bytes(HEAD_BYTES) + encoded

@@ -1,0 +1,38 @@
+"""Branches and tags, the newest first."""
+
+from typing import NamedTuple
+
+from node.pages.git import Git, seconds
+from node.pages.html import text_of
+from node.pages.jobs import Job, Made
+from node.pages.rendering import render
+
+SHOWN = 100
+"""Of each kind on a page."""
+
+_FORMAT = "--format=%(refname:lstrip=2)%00%(creatordate:unix)%00%(authorname)%(taggername)%00%(contents:subject)%00"
+
+
+class Ref(NamedTuple):
+    name: str
+    at: int
+    author: str
+    subject: str
+
+
+def make(git: Git, job: Job) -> Made:
+    """``job.rev`` is the default branch."""
+    git.advise("for-each-ref", "--sort=-creatordate")
+    branches, tags = (_newest(git, job.page, prefix) for prefix in ("refs/heads", "refs/tags"))
+    more = max(len(branches), len(tags)) > SHOWN
+    shown = sorted(branches[:SHOWN], key=lambda ref: ref.name != job.rev)
+    taken = {ref.name for ref in branches}
+    return Made("Branches and tags", render("refs.html", job, branches=shown, tags=tags[:SHOWN], taken=taken, more=more))
+
+
+def _newest(git: Git, page: int, prefix: str) -> list[Ref]:
+    fields = text_of(git.whole("for-each-ref", "--sort=-creatordate", f"--count={page * SHOWN + 1}", _FORMAT, prefix)).split(
+        "\0"
+    )
+    rows = (fields[at : at + 4] for at in range((page - 1) * SHOWN * 4, len(fields) - 4, 4))
+    return [Ref(name.lstrip("\n"), seconds(at), author[:200], subject[:400]) for name, at, author, subject in rows]

@@ -1,0 +1,64 @@
+"""Finds names of files, and then lines. Capitals do not matter, and no character has a special meaning."""
+
+import re
+from itertools import groupby, islice
+from operator import itemgetter
+
+from markupsafe import Markup
+
+from node.pages.git import Git
+from node.pages.html import text_of, visible
+from node.pages.jobs import Job, Made
+from node.pages.rendering import render
+
+NAMES_MAX, LINES_MAX, FILE_LINES_MAX = 50, 200, 10
+GREP_S = 0.8
+GREP_BYTES_MAX = 2 * 1024**2
+AROUND = 120
+"""Characters of a long line that are shown before and after what was found."""
+
+Hits = tuple[str, list[tuple[int, Markup]], int]
+"""A path, its first lines with their numbers, and how many more it has."""
+
+_LINE = re.compile(r"[0-9a-f]{40}:([^\0]*)\0(\d+)\0([^\n]*)\n")
+
+
+def make(git: Git, job: Job) -> Made:
+    git.advise("grep", "-i", "-F", "-e", job.query, job.rev)
+    commit, entry = git.place(job)
+    where = ("--", entry.path) if entry.path else ()
+    top = commit or git.commit_id(job.oid, job.rev)
+    names = _names(text_of(git.whole("ls-tree", "-r", "-z", "--name-only", top, *where)).split("\0")[:-1], job.query)
+    output, whole = b"", True
+    if job.query and not job.names_only:
+        words = ("grep", "--threads=1", "-I", "-i", "-F", "-n", "-z", "-e", job.query, top, *where)
+        output, whole = git.some(*words, for_s=GREP_S, bytes_max=GREP_BYTES_MAX, may_find_nothing=True)
+    files, all_shown = _lines(text_of(output), job.query)
+    html = render("find.html", job, names=names[:NAMES_MAX], count=len(names), files=files, whole=whole and all_shown)
+    return Made(visible(f"Find {job.query}".strip()), html, commit=commit, hurried=not whole)
+
+
+def _names(paths: list[str], query: str) -> list[str]:
+    """Those that have every word. Those that have the last one in their own name come first, then the short ones."""
+    words = query.lower().split()
+    found = [path for path in paths if all(word in path.lower() for word in words)]
+    return sorted(found, key=lambda path: (words[-1] not in path.lower().rpartition("/")[2], len(path))) if words else found
+
+
+def _lines(output: str, query: str) -> tuple[list[Hits], bool]:
+    """Also whether these are all files."""
+    files, shown = list[Hits](), 0
+    for path, group in groupby(_LINE.findall(output), itemgetter(0)):
+        if shown >= LINES_MAX:
+            return files, False
+        lines = [(int(number), _marked(text, query)) for _, number, text in islice(group, FILE_LINES_MAX)]
+        files.append((path, lines, sum(1 for _ in group)))
+        shown += len(lines)
+    return files, True
+
+
+def _marked(line: str, query: str) -> Markup:
+    found = re.search(re.escape(query), line, re.IGNORECASE)
+    start, end = found.span() if found else (0, 0)
+    before, after = line[max(0, start - AROUND) : start], line[end : end + AROUND].removesuffix("\r")
+    return Markup("{}<mark>{}</mark>{}").format(visible(before), visible(line[start:end]), visible(after))

@@ -1,0 +1,145 @@
+"""The processes that make pages, as the node sees them: started when needed, limited, ended, and their pages kept.
+
+This node's votes wait for its event loop. A large diff costs tens of milliseconds, and a regular expression holds the
+interpreter's lock for as long as a hostile file likes. So none of that runs here.
+"""
+
+import asyncio
+import os
+import signal
+import sys
+from asyncio.subprocess import PIPE, Process
+from collections import OrderedDict
+from collections.abc import Mapping
+from contextlib import suppress
+from math import inf
+
+import msgspec
+
+from node.pages.jobs import GIT_S, HEAD_BYTES, Job, Made, framed
+from node.protocol.ids import RepoId
+from node.service.gates import Gate
+from node.tasks import Tasks
+
+AT_ONCE = 2
+"""Each client has one at most, and all who are not signed in are one client."""
+WAITING, WAIT_S = 16, 5.0
+START_S = 20.0
+MAKE_S = GIT_S + 0.5
+IDLE_S = 600.0
+
+KEPT_BYTES_MAX = 32 * 1024**2
+ENTRY_BYTES = 2048
+HURRIED_S = 60.0
+
+TOO_MUCH = Made(
+    "Too much to show", b'<p class="empty">Too much to show here. Clone the repository to see it.</p>', 422, hurried=True
+)
+
+
+class Workers:
+    """``environment`` is that of git: the processes know no secret of the node. Ended by ``close``."""
+
+    def __init__(self, environment: Mapping[str, str]) -> None:
+        self.gate = Gate("pages", at_once=AT_ONCE, at_once_each=1, waiting=WAITING, wait_s=WAIT_S)
+        self._environment = environment
+        self._idle: dict[Process, asyncio.TimerHandle] = {}
+        self._ending = Tasks()
+        self._kept: OrderedDict[Job, tuple[Made, float]] = OrderedDict()
+        """Each until when. The one that was used last is the last."""
+        self._kept_bytes = 0
+
+    async def make(self, job: Job, client: str | None) -> Made:
+        """``client`` is ``None`` without a sign-in. The caller has checked the rights. Raises ``Busy``."""
+        if (made := self._recall(job)) is not None:
+            return made
+        async with self.gate.turn(RepoId("" if client is None else f"of {client}")):
+            made = self._recall(job) or await self._by_a_process(job)
+        if made.fault:
+            raise RuntimeError(f"a page could not be made:\n{made.fault}")
+        if not made.unreadable and job not in self._kept:
+            self._keep(job, made)
+        return made
+
+    async def close(self) -> None:
+        """After the front end has ended."""
+        for process in list(self._idle):
+            self._end(process)
+        await self._ending.finished()
+
+    # ------------------------------------------------------------ processes
+
+    async def _by_a_process(self, job: Job) -> Made:
+        process = await self._take()
+        assert process.stdin is not None
+        made = None
+        try:
+            process.stdin.write(framed(job))
+            async with asyncio.timeout(MAKE_S):
+                made = await _answer(process)
+        except (TimeoutError, asyncio.IncompleteReadError):  # it hangs, or was ended for its memory
+            return TOO_MUCH
+        finally:
+            if made is None:
+                self._end(process)
+            else:
+                self._idle[process] = asyncio.get_running_loop().call_later(IDLE_S, self._end, process)
+        return made
+
+    async def _take(self) -> Process:
+        while self._idle:
+            process, timer = self._idle.popitem()  # the newest, so that a second one comes to its end
+            timer.cancel()
+            if process.returncode is None:
+                return process
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-P", "-m", "node.pages.worker"), stdin=PIPE, stdout=PIPE, env=self._environment, process_group=0
+        )
+        try:
+            async with asyncio.timeout(START_S):
+                await _answer(process)
+        except BaseException:
+            self._end(process)
+            raise
+        return process
+
+    def _end(self, process: Process) -> None:
+        """With its git."""
+        if (timer := self._idle.pop(process, None)) is not None:
+            timer.cancel()
+        if process.returncode is None:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+        self._ending.spawn(process.communicate(b""))
+
+    # ------------------------------------------------------------ pages that are kept
+
+    def _recall(self, job: Job) -> Made | None:
+        made, until = self._kept.get(job, (None, inf))
+        if until < asyncio.get_running_loop().time():
+            self._forget(job)
+            return None
+        if made is not None:
+            self._kept.move_to_end(job)
+        return made
+
+    def _keep(self, job: Job, made: Made) -> None:
+        """What was not found may be pushed a moment later."""
+        if made.status != 404:
+            self._kept[job] = made, asyncio.get_running_loop().time() + HURRIED_S if made.hurried else inf
+            self._kept_bytes += _weight(job, made)
+        while self._kept_bytes > KEPT_BYTES_MAX:
+            self._forget(next(iter(self._kept)))
+
+    def _forget(self, job: Job) -> None:
+        self._kept_bytes -= _weight(job, self._kept.pop(job)[0])
+
+
+def _weight(job: Job, made: Made) -> int:
+    return ENTRY_BYTES + len(job.path) + len(made.title) + len(made.html)
+
+
+async def _answer(process: Process) -> Made:
+    assert process.stdout is not None
+    size = int.from_bytes(await process.stdout.readexactly(HEAD_BYTES))
+    return msgspec.msgpack.decode(await process.stdout.readexactly(size), type=Made)

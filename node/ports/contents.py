@@ -1,0 +1,45 @@
+"""What pages need of a node besides its reads. Nothing here checks rights: the caller has."""
+
+from collections.abc import AsyncGenerator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol
+
+from node.ports.journal import Changed
+from node.ports.objects import Export, Stored
+from node.protocol.register import Register
+
+
+@dataclass(frozen=True, slots=True)
+class Folder:
+    """A repository on this disk. ``repairs`` changes when it was repaired: what was read before may be wrong."""
+
+    path: Path
+    repairs: int
+
+
+class Contents(Protocol):
+    @property
+    def alone_s(self) -> float:
+        """For how long no majority has answered this node."""
+        ...
+
+    async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
+        """Existing repositories, the last changed first. ``before``: the ``sequence`` of the last one of the page before."""
+        ...
+
+    async def folder(self, register: Register) -> Folder:
+        """Returns when git finds this value there, or a later one. Raises ``ReadRefused``."""
+        ...
+
+    async def check(self, register: Register) -> None:
+        """Raises ``RepositoryAbsent`` if the repository was deleted since: what git has read may be another one's."""
+        ...
+
+    def doubt(self, register: Register, sign: str) -> None:
+        """Git could not read the folder. The node looks for damage."""
+        ...
+
+    def export(self, register: Register, export: Export, *, client: str = "") -> AsyncGenerator[bytes | Stored, None]:
+        """In a fetch's turn, as fast as it is read. Raises, while it is read, what ``Service.upload_pack`` does."""
+        ...

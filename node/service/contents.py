@@ -1,0 +1,63 @@
+"""``ports.Contents``: folders for the processes that make pages, and files and archives for downloads."""
+
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
+
+from node.ports.contents import Folder
+from node.ports.errors import FetchBroke, ReadUnavailable, RepositoryAbsent
+from node.ports.journal import Changed
+from node.ports.objects import Export, Stored
+from node.ports.service import Waiting
+from node.protocol.register import Register
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.service.shared_fetches import Fetches
+from node.upkeep.healing import HEAL_S, Healing
+
+
+class RepositoryContents:
+    """Of one node."""
+
+    def __init__(self, context: Context, registry: Registry, healing: Healing, fetches: Fetches) -> None:
+        self._context = context
+        self._registry = registry
+        self._healing = healing
+        self._fetches = fetches
+        self.doubt = healing.doubt
+
+    @property
+    def alone_s(self) -> float:
+        return self._context.peers.heartbeats.unheard_s(self._context.config.voters.majority - 1)
+
+    async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
+        self._registry.check()
+        return await self._context.journal.latest(before, limit)
+
+    async def folder(self, register: Register) -> Folder:
+        replica = await self._registry.get(register.repository)
+        if not await replica.place(register.position.version, HEAL_S, patient=True):
+            raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
+        await self._healing.whole(register, lately=True)
+        await self.check(register)
+        return Folder(self._context.store.path(register.name), self._healing.repair_number(register.repository))
+
+    async def check(self, register: Register) -> None:
+        if (await self._registry.get(register.repository)).register.deleted_at_version != register.deleted_at_version:
+            raise RepositoryAbsent(f"repository {register.name} was deleted meanwhile")
+
+    async def export(self, register: Register, export: Export, *, client: str = "") -> AsyncGenerator[bytes | Stored, None]:
+        key = register.repository, register.deleted_at_version, self._healing.repair_number(register.repository), export
+        async with aclosing(self._fetches.fetch(key, lambda: self._pieces(register, export), client=client)) as answer:
+            async for piece in answer:
+                if not isinstance(piece, Waiting):
+                    yield piece
+
+    async def _pieces(self, register: Register, export: Export) -> AsyncGenerator[bytes, None]:
+        await self.folder(register)
+        try:
+            async with aclosing(self._context.store.export(register.name, export)) as pieces:
+                async for piece in pieces:
+                    yield piece
+        except FetchBroke as broke:
+            self.doubt(register, str(broke))
+            raise

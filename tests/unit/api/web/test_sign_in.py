@@ -1,0 +1,107 @@
+"""Signing in, the cookie, and where forms may come from."""
+
+import time
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from node.access import operators, sessions
+from node.access.rules import Credential
+from tests.kit.asgi import ask
+from tests.kit.runtime import A, B, C
+from tests.kit.site import HOST, Site, Visitor, site
+
+
+@pytest.fixture
+async def here(tmp_path: Path) -> AsyncIterator[Site]:
+    async with site(tmp_path) as made:
+        yield made
+
+
+def word(here: Site, to: str = operators.PAGE, age_s: int = 0) -> str:
+    return operators.secret("gitquorum", A, int(time.time()) - age_s, here.cluster.signers[A].sign, to)
+
+
+async def signed_in(visitor: Visitor) -> bool:
+    return b"/-/account" in (await visitor.get("/")).body
+
+
+async def test_a_session_works_on_every_node_and_ends_with_its_token(tmp_path: Path) -> None:
+    async with site(tmp_path, (A, B, C)) as here:
+        ada = await here.account("ada")
+        elsewhere = Visitor(here.apps[C], ada.cookie)
+        assert ada.token not in ada.cookie
+        assert await signed_in(elsewhere)
+        await here.edit({"ada": {"tokens": {"browser": None}}})
+        await here.cluster[C].service.access.ask()
+        assert not await signed_in(elsewhere)
+
+
+async def test_the_cookie_is_for_pages_only_and_no_script_reads_it(here: Site) -> None:
+    ada = await here.account("ada", admin=True)
+    await here.create("ada/secret")
+    given = (await here.stranger().post("/-/sign-in", {"token": ada.token})).headers["set-cookie"]
+    assert {"HttpOnly", "SameSite=lax", "Path=/", f"Max-Age={30 * 86400}"} <= set(given.split("; "))
+    for path in ("/repos/ada/secret", "/ada/secret.git/info/refs?service=git-upload-pack"):
+        assert (await ada.get(path)).status == 401
+    assert (await ask(ada.app, "GET", "/repos/ada/secret", headers={"Authorization": f"Bearer {ada.cookie}"})).status == 401
+    assert not await signed_in(Visitor(ada.app, ada.token))
+
+
+async def test_behind_tls_the_cookie_is_secure(tmp_path: Path) -> None:
+    async with site(tmp_path, public_url="https://git.example.org") as here:
+        fields = {"token": word(here)}
+        assert (await here.stranger().post("/-/sign-in", fields, f"http://{HOST}")).status == 403
+        assert "Secure" in (await here.stranger().post("/-/sign-in", fields, "https://git.example.org")).headers["set-cookie"]
+
+
+async def test_signing_out_removes_the_cookie(here: Site) -> None:
+    ada = await here.account("ada")
+    assert (await ada.post("/-/sign-out", {})).status == 303
+    assert not ada.cookie
+
+
+@pytest.mark.parametrize(
+    "origin", [None, "null", "http://127.0.0.1:3002", "http://evil.example", f"http://{HOST}.evil.example"]
+)
+async def test_a_form_from_elsewhere_is_refused(here: Site, origin: str | None) -> None:
+    visitor = here.stranger()
+    assert (await visitor.post("/-/sign-in", {"token": word(here)}, origin)).status == 403
+    assert not visitor.cookie
+
+
+async def test_only_an_address_of_this_server_is_returned_to(here: Site) -> None:
+    back = {"/a/b?q=1": "/a/b?q=1"} | dict.fromkeys(("//evil", "/\\evil", "/\t/evil", "https://evil", "", "/-/sign-out"), "/")
+    for given, wanted in back.items():
+        assert (await here.stranger().post("/-/sign-in", {"token": word(here), "next": given})).headers["location"] == wanted
+    assert b'value="/a/b"' in (await here.stranger().get("/-/sign-in", Referer=f"http://{HOST}/a/b")).body
+    assert b'value="/"' in (await here.stranger().get("/-/sign-in", Referer="http://evil.example/a/b")).body
+
+
+async def test_a_wrong_token_is_told_so_and_never_shown(here: Site) -> None:
+    answer = await here.stranger().post("/-/sign-in", {"token": "gqt_wrong"})
+    assert (answer.status, b"unknown or was revoked" in answer.body, b"gqt_wrong" in answer.body) == (422, True, False)
+
+
+async def test_an_operators_word_is_good_for_a_minute_and_for_the_page_only(here: Site) -> None:
+    for secret, status in (
+        (word(here, age_s=50), 303),
+        (word(here, age_s=70), 422),
+        (word(here, A), 422),
+        (word(here, ""), 422),
+    ):
+        assert (await here.stranger().post("/-/sign-in", {"token": secret})).status == status
+    assert (await ask(here.apps[A], "GET", "/access", headers={"Authorization": f"Bearer {word(here)}"})).status == 401
+
+
+async def test_a_cookie_that_has_ended_or_was_changed_names_nobody(here: Site) -> None:
+    signer = here.cluster.signers[A]
+    for by, lasts_s in ((Credential("a" * 64), 30 * 86400), (Credential(operator=A), 3600)):
+        cookie = sessions.begin(by, "gitquorum", A, 1000, signer.sign)
+        assert sessions.credential(cookie, "gitquorum", 1000 + lasts_s, signer.verify) == by
+        assert sessions.credential(cookie, "gitquorum", 1001 + lasts_s, signer.verify) == Credential()
+        assert sessions.credential(cookie, "another", 1000, signer.verify) == Credential()
+        changed = [cookie[:at] + ("A" if cookie[at] != "A" else "B") + cookie[at + 1 :] for at in range(len(cookie) - 1)]
+        for each in (*changed, "", "ü", "=", cookie * 10):
+            assert sessions.credential(each, "gitquorum", 1000, signer.verify) == Credential()
