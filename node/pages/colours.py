@@ -19,7 +19,9 @@ from pygments.util import ClassNotFound
 
 from node.pages.html import visible
 
-COLOURS_S = 2.0
+_ALARMS = ((signal.ITIMER_PROF, signal.SIGPROF, 1.5), (signal.ITIMER_REAL, signal.SIGALRM, 3.5))
+"""Seconds of processor time, and by the clock. On a busy machine an honest file needs more of the second kind."""
+
 COLOURED_LENGTH_MAX = 512 * 1024
 
 _CLASSES = (
@@ -41,26 +43,27 @@ class OutOfTime(BaseException):
 
 
 @contextmanager
-def within(seconds: float) -> Iterator[None]:
+def in_time() -> Iterator[None]:
     """Raises ``OutOfTime`` in the block. For the main thread, and not nested."""
 
     def ring(*_: object) -> None:
         raise OutOfTime
 
-    before = signal.signal(signal.SIGALRM, ring)
-    signal.setitimer(signal.ITIMER_REAL, seconds)
+    for timer, number, seconds in _ALARMS:
+        signal.signal(number, ring)
+        signal.setitimer(timer, seconds)
     try:
         yield
     finally:
-        signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, before)
+        for timer, _, _ in _ALARMS:
+            signal.setitimer(timer, 0)
 
 
 def file_lines(text: str, name: str) -> tuple[list[Markup], bool]:
     """(its lines, whether the colours were left out for lack of time)."""
     text = visible(text.replace("\r\n", "\n")).removesuffix("\n") + "\n"
     try:
-        with within(COLOURS_S), suppress(ClassNotFound, RecursionError):
+        with in_time(), suppress(ClassNotFound, RecursionError):
             if len(text) <= COLOURED_LENGTH_MAX:
                 return _lines(_tokens(text, get_lexer_for_filename(name))), False
     except OutOfTime:

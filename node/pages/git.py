@@ -120,6 +120,8 @@ class Git:
     def object(self, oid: str, word: str) -> Entry:
         """What an id stands for: a commit is a ``SUBMODULE``, as in a tree. Raises ``Absent``."""
         found = self.whole("cat-file", "--batch-check", stdin=f"{oid}^{{}}\n".encode()).decode().split() if oid else []
+        if len(found) != 3 and oid not in ("", word):  # a ref names it
+            raise Unreadable(f"missing object {oid}")
         if len(found) != 3:
             raise Absent(f"There is no branch, tag or commit {visible(word)}.")
         return Entry({"commit": SUBMODULE, "tree": FOLDER}.get(found[1], "100644"), found[0], int(found[2]), "")

@@ -13,7 +13,7 @@ import nh3
 from markdown_it import MarkdownIt
 from markupsafe import Markup
 
-from node.pages.colours import COLOURS_S, OutOfTime, fenced, within
+from node.pages.colours import OutOfTime, fenced, in_time
 from node.pages.html import visible
 from node.pages.links import Links, fits
 
@@ -45,7 +45,7 @@ Attributes = list[tuple[str, str | None]]
 def rendered(text: str, links: Links, folder: str) -> Markup | None:
     """``folder`` has the file. ``None``: it takes too long."""
     try:
-        with within(COLOURS_S):
+        with in_time():
             html = _MARKDOWN.render(visible(text.replace("\r\n", "\n")))
             leading = _Leading(links, folder)
             leading.feed(_TASK.sub(lambda found: f"{found[1]}{'☐' if found[2] == ' ' else '☑'} ", html))
@@ -107,7 +107,7 @@ class _Leading(HTMLParser):
         if source.startswith(self._links("raw/") + "/"):
             sizes = "".join(f' {name}="{given[name]}"' for name in ("width", "height") if given.get(name, "").isdecimal())
             return f'<img src="{escape(source)}" alt="{words}"{sizes}>'
-        return words or "image" if self._open["a"] else f'<a href="{escape(source)}">{words or "image"}</a>'
+        return words or "image" if self._open["a"] or not source else f'<a href="{escape(source)}">{words or "image"}</a>'
 
     def _address(self, given: str, page: str) -> str:
         try:

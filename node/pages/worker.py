@@ -13,7 +13,6 @@ from node.pages.git import Absent, Git, TooMuch, Unreadable
 from node.pages.jobs import HEAD_BYTES, HTML_BYTES_MAX, Job, Made, framed
 from node.pages.rendering import render, templates
 
-NICE = 10
 MEMORY_BYTES_MAX = 512 * 1024**2
 """For this process, and for each git."""
 
@@ -52,7 +51,6 @@ def make(job: Job) -> Made:
 def main() -> None:
     for name in templates().list_templates():
         templates().get_template(name)
-    os.nice(NICE)
     resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     jobs, answers, made = sys.stdin.buffer, sys.stdout.buffer, Made()

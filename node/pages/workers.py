@@ -17,6 +17,7 @@ from math import inf
 import msgspec
 
 from node.pages.jobs import GIT_S, HEAD_BYTES, Job, Made, framed
+from node.ports.errors import Busy
 from node.protocol.ids import RepoId
 from node.service.gates import Gate
 from node.tasks import Tasks
@@ -24,6 +25,7 @@ from node.tasks import Tasks
 AT_ONCE = 2
 """Each client has one at most, and all who are not signed in are one client."""
 WAITING, WAIT_S = 16, 5.0
+NICE = 10
 START_S = 20.0
 MAKE_S = GIT_S + 0.5
 IDLE_S = 600.0
@@ -40,7 +42,8 @@ TOO_MUCH = Made(
 class Workers:
     """``environment`` is that of git: the processes know no secret of the node. Ended by ``close``."""
 
-    def __init__(self, environment: Mapping[str, str]) -> None:
+    def __init__(self, environment: Mapping[str, str], nice: int = NICE) -> None:
+        self._nice = nice
         self.gate = Gate("pages", at_once=AT_ONCE, at_once_each=1, waiting=WAITING, wait_s=WAIT_S)
         self._environment = environment
         self._idle: dict[Process, asyncio.TimerHandle] = {}
@@ -77,8 +80,10 @@ class Workers:
             process.stdin.write(framed(job))
             async with asyncio.timeout(MAKE_S):
                 made = await _answer(process)
-        except (TimeoutError, asyncio.IncompleteReadError):  # it hangs, or was ended for its memory
+        except TimeoutError:
             return TOO_MUCH
+        except asyncio.IncompleteReadError as error:
+            raise Busy("the process that makes pages was ended; try again") from error
         finally:
             if made is None:
                 self._end(process)
@@ -98,6 +103,7 @@ class Workers:
         try:
             async with asyncio.timeout(START_S):
                 await _answer(process)
+            os.setpriority(os.PRIO_PROCESS, process.pid, os.nice(0) + self._nice)
         except BaseException:
             self._end(process)
             raise

@@ -65,7 +65,7 @@ class Site:
     def __init__(self, cluster: Cluster, folder: Path) -> None:
         self.cluster, self.folder = cluster, folder
         self.service = cluster[A].service
-        self.workers = {node: Workers(cluster[node].store.git_environment) for node in cluster.nodes}
+        self.workers = {node: Workers(cluster[node].store.git_environment, nice=0) for node in cluster.nodes}
         self.apps = {node: self._app(node) for node in cluster.nodes}
 
     def _app(self, node: NodeId) -> Any:
@@ -79,6 +79,7 @@ class Site:
         """Access records, as an operator."""
         outcome = await self.service.edit_access(OPERATOR, patch)
         assert outcome is None or outcome.kind is OutcomeKind.COMMITTED, outcome
+        await self.service.access.ask()
 
     async def account(self, name: str, *, admin: bool = False, may: str = "all", token: str = "browser") -> Visitor:
         """It is signed in."""

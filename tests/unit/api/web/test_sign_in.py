@@ -1,6 +1,5 @@
 """Signing in, the cookie, and where forms may come from."""
 
-import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -20,7 +19,7 @@ async def here(tmp_path: Path) -> AsyncIterator[Site]:
 
 
 def word(here: Site, to: str = operators.PAGE, age_s: int = 0) -> str:
-    return operators.secret("gitquorum", A, int(time.time()) - age_s, here.cluster.signers[A].sign, to)
+    return operators.secret("gitquorum", A, here.cluster[A].clock.wall_ms() // 1000 - age_s, here.cluster.signers[A].sign, to)
 
 
 async def signed_in(visitor: Visitor) -> bool:

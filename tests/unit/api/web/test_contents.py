@@ -1,0 +1,309 @@
+"""What the pages of a repository show, also of a hostile one."""
+
+import asyncio
+import io
+import re
+import tarfile
+import time
+import zipfile
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from node.pages import diffs
+from tests.kit.asgi import ask
+from tests.kit.git_node import git
+from tests.kit.runtime import A
+from tests.kit.site import Site, Visitor, site, words
+
+WEB = "acme/web"
+PNG = b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR"
+
+
+@pytest.fixture
+async def here(tmp_path: Path) -> AsyncIterator[Site]:
+    async with site(tmp_path, access="open") as made:
+        yield made
+
+
+@pytest.fixture
+def you(here: Site) -> Visitor:
+    return here.stranger()
+
+
+async def html(you: Visitor, path: str) -> str:
+    answer = await you.get(f"/{WEB}{path}")
+    assert answer.status == 200, words(answer)
+    return answer.body.decode()
+
+
+async def test_the_front_page_has_files_their_last_changes_and_the_readme(here: Site, you: Visitor) -> None:
+    await here.create(WEB)
+    assert "git push -u origin HEAD:main" in await you.reads(f"/{WEB}")
+    await here.commit(WEB, {"README.md": "# Shop\nHello", "z/a.py": "1", "z/b.py": "1", "a": "1"}, "First")
+    await here.commit(WEB, {"z/b.py": "2"}, "Second")
+    shown = await you.reads(f"/{WEB}")
+    assert re.search(
+        r"git clone http://127.0.0.1:3001/acme/web.git.* z/ Second .* README.md First .* a First .* Shop Hello", shown
+    )
+    assert re.search("a.py First .* b.py Second", await you.reads(f"/{WEB}/files/main:z/"))
+
+
+async def test_a_revision_is_a_branch_a_tag_or_an_id_and_never_an_option(here: Site, you: Visitor) -> None:
+    first = await here.create(WEB, {"a": "one"})
+    tags = b"tag v1\nfrom %b\ntagger A <a@b> 1 +0000\ndata 0\n\nreset refs/tags/feature/x\nfrom %b\n\n" % (
+        (first.encode(),) * 2
+    )
+    second = await here.commit(WEB, {"a": "two"}, branch="feature/x", onto=first, more=tags)
+    await here.commit(WEB, {"a": "spoof"}, branch=second[:20], onto=first)
+    for rev, text in (
+        ("HEAD", "one"),
+        ("v1", "one"),
+        ("feature/x", "two"),
+        ("tags/feature/x", "one"),
+        (second, "two"),
+        (second[:7], "two"),
+    ):
+        assert (await you.get(f"/{WEB}/raw/{rev}:a")).body == text.encode(), rev
+    for place in (
+        f"{second[:6]}:a",
+        "--output=x:a",
+        "main~0:a",
+        "main:../a",
+        "main:./a",
+        "main:a/b",
+        "main::/a",
+        f"main:x-g{first[:4]}",
+    ):
+        for page in ("files", "log", "blame", "raw", "find"):
+            assert (await you.get(f"/{WEB}/{page}/{place}")).status == 404, (page, place)
+
+
+async def test_addresses_that_people_know_lead_to_the_right_place(here: Site, you: Visitor) -> None:
+    await here.create(WEB)
+    await here.commit(WEB, {"src/a": "1"}, branch="feature/x")
+    assert "src/" in await you.reads(f"/{WEB}"), "the default branch was never pushed"
+    for path, to in {
+        f"/{WEB}/blob/feature/x/src/a": f"/{WEB}/files/feature/x:src/a",
+        f"/{WEB}/src/branch/feature/x/src": f"/{WEB}/files/feature/x:src",
+        f"/{WEB}.git": f"/{WEB}",
+        "/Acme/WEB": f"/{WEB}",
+        "/?q=20261226-0123456789abcdef0123": "/-/push/20261226-0123456789abcdef0123",
+    }.items():
+        assert (await you.get(path)).headers["location"] == to
+    moved = await ask(you.app, "GET", f"/{WEB}/info/refs?service=git-upload-pack")
+    assert (moved.status, moved.headers["location"]) == (301, f"/{WEB}.git/info/refs?service=git-upload-pack")
+    assert (await you.get(f"/{WEB}/raw/feature/x/src/a")).body == b"1"
+    assert b"Disallow: /*/*/blame/" in (await ask(you.app, "GET", "/robots.txt")).body
+    assert (await you.get("/health")).json["ready"], "REST stays REST for a browser"
+
+
+async def test_repositories_are_listed_with_the_last_pushed_first(here: Site, you: Visitor) -> None:
+    for number in range(52):
+        await here.create(f"acme/r{number}")
+    await here.commit("acme/r0", {"a": "1"})
+    assert re.findall(r"acme/(\w+)", await you.reads("/"))[:3] == ["r0", "r51", "r50"]
+    assert re.findall(r"acme/(\w+)", await you.reads("/acme?page=2")) == ["r2", "r1"]
+    assert re.findall(r"acme/(\w+)", await you.reads("/?q=R5+acme")) == ["r51", "r50", "r5"]
+
+
+HOSTILE = """# Main
+<script>alert(1)</script><style>*{}</style><iframe src=x></iframe><form><input></form>
+<img src="http://tracker.example/a.png" alt="badge" onerror="alert(1)"><svg onload=alert(1)></svg>
+<a href="javascript:alert(1)" style="x" onclick="x" id="main" class="filled">a</a> <a href=" JaVa&#9;script:alert(1)">b</a>
+
+[c](javascript:alert(1)) [![ci](//tracker.example/b.png)](https://ci.example) ![logo](img/logo.png) [up](../../../x.md#Top)
+<img src="/\\tracker.example/c.png"><img srcset="http://tracker.example/d.png">
+</article></main><time>\x00123\x00</time> &#x202e;
+
+| a |
+|---|
+| https://example.org/x. |
+
+```python
+import os
+```
+"""
+
+
+async def test_a_readme_can_do_nothing_and_calls_nobody(here: Site, you: Visitor) -> None:
+    await here.create(WEB, {"docs/README.md": "\n" * 8000 + HOSTILE})
+    prose = (await html(you, "/files/main:docs")).partition("<article")[2].rpartition("</article>")[0]
+    assert not re.search(
+        r"<(script|style|iframe|form|input|svg|time|/article|/main)|\b(on\w+|style|srcset)=|href=\"\s*java|\u202e", prose, re.I
+    )
+    assert re.findall(r'<img [^>]*src="([^"]*)"', prose) == [f"/{WEB}/raw/main:docs/img/logo.png"]
+    assert re.findall(r' id="([^"]*)"', prose) == ["md-main"]
+    for wanted in (
+        f'href="/{WEB}/files/main:x.md#md-Top"',
+        'href="https://example.org/x"',
+        "<td>",
+        '<span class="k">import</span>',
+        ">ci</a>",
+    ):
+        assert wanted in prose
+    policy = (await you.get(f"/{WEB}")).headers["content-security-policy"]
+    assert policy.startswith("default-src 'none';")
+    assert "unsafe" not in policy
+
+
+async def test_hostile_names_are_shown_as_they_are_and_their_files_can_be_reached(here: Site, you: Visitor) -> None:
+    names = [
+        "<b>&\"'.txt",
+        "a\u202egnp.exe",
+        "line\nbreak",
+        "back\\slash",
+        b"\xff\xfe",
+        "100% #1?",
+        "a:b",
+        "\x01" + "0" * 40,
+        "-x",
+    ]
+    await here.create(WEB)
+    commit = await here.commit(
+        WEB, {name: f"file {number}\n" for number, name in enumerate(names)}, "<b>\u202e\x1b</b>", "<b>%41#"
+    )
+    front = await html(you, "")
+    links = re.findall(r'<td class="file"><a href="([^"]*)"', front)
+    found = [await you.reads(link.replace("&#39;", "'")) for link in links]
+    assert sorted(re.search(r"file (\d)", each)[1] for each in found) == [*map(str, range(len(names)))]  # type: ignore[index]
+    others = [
+        await html(you, path) for path in ("/log/%3Cb%3E%2541%23:", "/refs", f"/commit/{commit}", f"/find/{commit}:?q=file")
+    ]
+    for page in (front, *others):
+        assert not re.search("<b>|[\u202e\x1b\x01\x00]", page)
+    assert "a\\u202egnp.exe" in front
+    assert "\\xff\\xfe" in front
+
+
+async def test_each_kind_of_file_is_shown_or_explained(here: Site, you: Visitor) -> None:
+    pointer = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'a' * 64}\nsize 12000000\n"
+    files = {
+        "a.py": "if 1:\r\n  '''x\n  y'''",
+        "empty": "",
+        "bin": b"\0\1",
+        "logo.png": PNG,
+        "big": pointer,
+        "line": "x" * 10_000_000,
+    }
+    await here.create(WEB)
+    await here.commit(WEB, files, more=b"M 160000 %b sub\nM 120000 inline link\ndata 4\na.py\n" % (b"1" * 40))
+    assert re.findall(r'"true"></a>(.*)\n</span>', await html(you, "/files/main:a.py")) == [
+        '<span class="k">if</span> 1:',
+        '  <span class="c">&#39;&#39;&#39;x</span>',
+        '<span class="c">  y&#39;&#39;&#39;</span>',
+    ]
+    assert f'<img src="/{WEB}/raw/main:logo.png"' in await html(you, "/files/main:logo.png")
+    said = {
+        "empty": "is empty",
+        "bin": "binary file of 2 bytes",
+        "big": "12 MB is stored by Git LFS",
+        "line": "10 MB is too long",
+    }
+    for name, wanted in (said | {"sub": "git submodule update", "link": "symbolic link to a.py"}).items():
+        assert wanted in await you.reads(f"/{WEB}/files/main:{name}")
+    assert "Each file has a page of its own" in await you.reads(f"/{WEB}/commit/main")
+    assert "git show main" in await you.reads(f"/{WEB}/commit/main?file=5", 422)
+    assert len((await you.get(f"/{WEB}/raw/main:line")).body) > 0
+
+
+async def test_a_raw_file_is_an_image_text_or_a_download_and_never_a_page(here: Site, you: Visitor) -> None:
+    await here.create(WEB, {"a.html": "<script>", "a.svg": "<svg/>", "a.js": "x", 'a"ü.bin': b"\0"})
+    kinds = {
+        "a.html": "text/plain",
+        "a.js": "text/plain",
+        "a.svg": "image/svg+xml",
+        "a%22%C3%BC.bin": "application/octet-stream",
+    }
+    for name, kind in kinds.items():
+        headers = (await you.get(f"/{WEB}/raw/main:{name}")).headers
+        assert (headers["content-type"].partition(";")[0], headers["x-content-type-options"]) == (kind, "nosniff")
+        assert "sandbox" in headers["content-security-policy"].split("; ")
+    assert headers["content-disposition"] == "attachment; filename*=UTF-8''a%22%C3%BC.bin"
+
+
+async def test_a_file_that_pygments_never_finishes_is_plain_text_and_pushes_go_on(here: Site, you: Visitor) -> None:
+    await here.create(WEB, {"slow.c": "a " * 200_000})
+    page, longest_s = asyncio.ensure_future(you.reads(f"/{WEB}/files/main:slow.c")), 0.0
+    await here.commit(WEB, {"b": "1"})
+    while not page.done():
+        began = time.process_time()
+        await asyncio.sleep(0.1)
+        longest_s = max(longest_s, time.process_time() - began)
+    assert "a a a a" in page.result()
+    assert longest_s < 0.5, "the node's own process was busy"
+    (kept,) = here.workers[A]._kept.values()
+    assert kept[0].hurried, "the alarm has rung"
+
+
+async def test_a_commit_shows_message_parents_refs_and_a_diff(here: Site, you: Visitor) -> None:
+    first = await here.create(WEB, {"a": "1\n2\n3\n", "old": "same\n" * 9, "spaces": "a b\n"})
+    many = "".join(f"{number}\n" for number in range(diffs.FOLDED_ABOVE + 1))
+    await here.commit(
+        WEB, {"a": "1\nzwei\n3\n", "old": None, "new": "same\n" * 9, "many": many, "spaces": "a  b\n"}, "Title\n\nBody"
+    )
+    shown = await you.reads(f"/{WEB}/commit/main")
+    assert re.search(f"Title .* Body ?Ada, 14 November 2023 · parent {first[:7]} .*4 files, \\+403 −2", shown)
+    for wanted in ("old → new", "401 lines changed, shown on request", "1 2 zwei 3"):
+        assert wanted in shown
+    assert "a  b" not in await html(you, "/commit/main?w=1")
+    assert "3 files" in await you.reads(f"/{WEB}/commit/{first}")
+
+
+async def test_a_patch_applies_and_an_archive_has_the_tree(here: Site, you: Visitor, tmp_path: Path) -> None:
+    first = await here.create(WEB, {"a": "1\n"})
+    second = await here.commit(WEB, {"a": "2\n", "src/b": b"\0"})
+    git("clone", "--quiet", str(here.client(WEB)), str(work := tmp_path / "work"))
+    git("checkout", "--quiet", first, cwd=work)
+    git(
+        "-c", "user.name=a", "-c", "user.email=a@b", "am", cwd=work, stdin=(await you.get(f"/{WEB}/commit/{second}.patch")).body
+    )
+    assert not git("diff", second, cwd=work)
+    with tarfile.open(fileobj=io.BytesIO((await you.get(f"/{WEB}/archive/main.tar.gz")).body)) as tar:
+        assert tar.getnames() == ["web-main", "web-main/a", "web-main/src", "web-main/src/b"]
+    assert zipfile.ZipFile(io.BytesIO((await you.get(f"/{WEB}/archive/main.zip")).body)).read("web-main/a") == b"2\n"
+
+
+async def test_compare_log_and_refs_follow_each_push(here: Site, you: Visitor) -> None:
+    first = await here.create(WEB, {"a": "1\n"})
+    await here.commit(WEB, {"b": "1\n"}, "On topic", "topic", onto=first)
+    assert "topic is 1 commit ahead of main The other" in await you.reads(f"/{WEB}/compare/topic")
+    assert "Tags" not in await you.reads(f"/{WEB}/refs")
+    more = b"".join(
+        b"commit refs/heads/main\ncommitter A <a@b> 1700000001 +0000\ndata 4\nn%03d\n" % number for number in range(60)
+    )
+    await here.commit(WEB, {"a": "2\n"}, "On main", more=more + b"reset refs/tags/v1\nfrom %b\n" % first.encode())
+    shown = await you.reads(f"/{WEB}/compare/main...topic")
+    assert re.search("1 commit ahead of main, 61 behind .* git pull --no-rebase origin topic .* On topic .* 1 file", shown)
+    assert re.search(
+        "Branches main .* default topic .* Tags .*v1",
+        re.sub("Name Message Author Time Action ", "", await you.reads(f"/{WEB}/refs")),
+    )
+    assert re.findall(r"n\d{3}", await you.reads(f"/{WEB}/log")) == [f"n{number:03}" for number in range(59, 9, -1)]
+    assert re.search("n009 .* On main .* Newer$", await you.reads(f"/{WEB}/log?page=2"))
+    assert "n0" not in await you.reads(f"/{WEB}/log/main:a")
+
+
+async def test_find_lists_names_and_then_lines_and_blame_names_each_lines_commit(here: Site, you: Visitor) -> None:
+    await here.create(WEB, {"pkt/a.py": "one\nread(PKT)\n", "src/pkt.py": "x\n", "bin": b"pkt\0"})
+    await here.commit(WEB, {"pkt/a.py": "eins\nread(PKT)\n"}, "German")
+    assert re.search(r"src/pkt.py ?pkt/a.py Lines pkt/a.py 2read\(PKT\)$", await you.reads(f"/{WEB}/find/main:?q=pkt"))
+    assert "Lines" not in await you.reads(f"/{WEB}/find/main:?q=pkt&names=1")
+    for query in ("--version", ".*", "%00", "%ff", "a%0Ab", "%5C"):
+        assert "Lines" not in await you.reads(f"/{WEB}/find/main:?q={query}")
+    assert re.search("German.*eins Work.*read", await you.reads(f"/{WEB}/blame/main:pkt/a.py"))
+
+
+async def test_a_damaged_copy_is_repaired_and_no_wrong_page_is_kept(tmp_path: Path) -> None:
+    async with site(tmp_path, ("node-1", "node-2", "node-3"), access="open") as here:  # type: ignore[arg-type]
+        you = here.stranger()
+        await here.create(WEB, {"a": "the text\n"})
+        await you.reads(f"/{WEB}/log")
+        for pack in (here.cluster[A].store.path(WEB) / "objects" / "pack").iterdir():
+            pack.unlink()
+        async with asyncio.timeout(60):
+            while (answer := await you.get(f"/{WEB}/files/main:a")).status != 200:
+                assert answer.status == 503, words(answer)
+                await asyncio.sleep(0.2)
+        assert "the text" in words(answer)

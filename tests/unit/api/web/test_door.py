@@ -1,0 +1,185 @@
+"""Every address of the page, for every kind of viewer, in every state of the session."""
+
+import asyncio
+import re
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from api.web import addresses
+from node.access import sessions
+from node.access.rules import Credential
+from node.protocol.names import RepositoryName
+from tests.kit.asgi import Answer, ask
+from tests.kit.runtime import A, B, C
+from tests.kit.site import OPERATOR, Site, Visitor, site, words
+
+SECRET = "the-secret-words"
+
+OPEN = {
+    "": 200,
+    "/files/main:src": 200,
+    "/blob/main/src/a.py": 302,
+    "/raw/main:README.md": 200,
+    "/log": 200,
+    "/commit/main": 200,
+    "/commit/main.patch": 200,
+    "/compare/main...topic": 200,
+    "/refs": 200,
+}
+"""What a stranger gets of a public repository."""
+SIGNED_IN = {"/log?page=2": 404, "/find/main:?q=the": 200, "/blame/main:README.md": 200, "/archive/main.tar.gz": 200}
+"""What a reader gets beyond that."""
+ADMINS: dict[str, int] = {}
+
+OF_A_REPOSITORY = OPEN | SIGNED_IN | ADMINS
+OF_THE_SITE = ("/", "/?q=e", "/acme", "/-/sign-in")
+
+ROLES = {
+    # viewer: (what of the public repository, what of the private one)
+    "stranger": (OPEN, {}),
+    "eve": (OPEN | SIGNED_IN, {}),
+    "reader": (OPEN | SIGNED_IN, OPEN | SIGNED_IN),
+    "owner": (OF_A_REPOSITORY, OF_A_REPOSITORY),
+    "boss": (OF_A_REPOSITORY, OF_A_REPOSITORY),
+    "operator": (OF_A_REPOSITORY, OF_A_REPOSITORY),
+}
+
+
+@dataclass
+class World:
+    here: Site
+    viewers: dict[str, Visitor]
+
+
+async def populate(here: Site) -> World:
+    viewers = {name: await here.account(name, admin=name == "boss") for name in ("eve", "reader", "owner", "boss")}
+    await here.edit({"acme": {"kind": "group", "members": {"owner": "admin"}}})
+    for name, text, record in (
+        ("acme/public", "the words", {"public": True}),
+        ("acme/hidden", SECRET, {"grants": {"reader": "read"}}),
+    ):
+        first = await here.create(name, {"README.md": text, "src/a.py": "a = 1\n"}, about=text, **record)
+        await here.commit(name, {"b": text}, text, "topic", onto=first)
+    viewers["stranger"] = here.stranger()
+    viewers["operator"] = Visitor(here.apps[A], here.service.access.begin_session(OPERATOR))
+    return World(here, viewers)
+
+
+@pytest.fixture
+async def world(tmp_path: Path) -> AsyncIterator[World]:
+    async with site(tmp_path) as here:
+        yield await populate(here)
+
+
+def whole(answer: Answer) -> tuple[object, ...]:
+    return answer.status, answer.body, {name: value for name, value in answer.headers.items() if name != "x-request-id"}
+
+
+async def check(viewer: Visitor, role: str) -> None:
+    nothing = whole(await viewer.get("/acme/absent"))
+    assert nothing[0] == 404
+    for name, allowed in zip(("acme/public", "acme/hidden"), ROLES[role], strict=True):
+        for path, status in OF_A_REPOSITORY.items():
+            answer = await viewer.get(f"/{name}{path}")
+            if not allowed:
+                assert whole(answer) == nothing, (role, path)
+            else:
+                assert answer.status == (status if path in allowed else 401 if role == "stranger" else 403), (role, name, path)
+            assert whole(await viewer.get(f"/acme/absent{path}")) == nothing, (role, path)
+    for path in OF_THE_SITE:
+        body = (await viewer.get(path)).body
+        assert ROLES[role][1] or not re.search(rb"acme/(</span>)?hidden|" + SECRET.encode(), body), (role, path)
+
+
+def test_the_table_has_every_address() -> None:
+    paths = (*(f"/acme/web{path}" for path in OF_A_REPOSITORY), *OF_THE_SITE)
+    met = {found[0] for path in paths if (found := addresses.find("GET", path.partition("?")[0]))}
+    assert [each.pattern.pattern for each in addresses.ADDRESSES if each.method == "GET" and each not in met] == []
+
+
+async def test_each_viewer_gets_what_the_table_says_also_of_pages_that_are_kept(world: World) -> None:
+    for role in reversed(ROLES):  # those who may come first, and fill the cache
+        await check(world.viewers[role], role)
+
+
+async def test_a_session_that_has_ended_or_lost_its_token_is_a_strangers(world: World) -> None:
+    here, reader = world.here, world.viewers["reader"]
+    await check(reader, "reader")
+    long_ago_s = here.cluster[A].clock.wall_ms() // 1000 - sessions.ACCOUNT_S - 1
+    old = sessions.begin(Credential.of(reader.token), "gitquorum", A, long_ago_s, here.cluster.signers[A].sign)
+    await check(Visitor(reader.app, old), "stranger")
+    yesterday = (here.service.access.today - timedelta(days=1)).isoformat()
+    await here.edit({"reader": {"tokens": {"browser": None}}, "owner": {"disabled": True}})
+    await here.edit({"boss": {"tokens": {"browser": {"ends": yesterday}}}})
+    await asyncio.gather(*(check(world.viewers[role], "stranger") for role in ("reader", "owner", "boss")))
+
+
+async def test_a_right_that_is_lost_counts_at_once_also_for_a_browser_that_has_the_page(world: World) -> None:
+    reader = world.viewers["reader"]
+    tags = {path: (await reader.get(path)).headers["etag"] for path in ("/acme/hidden/log", "/acme/hidden/raw/main:README.md")}
+    assert [(await reader.get(path, If_None_Match=tag)).status for path, tag in tags.items()] == [304, 304]
+    await world.here.edit({"acme/hidden": {"grants": None}})
+    assert [(await reader.get(path, If_None_Match=tag)).status for path, tag in tags.items()] == [404, 404]
+
+
+async def test_a_right_that_is_lost_while_the_page_is_made_counts_too(world: World) -> None:
+    workers = world.here.workers[A]
+    make = workers.make
+
+    async def slowly(*given):  # type: ignore[no-untyped-def]
+        await world.here.edit({"acme/hidden": {"grants": None}})
+        return await make(*given)
+
+    workers.make = slowly  # type: ignore[method-assign]
+    assert (await world.viewers["reader"].get("/acme/hidden")).status == 404
+
+
+async def test_a_name_that_is_used_again_shows_nothing_of_before(world: World) -> None:
+    here, boss = world.here, world.viewers["boss"]
+    commit = re.search(r"/commit/(\w{40})", (await boss.get("/acme/hidden")).body.decode())[1]  # type: ignore[index]
+    paths = [f"/acme/hidden/{page}/{commit}:README.md" for page in ("files", "raw", "raw")]
+    assert [(await boss.get(path)).status for path in paths] == [200] * 3
+    await here.service.delete(RepositoryName.parse("acme/hidden"), by=OPERATOR, key=None)
+    await here.create("acme/hidden", public=True)
+    for path in paths:
+        answer = await here.stranger().get(path)
+        assert (answer.status, SECRET.encode() in answer.body) == (404, False)
+
+
+async def test_a_download_takes_a_token_and_a_page_does_not(world: World) -> None:
+    app, bearer = world.here.apps[A], {"Authorization": f"Bearer {world.viewers['reader'].token}"}
+    assert (await ask(app, "GET", "/acme/hidden/raw/main:README.md", headers=bearer)).body == SECRET.encode()
+    assert (await ask(app, "GET", "/acme/public/raw/main:README.md", headers={"Authorization": "Bearer x"})).status == 401
+    assert (await world.here.stranger().get("/acme/hidden", **bearer)).status == 404
+    assert (await ask(app, "GET", "/acme/public")).json["type"] == "/problems/no-such-path", "no browser: as before"
+
+
+async def test_a_node_that_is_cut_off_says_so_and_then_shows_only_operators_anything(tmp_path: Path) -> None:
+    async with site(tmp_path, (A, B, C), access_max_age_s=6.0) as here:
+        viewers = (await populate(here)).viewers
+        assert "majority" not in await viewers["reader"].reads("/acme/hidden")
+        await here.service.access.ask()
+        here.cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
+        assert "This node cannot reach a majority" in await viewers["reader"].reads("/acme/hidden")
+        while here.service.access.known:  # noqa: ASYNC110
+            await asyncio.sleep(0.1)
+        paths = ["/", *(f"/{name}{path}" for name in ("acme/public", "acme/hidden", "acme/absent") for path in OF_A_REPOSITORY)]
+        for answer in await asyncio.gather(
+            *(viewers[role].get(path) for role in ROLES if role != "operator" for path in paths)
+        ):
+            assert answer.status == 503
+            assert re.fullmatch(r".*alone for \d+ s and no longer knows who may see this.*gitquorum open.*", words(answer))
+        assert (await viewers["stranger"].get("/-/sign-in")).status == 200
+        assert SECRET in await viewers["operator"].reads("/acme/hidden")
+        here.cluster.network.cut = set()
+
+
+async def test_an_open_cluster_says_so_and_checks_the_host(tmp_path: Path) -> None:
+    async with site(tmp_path, access="open") as here:
+        await here.create("acme/web", {"a": "a\n"})
+        assert "open: whoever reaches this port may do everything" in await here.stranger().reads("/acme/web/blame/main:a")
+        assert (await here.stranger().get("/acme/web", Host="evil.example")).status == 421
