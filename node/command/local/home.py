@@ -4,6 +4,7 @@
       cluster.json              nodes, ports, the broker that was chosen, and the first account
       passwords.json            of the broker's users: one per node, and gitquorum-operator for the management UI
       git-credentials           this user's token, as git stores it
+      open.html                 leads a browser to the page; gitquorum open writes it
       lock                      held by the one command that changes the cluster at a time
       prometheus.yml rules.yml  for a Prometheus that the user starts (``node.command.observability.programs``)
       broker/                   the private RabbitMQ's own folder

@@ -206,6 +206,7 @@ def next_steps(result: dict[str, Any], program: str) -> str:
         "Next steps (any node accepts any request):",
         f"  {program} repo create alice/project",
         f"  git clone {urls[0]}/alice/project.git",
+        f"  {program} open              the page, in your browser",
         f"  {program} status            nodes, broker, and versions of repositories",
         f"  {program} kill {last}       pushes continue without it; restart it with: {program} start {last}",
         f"  {program} down              stop everything; keeps the repositories",
