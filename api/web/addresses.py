@@ -9,8 +9,8 @@ from dataclasses import dataclass
 
 from starlette.types import ASGIApp
 
-from api.access import EVERYBODY, Needs, On
-from api.web import contents, downloads, repositories, sign_in
+from api.access import ANYBODY, EVERYBODY, Needs, On
+from api.web import account, contents, downloads, new, repositories, settings, sign_in
 from api.web.look import Look, Page
 from node.access.rules import Right
 
@@ -44,6 +44,10 @@ ADDRESSES = (
     _site("/-/sign-in", EVERYBODY, sign_in.ask),
     _site("/-/sign-in", EVERYBODY, sign_in.begin, "POST"),
     _site("/-/sign-out", EVERYBODY, sign_in.end, "POST"),
+    _site("/-/new", ANYBODY, new.ask),
+    _site("/-/new", ANYBODY, new.create, "POST"),
+    _site("/-/account", ANYBODY, account.show),
+    _site("/-/account", ANYBODY, account.change, "POST"),
     _site("/(?P<owner>[^/]+)/?", VISITOR, repositories.index),
     _of("/?", FETCH, contents.front),
     _of("/files/(?P<place>.+)", FETCH, contents.files),
@@ -54,6 +58,8 @@ ADDRESSES = (
     _of("/commit/(?P<rev>.+)", FETCH, contents.commit),
     _of(r"/compare/(?:(?P<base>.+)\.\.\.)?(?P<rev>.+)", FETCH, contents.compare),
     _of("/refs", FETCH, contents.refs),
+    _of("/settings", ADMIN, settings.show),
+    _of("/settings", ADMIN, settings.change, "POST"),
     _of("/find/(?P<place>.+)", READ, contents.find),
     _of("/blame/(?P<place>.+)", READ, contents.blame),
     _of(r"/archive/(?P<rev>.+)\.(?P<form>tar\.gz|zip)", READ, downloads.archive, download=True),

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from starlette.responses import RedirectResponse, Response
 
 from api.web.look import Look, Nothing, Page
+from api.web.new import may_create
 from node.access.records import SYSTEM
 from node.access.rules import Right
 from node.ports.journal import Changed
@@ -33,7 +34,14 @@ async def index(look: Look) -> Page | Response:
     rows = [(each, snapshot.repository(each.repository)) for each in found[(page - 1) * SHOWN : page * SHOWN]]
     more = len(found) > page * SHOWN
     return look.page(
-        "repositories.html", owner or "Repositories", tab="repositories", rows=rows, wanted=wanted, page=page, more=more
+        "repositories.html",
+        owner or "Repositories",
+        tab="repositories",
+        rows=rows,
+        wanted=wanted,
+        page=page,
+        more=more,
+        creates=may_create(look),
     )
 
 

@@ -51,6 +51,11 @@ def refused(access: Snapshot, who: Who, repository: RepoId, head: RefName, updat
     return found
 
 
+def full_pattern(pattern: str) -> str:
+    """``release/*`` means branches."""
+    return pattern if pattern == "HEAD" or pattern.startswith("refs/") else f"refs/heads/{pattern}"
+
+
 def _is(access: Snapshot, who: Who, has: Right, name: str) -> bool:
     """Whether ``name`` is a role, an account or a group that includes this client."""
     return has >= RIGHTS[name] if name in RIGHTS else who.holder == name or who.holder in access.members(name)

@@ -115,6 +115,15 @@ if (find) {
   });
 }
 
+// ---- a double click sends a form once: only the first answer has a new token.
+
+document.addEventListener("submit", (event) => {
+  const form = event.target;
+  if (form.method !== "post") return;
+  if (event.timeStamp - form.dataset.sentAt < 2000) event.preventDefault();
+  else form.dataset.sentAt = event.timeStamp;
+});
+
 // ---- gitquorum open: the operator's word stands behind "#", where no log sees it.
 
 const signIn = one("#sign-in");

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Any
 
-from node.access.protect import ALWAYS
+from node.access.protect import ALWAYS, full_pattern
 from node.command.access.records import change, owner_name, record, repository_key
 from node.command.client import NodeSilent, get, refuse
 from node.command.output import CommandError, Exit, Output, table
@@ -92,11 +92,6 @@ def show_protected(url: str, name: str, output: Output) -> dict[str, Any]:
     rows = [(refs, ", ".join(rule["push"]), ", ".join(rule["force"])) for refs, rule in rules.items()]
     output.result(rules, table(("refs", "who may push", "who may also rewind, delete, move a tag"), rows))
     return rules
-
-
-def full_pattern(pattern: str) -> str:
-    """``release/*`` means branches."""
-    return pattern if pattern == "HEAD" or pattern.startswith("refs/") else f"refs/heads/{pattern}"
 
 
 def _overlap(one: str, other: str, head: str) -> bool:

@@ -33,10 +33,10 @@ OPEN = {
 """What a stranger gets of a public repository."""
 SIGNED_IN = {"/log?page=2": 404, "/find/main:?q=the": 200, "/blame/main:README.md": 200, "/archive/main.tar.gz": 200}
 """What a reader gets beyond that."""
-ADMINS: dict[str, int] = {}
+ADMINS = {"/settings": 200}
 
 OF_A_REPOSITORY = OPEN | SIGNED_IN | ADMINS
-OF_THE_SITE = ("/", "/?q=e", "/acme", "/-/sign-in")
+OF_THE_SITE = ("/", "/?q=e", "/acme", "/-/sign-in", "/-/new", "/-/account")
 
 ROLES = {
     # viewer: (what of the public repository, what of the private one)

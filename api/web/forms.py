@@ -1,0 +1,126 @@
+"""What all forms share: a refusal is shown beside what was typed, a question comes before what cannot be undone, and whatever
+can open something asks for the token again. The door has checked where a form came from; the service decides what is done.
+"""
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from urllib.parse import unquote
+
+from starlette.responses import RedirectResponse, Response
+
+from api.addresses import transaction_path
+from api.problems import Problem, problem, shortened
+from api.rest.outcomes import note
+from api.server.edge import noted
+from api.web.look import Look, Page
+from node.access.records import RecordRefused, RepositoryRecord
+from node.access.rules import Ruling
+from node.ports.errors import AccessRefused, Busy, ReadUnavailable
+from node.protocol.ids import RefName
+from node.protocol.names import NameRefused, check_writable_ref
+from node.protocol.outcome import Outcome, OutcomeKind
+
+ROWS_MAX = 200
+SAID_LENGTH_MAX = 400
+
+Fields = Mapping[str, str]
+
+
+@dataclass(slots=True, eq=False)
+class NotDone(Exception):
+    """A change was refused, or its outcome is not known."""
+
+    said: str
+    status: int = 422
+    at: str = ""
+    """The field that is wrong."""
+    push: str = ""
+    """Where an unknown outcome can be looked up."""
+
+    @property
+    def unknown(self) -> bool:
+        return self.status == 202
+
+
+@dataclass(frozen=True, slots=True)
+class Typed:
+    """The form that was sent, for showing it again. Templates never print its field ``token``."""
+
+    fields: Fields = field(default_factory=dict)
+    why: NotDone | None = None
+
+    @property
+    def status(self) -> int:
+        return self.why.status if self.why else 200
+
+
+@contextmanager
+def refusals(look: Look, at: str = "") -> Iterator[None]:
+    """Raises ``NotDone`` for what the person can mend or try again. ``at`` is the field that a wrong value comes from."""
+    try:
+        yield
+    except (RecordRefused, NameRefused, AccessRefused, Busy, ReadUnavailable, Problem) as error:
+        if isinstance(error, AccessRefused) and error.decision.answer is not Ruling.FORBIDDEN:
+            raise
+        what = noted(error, look.request.scope)
+        said = what.detail if isinstance(error, Problem) else f"Not done: {shortened(str(error), SAID_LENGTH_MAX)}."
+        raise NotDone(said, what.kind.status, at if what.kind.status in (409, 422) else "") from error
+
+
+def check(look: Look, outcome: Outcome | None, then: str = "") -> None:
+    """Raises unless the change is committed, or everything was so already. ``then``: what to do if nobody knows."""
+    note(look.request, outcome)
+    if outcome is None or outcome.kind is OutcomeKind.COMMITTED:
+        return
+    if outcome.kind is OutcomeKind.UNKNOWN:
+        push = transaction_path(outcome).replace("/transactions/", "/-/push/", 1)
+        said = "The outcome is unknown: too few nodes answered in time, and it may still be done."
+        raise NotDone(f"{said} {then or 'It is safe to send it again.'}", 202, push=push)
+    if outcome.kind is OutcomeKind.ABORTED:
+        raise problem("quorum-not-reached", f"Not done: {outcome.reason or 'quorum not reached'}. Send it again.")
+    raise problem("invalid-request", f"Not done: {outcome.reason}.")
+
+
+def check_token(look: Look, fields: Fields) -> None:
+    """A stolen cookie is not enough to open anything. Only the session's own token counts: a thief may have another one."""
+    secret = unquote(fields.get("token", "").rpartition("#")[2].strip())  # an operator may paste the whole address
+    shown = look.service.access.signing_in(secret)
+    if not (shown.operator if look.by.operator else shown == look.by):
+        wanted = "an address of gitquorum open from the last minute" if look.by.operator else f"the token {look.who.name}"
+        raise NotDone(f"Not done: that is not {wanted}.", 403, "token")
+
+
+def question(look: Look, fields: Fields, title: str, said: str, *, opens: bool = False) -> Page | None:
+    """The page that asks, or ``None`` once it is answered. It sends the same fields again, with ``sure``."""
+    if look.service.access.open or ("sure" in fields and not opens):
+        return None
+    typed = Typed(fields)
+    if "sure" in fields:
+        try:
+            check_token(look, fields)
+        except NotDone as why:
+            typed = Typed(fields, why)
+        else:
+            return None
+    kept = {name: value for name, value in fields.items() if name not in ("account", "token", "sure")}
+    tab = "settings" if look.found else "account"
+    return look.page("question.html", title, status=typed.status, tab=tab, said=said, opens=opens, kept=kept, typed=typed)
+
+
+def onward(address: str) -> Response:
+    """After a change. Loading that page again changes nothing."""
+    return RedirectResponse(address, 303)
+
+
+def branch_in(fields: Fields) -> RefName:
+    """Raises ``NameRefused``."""
+    return check_writable_ref(f"refs/heads/{fields.get('branch', '').strip()}")
+
+
+def about_in(fields: Fields) -> str:
+    """On one line. Raises ``NotDone``."""
+    try:
+        return RepositoryRecord(about=" ".join(fields.get("about", "").split())).about
+    except ValueError as error:
+        raise NotDone(f"Not done: {error}.", at="about") from error
