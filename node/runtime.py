@@ -36,6 +36,7 @@ from node.replica.transactions import Transactions
 from node.service.access import Access
 from node.service.clients import ClientService
 from node.service.disk import Disk
+from node.service.overview import NodeOverview
 from node.service.peers import PeerService
 from node.service.status import NodeStatus
 from node.tasks import Lasting, Tasks
@@ -118,11 +119,14 @@ class Runtime:
         self.serving = PeerService(
             context, disk, registry, records, distributor, self.membership, self.anti_entropy, sender, self._tasks
         )
-        self.service = ClientService(context, registry, records, distributor, disk, self.healing, access, status, sender)
+        usage = Usage(context, self._tasks)
+        self._overview = overview = NodeOverview(context, registry, records, disk, usage)
+        self.service = ClientService(
+            context, registry, records, distributor, disk, self.healing, access, status, sender, overview
+        )
         self.traces = Traces(context)
         if config.otlp_url:
             context.transactions.on_end = self.traces.add
-        usage = Usage(context, self._tasks)
         self.readings = Readings(
             context,
             status,
@@ -220,5 +224,6 @@ class Runtime:
     def _on_pong(self, peer: NodeId, pong: Pong) -> None:
         self.membership.met(peer, pong)
         self.hooks.exchange.versions[peer] = pong.version
+        self._overview.free_bytes[peer] = pong.free_bytes
         self._follower.on_pong(peer, pong)
         self.anti_entropy.on_pong(peer, pong)

@@ -16,6 +16,7 @@ from node.access.rules import Credential, Right, Ruling
 from node.ports.errors import AccessRefused
 from node.ports.journal import TransactionRecord
 from node.ports.service import Consistency, Service
+from node.protocol.ids import TxnId
 from node.protocol.names import RepositoryName, check_txn_id
 from node.protocol.outcome import Base, OutcomeKind, VoterReport
 
@@ -55,26 +56,33 @@ class TransactionRoutes:
     async def show(self, request: Request, transaction_id: TxnPath, repo: RepoQuery = None, base: BaseQuery = None) -> Response:
         """Outcome, votes with their reasons, and where the time went. With ``repo`` and ``base``, as in the address that comes
         with an unknown outcome, any node tells the outcome even if no record is left."""
-        txn, named = check_txn_id(transaction_id), _base(repo, base)
-        record = await self._service.transaction(txn, earlier=is_admin(self._service.access, request))
-        if record is not None and not await self._may_read(by(request), record):
-            record = None
-        if named is not None and (record is None or record.outcome is OutcomeKind.UNKNOWN):
-            record = _together(record, await self._service.outcome_at(txn, named, by=by(request)))
+        admin = is_admin(self._service.access, request)
+        record = await find(self._service, by(request), check_txn_id(transaction_id), base_of(repo, base), admin=admin)
         if record is None:
             raise problem("transaction-absent")
         headers = {CONSISTENCY_HEADER: Consistency.LOCAL.value, **position_headers(record.position)}
         return answer(state_of(record), headers=headers)
 
-    async def _may_read(self, credential: Credential, record: TransactionRecord) -> bool:
-        """True for readers of the repository, and for the request's sender: it may have been a change of access rights."""
-        decision = await self._service.access.decide(credential, Right.READ, record.repository)
-        if decision.answer is Ruling.UNKNOWN:
-            raise AccessRefused(decision)
-        return decision.answer is Ruling.ALLOWED or decision.who.name == record.actor
+
+async def find(service: Service, by: Credential, txn: TxnId, base: Base | None, *, admin: bool) -> TransactionRecord | None:
+    """For REST and the page. ``None``: there is none, or ``by`` may not see it. Raises as ``Service.outcome_at``."""
+    record = await service.transaction(txn, earlier=admin)
+    if record is not None and not await _may_read(service, by, record):
+        record = None
+    if base is not None and (record is None or record.outcome is OutcomeKind.UNKNOWN):
+        record = _together(record, await service.outcome_at(txn, base, by=by))
+    return record
 
 
-def _base(repo: str | None, version: int | None) -> Base | None:
+async def _may_read(service: Service, credential: Credential, record: TransactionRecord) -> bool:
+    """True for readers of the repository, and for the request's sender: it may have been a change of access rights."""
+    decision = await service.access.decide(credential, Right.READ, record.repository)
+    if decision.answer is Ruling.UNKNOWN:
+        raise AccessRefused(decision)
+    return decision.answer is Ruling.ALLOWED or decision.who.name == record.actor
+
+
+def base_of(repo: str | None, version: int | None) -> Base | None:
     if repo is None and version is None:
         return None
     if repo is None or version is None:

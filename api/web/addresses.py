@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from starlette.types import ASGIApp
 
 from api.access import ANYBODY, EVERYBODY, Needs, On
-from api.web import account, contents, downloads, new, repositories, settings, sign_in
+from api.web import account, cluster, contents, downloads, new, pushes, repositories, settings, sign_in
 from api.web.look import Look, Page
 from node.access.rules import Right
 
@@ -48,6 +48,8 @@ ADDRESSES = (
     _site("/-/new", ANYBODY, new.create, "POST"),
     _site("/-/account", ANYBODY, account.show),
     _site("/-/account", ANYBODY, account.change, "POST"),
+    _site("/-/cluster", EVERYBODY, cluster.show),
+    _site("/-/push/(?P<txn>[^/]+)", Needs(Right.READ, On.SELF), pushes.one),
     _site("/(?P<owner>[^/]+)/?", VISITOR, repositories.index),
     _of("/?", FETCH, contents.front),
     _of("/files/(?P<place>.+)", FETCH, contents.files),
@@ -60,6 +62,7 @@ ADDRESSES = (
     _of("/refs", FETCH, contents.refs),
     _of("/settings", ADMIN, settings.show),
     _of("/settings", ADMIN, settings.change, "POST"),
+    _of("/pushes", READ, pushes.of_repository),
     _of("/find/(?P<place>.+)", READ, contents.find),
     _of("/blame/(?P<place>.+)", READ, contents.blame),
     _of(r"/archive/(?P<rev>.+)\.(?P<form>tar\.gz|zip)", READ, downloads.archive, download=True),

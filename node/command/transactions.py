@@ -8,7 +8,7 @@ from rich.console import Group
 from rich.table import Table
 from rich.text import Text
 
-from node.command import story
+from node import story
 from node.command.client import get, refuse
 from node.command.output import CommandError, Exit, Output, facts, table
 from node.protocol.names import BadIdentifier, check_txn_id

@@ -13,7 +13,7 @@ from functools import partial
 from node.fakes.care import MemoryCare
 from node.fakes.lives import MemoryLives
 from node.ports.errors import DamagedPart, DiskRefused, JournalDamaged, StorageError
-from node.ports.journal import Changed, Identity, Loaded, TransactionRecord
+from node.ports.journal import Changed, Committed, Identity, Loaded, TransactionRecord
 from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, RejoinOp, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import Change, PackRef
@@ -265,6 +265,17 @@ class MemoryJournal:
             if row.register and row.register.exists and (before is None or row.sequence < before)
         ]
         return sorted(found, reverse=True)[:limit]
+
+    async def recent(self, limit: int) -> Sequence[Committed]:
+        """By their time: only a repository's last change has a sequence here."""
+        self._read_history()
+        found = [
+            Committed(key, row.register.name, entry.change.position.version, entry.committed_at_ms)
+            for key, row in self._rows.items()
+            for entry in row.history
+            if row.register
+        ]
+        return sorted(found, key=lambda each: (each.at_ms, each.version), reverse=True)[:limit]
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
         self._read_history()

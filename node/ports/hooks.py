@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from node.access.hooks import Hook
-from node.access.rules import Credential
+from node.access.rules import Credential, Who
 from node.protocol.messages import HookMark
 from node.protocol.outcome import Outcome
 
@@ -54,6 +54,10 @@ class Hooks(Protocol):
 
     async def states(self, by: Credential) -> Sequence[HookState]:
         """The caller's own; all for an admin of the cluster."""
+        ...
+
+    def states_of(self, who: Who) -> Sequence[HookState]:
+        """The same, by the records that are here. It asks nobody, and does not raise."""
         ...
 
     async def test(self, by: Credential, name: str) -> Reception:

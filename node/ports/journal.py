@@ -28,6 +28,15 @@ class Changed(NamedTuple):
     at_ms: int
 
 
+class Committed(NamedTuple):
+    """One row of history, without its change. ``name`` is what the repository is called now."""
+
+    repository: RepoId
+    name: str
+    version: int
+    at_ms: int
+
+
 @dataclass(frozen=True, slots=True)
 class Identity:
     """Whose journal this is. A node id is bound to one journal (uuid) and one key."""
@@ -193,6 +202,10 @@ class Journal(Protocol):
 
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
         """Existing repositories with a sequence below ``before``, the highest first."""
+        ...
+
+    async def recent(self, limit: int) -> Sequence[Committed]:
+        """The last changes of all repositories, the newest first."""
         ...
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:

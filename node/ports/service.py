@@ -15,6 +15,7 @@ from node.ports.contents import Contents
 from node.ports.hooks import Hooks
 from node.ports.journal import TransactionRecord
 from node.ports.objects import Stored
+from node.ports.overview import Overview
 from node.protocol.ids import ZERO_OID, NodeId, Oid, Position, RefName, TxnId
 from node.protocol.messages import HistoryEntry
 from node.protocol.names import RepositoryName
@@ -219,6 +220,9 @@ class Service(Protocol):
 
     @property
     def contents(self) -> Contents: ...
+
+    @property
+    def overview(self) -> Overview: ...
 
     async def edit_access(self, by: Credential, patch: Mapping[str, object]) -> Outcome | None:
         """Change accounts, groups and rights (``access/edit.py``). ``None``: everything is so already.

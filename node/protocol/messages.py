@@ -224,6 +224,8 @@ class Pong:
     """Time by the answering node's clock, in milliseconds since 1970."""
     version: str = ""
     """Of the answering node's program. Empty: it is older than webhooks."""
+    free_bytes: int | None = None
+    """On the answering node's disk, at its last look. For people."""
 
 
 @dataclass(frozen=True, slots=True)

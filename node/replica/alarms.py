@@ -20,6 +20,9 @@ class Alarms:
         else:
             self._reasons.pop(repository, None)
 
+    def newest_first(self) -> list[tuple[RepoId, str]]:
+        return list(reversed(self._reasons.items()))
+
     def clear(self) -> None:
         self._reasons.clear()
 

@@ -60,6 +60,15 @@ class Records:
                 self._journal.keep_transaction(best)
         return best
 
+    async def follows(self, record: TransactionRecord, deleted_at: int) -> bool:
+        """Whether it came after the deletion that has this version, or is that deletion."""
+        if not deleted_at:
+            return True
+        if record.position is None:  # it changed nothing, and its refs may be an earlier repository's
+            (deletion,) = await self._journal.history(record.repository, deleted_at - 1, 1)
+            return record.submitted_at_ms > deletion.committed_at_ms
+        return record.position.version >= deleted_at
+
     async def _own(self, txn: TxnId) -> TransactionRecord | None:
         running = self._trace.running(first_try(txn))
         kept = running or await self._journal.transaction(txn)

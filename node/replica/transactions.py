@@ -4,6 +4,7 @@ A record is in memory while its transaction runs, and in the journal afterwards.
 every node. These records have the others too, but only on the node that received the request.
 """
 
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
@@ -24,6 +25,7 @@ from node.replica.times import BallotTimes, Stopwatch, with_times
 RUNNING_MAX = 100_000
 BALLOTS_MAX = 1024
 """The latest ballots of this node whose votes are timed."""
+ANSWERED_MAX = 200
 
 log = structlog.get_logger()
 
@@ -44,6 +46,10 @@ class Transactions:
     def __init__(self, journal: Journal, clock: Clock, report: Report) -> None:
         self.on_end: Callable[[TransactionRecord], None] | None = None
         """Gets each record when its client is answered."""
+        self.taken: deque[tuple[TxnId, int, Mapping[str, float]]] = deque(maxlen=ANSWERED_MAX)
+        """For the page, the last committed ones: id, when it was submitted, phases."""
+        self.refused: deque[tuple[TxnId, RepoId]] = deque(maxlen=ANSWERED_MAX)
+        """The last ones with another outcome."""
         self._report = report
         self._journal = journal
         self._clock = clock
@@ -124,6 +130,10 @@ class Transactions:
         record = self._end(running.record, dict(running.watch.phases_ms), times.heard if times else {}, outcome)
         if times and len(times.heard) < outcome.voters and _awaits_a_vote(record):
             times.incomplete.append(record)
+        if outcome.kind is OutcomeKind.COMMITTED:
+            self.taken.append((record.txn, record.submitted_at_ms, record.phases_ms))
+        else:
+            self.refused.append((record.txn, record.repository))
         if self.on_end is not None:
             self.on_end(record)
         return record

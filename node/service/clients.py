@@ -26,6 +26,7 @@ from node.service.contents import RepositoryContents
 from node.service.disk import Disk
 from node.service.hooks import HookService
 from node.service.outcomes import Outcomes
+from node.service.overview import NodeOverview
 from node.service.push import Pushes
 from node.service.read import Reads
 from node.service.shared_fetches import Fetches
@@ -51,6 +52,7 @@ class ClientService:
         access: Access,
         status: NodeStatus,
         sender: Sender,
+        overview: NodeOverview,
     ) -> None:
         config, store = context.config, context.store
         self._context = context
@@ -60,6 +62,7 @@ class ClientService:
         self._fetches = Fetches(config.fetches_max, context.clock, store, config.free_bytes_min)
         self.contents = RepositoryContents(context, registry, healing, self._fetches)
         self.state = status.state
+        self.overview = overview
         self.reads = reads = Reads(context, registry, healing)
         self.read, self.look = reads.read, reads.look
         self.writes = writes = Writes(context, registry, records, disk, healing, reads, access)
@@ -132,12 +135,9 @@ class ClientService:
     async def transaction(self, txn: TxnId, *, earlier: bool = False) -> TransactionRecord | None:
         self._registry.check()
         record = await self._records.find(txn)
-        if earlier or record is None or not (deleted_at := await self._deleted_at(record.repository)):
+        if earlier or record is None:
             return record
-        if record.position is None:  # it changed nothing, and its refs may be an earlier repository's
-            (deletion,) = await self._context.journal.history(record.repository, deleted_at - 1, 1)
-            return record if record.submitted_at_ms > deletion.committed_at_ms else None
-        return record if record.position.version >= deleted_at else None
+        return record if await self._records.follows(record, await self._deleted_at(record.repository)) else None
 
     def upload_pack(self, register: Register, wanted: Wanted, *, client: str = "") -> AsyncIterator[bytes | Stored | Waiting]:
         repository = register.repository

@@ -25,6 +25,8 @@ class Disk:
         self._free_bytes_min = config.free_bytes_min
         self._journal = journal
         self._store = store
+        self.free_bytes: int | None = None
+        """As ``short`` last found it, which is asked every few seconds."""
 
     @property
     def failed(self) -> str:
@@ -35,7 +37,7 @@ class Disk:
     @property
     def short(self) -> str:
         """Why what needs room is refused, or empty."""
-        free = self._store.free_bytes()
+        free = self.free_bytes = self._store.free_bytes()
         if free >= self._free_bytes_min:
             return ""
         return f"disk full: {free // MIB} MiB are free, {self._free_bytes_min // MIB} MiB are needed (free_bytes_min)"

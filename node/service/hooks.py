@@ -54,7 +54,10 @@ class HookService:
 
     async def states(self, by: Credential) -> Sequence[HookState]:
         await self._access.ask()  # without a majority, what this node knows is still of use
-        who, snapshot = await self._access.require(by, Right.ADMIN, SELF), self._access.snapshot
+        return self.states_of(await self._access.require(by, Right.ADMIN, SELF))
+
+    def states_of(self, who: Who) -> Sequence[HookState]:
+        snapshot = self._access.snapshot
         own = (name for name in sorted(snapshot.hooks) if right_of(snapshot, who, HookName(name)) >= Right.ADMIN)
         return [self._state(name, snapshot.hooks[name]) for name in own]
 

@@ -165,6 +165,7 @@ class PeerService:
             granted=mine.granted,
             at_ms=self._clock.wall_ms(),
             version=VERSION,
+            free_bytes=self._disk.free_bytes,
         )
 
     async def _enrol(self, node: NodeId, incarnation: int, life: str) -> Enrolment:

@@ -16,7 +16,7 @@ from contextlib import closing
 from pathlib import Path
 
 from bench.lab import Lab, lab
-from node.command import story
+from node import story
 from node.command.drill.push import ZERO, Fate, commit
 from node.command.local import processes
 

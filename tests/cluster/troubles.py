@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager, closing, contextmanager
 
 from bench.distance import Distance
 from bench.lab import Lab, lab, wait
-from node.command import story
+from node import story
 from node.command.drill.push import ZERO, Fate, commit
 from node.command.local import processes
 

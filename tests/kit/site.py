@@ -58,6 +58,7 @@ class Visitor:
 
 def words(answer: Answer) -> str:
     main = answer.body.decode(errors="replace").partition("<main")[2].partition(">")[2].partition("</main>")[0]
+    main = re.sub(r"<template.*?</template>", "", main)
     return " ".join(unescape(re.sub(r"<[^>]*>", "", re.sub(r"</t[dh]>", " ", main))).split())
 
 

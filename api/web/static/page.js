@@ -124,6 +124,31 @@ document.addEventListener("submit", (event) => {
   else form.dataset.sentAt = event.timeStamp;
 });
 
+// ---- the cluster is fetched again and again. What somebody has selected or reached by keyboard stays as it is.
+
+async function refresh() {
+  const page = await load(location.pathname, AbortSignal.timeout(5000));
+  const [sentence, now] = [one("#sentence"), one("#now")];
+  const fresh = page?.getElementById("now");
+  const said = page?.getElementById("sentence") ?? one("#no-answer").content.cloneNode(true);
+  if (said.textContent !== sentence.textContent) sentence.replaceChildren(...said.childNodes); // only this is read out
+  if (!fresh) return;
+  const selection = getSelection();
+  if (one(":focus-visible, :active", now) || (!selection.isCollapsed && selection.containsNode(now, true))) return;
+  offerCopying(fresh);
+  if (!fresh.isEqualNode(now)) now.replaceWith(fresh);
+}
+
+async function keepRefreshing() {
+  for (;;) {
+    await new Promise((done) => setTimeout(done, 1000 * one("#now").dataset.pause));
+    if (document.hidden) await new Promise((done) => document.addEventListener("visibilitychange", done, { once: true }));
+    await refresh();
+  }
+}
+
+if (one("#now")) keepRefreshing();
+
 // ---- gitquorum open: the operator's word stands behind "#", where no log sees it.
 
 const signIn = one("#sign-in");

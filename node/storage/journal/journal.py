@@ -29,7 +29,7 @@ from weakref import WeakValueDictionary
 from node.counts import Histogram
 from node.latest import Latest
 from node.ports.errors import DamagedPart, JournalDamaged, StorageError
-from node.ports.journal import Changed, Identity, Loaded, TransactionRecord
+from node.ports.journal import Changed, Committed, Identity, Loaded, TransactionRecord
 from node.protocol.acceptor import AcceptorRecord, CommitOp, Op, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import PackRef
@@ -280,6 +280,9 @@ class SqliteJournal:
 
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
         return await self._ask_history(lambda db: reads.latest(db, before, limit))
+
+    async def recent(self, limit: int) -> Sequence[Committed]:
+        return await self._ask_history(lambda db: reads.recent(db, limit))
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
         return await self._ask_history(lambda db: reads.summaries(db, since, limit))

@@ -14,7 +14,7 @@ from types import MappingProxyType
 from typing import TypeVar
 
 from node.ports.errors import DamagedPart, DiskRefused, JournalDamaged, StorageError
-from node.ports.journal import Changed, Loaded, TransactionRecord
+from node.ports.journal import Changed, Committed, Loaded, TransactionRecord
 from node.protocol.ids import ORIGIN, Digest, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
 from node.protocol.quorum import VoterSet
@@ -174,6 +174,11 @@ def latest(db: sqlite3.Connection, before: int | None, limit: int) -> list[Chang
     return [row for row in rows if row.name.lower() == row.repository]
 
 
+def recent(db: sqlite3.Connection, limit: int) -> list[Committed]:
+    """For a list only: no checksum is looked at."""
+    return list(map(Committed._make, db.execute(_READ_RECENT, (limit,))))
+
+
 def summaries(db: sqlite3.Connection, since: int, limit: int) -> tuple[int, list[Summary]]:
     """The returned sequence is that of the last row of the page; for an empty page, the journal's own."""
     rows = db.execute(_READ_SUMMARIES, (since, limit)).fetchall()
@@ -260,5 +265,8 @@ _READ_REPOSITORIES = f"""
 _READ_LATEST = """
     SELECT r.sequence, r.repository, r.name, h.committed_at_ms FROM registers r JOIN history h USING (sequence)
     WHERE r.present = 1 AND r.sequence < ? ORDER BY r.sequence DESC LIMIT ?"""
+_READ_RECENT = """
+    SELECT h.repository, r.name, h.version, h.committed_at_ms FROM history h CROSS JOIN registers r USING (repository)
+    ORDER BY h.sequence DESC LIMIT ?"""
 _READ_SUMMARIES = """
     SELECT sequence, repository, version, digest FROM registers WHERE sequence > ? ORDER BY sequence LIMIT ?"""

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from api.rest.transactions import state_of
+from node import story
 from node.access.rules import Credential
-from node.command import story
 from node.ports.service import Command
 from node.protocol.ids import ZERO_OID, NodeId
 from node.protocol.messages import Message, Prepare, Vote

@@ -1,10 +1,10 @@
 """Where the time of a transaction went, for people: a picture of its phases and voters, and what made it slow, in words.
 
-Pure. It reads the answer to ``GET /transactions/{id}``. Nodes of an older version leave out the times of votes.
+Pure, for ``tx show`` and the page. It reads the answer to ``GET /transactions/{id}``. Older nodes leave out the times of votes.
 """
 
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 SLOW_MS = 20.0
 """A wait is named from this length on: a small push takes less as a whole."""
@@ -22,26 +22,41 @@ Body = Mapping[str, Any]
 Row = tuple[str, str, str, str]
 
 
-def picture(body: Body) -> Iterator[Row]:
-    """Name, time, bar and remark: a row for each phase, and below ``prepare`` one for each voter that answered."""
-    phases: Mapping[str, float] = body["phases_ms"]
-    total_ms, at_ms = sum(phases.values()), 0.0
-    for phase, ms in phases.items():
-        yield phase, f"{ms:.1f} ms", _bar(at_ms, ms, total_ms), ""
+class Step(NamedTuple):
+    """A phase, or with ``vote`` one voter's part in ``prepare``. ``at_ms`` is when it began."""
+
+    name: str
+    at_ms: float
+    ms: float
+    vote: str = ""
+    remark: str = ""
+
+
+def steps(body: Body) -> Iterator[Step]:
+    """Each phase, and after ``prepare`` each voter that answered."""
+    at_ms = 0.0
+    for phase, ms in body["phases_ms"].items():
+        yield Step(phase, at_ms, ms)
         if phase == "prepare":
-            yield from _voters(body, at_ms, total_ms)
+            yield from _voters(body, at_ms)
         at_ms += ms
-    yield "together", f"{total_ms:.1f} ms", "", ""
 
 
-def _voters(body: Body, at_ms: float, total_ms: float) -> Iterator[Row]:
+def _voters(body: Body, at_ms: float) -> Iterator[Step]:
     """The coordinator writes the change before it asks its peers."""
     own, peers = _own_and_peers(body)
-    for vote in own:
-        yield f"  {vote['node_id']}", f"{vote['after_ms']:.1f} ms", _bar(at_ms, vote["after_ms"], total_ms), _remark(vote, body)
-        at_ms += vote["after_ms"]
-    for vote in peers:
-        yield f"  {vote['node_id']}", f"{vote['after_ms']:.1f} ms", _bar(at_ms, vote["after_ms"], total_ms), _remark(vote, body)
+    for vote in (*own, *peers):
+        yield Step(vote["node_id"], at_ms, vote["after_ms"], vote["vote"], _remark(vote, body))
+        at_ms += vote["after_ms"] if vote in own else 0.0
+
+
+def picture(body: Body) -> Iterator[Row]:
+    """The steps for a terminal: name, time, bar and remark."""
+    total_ms = sum(body["phases_ms"].values())
+    for step in steps(body):
+        name = f"  {step.name}" if step.vote else step.name
+        yield name, f"{step.ms:.1f} ms", _bar(step.at_ms, step.ms, total_ms), step.remark
+    yield "together", f"{total_ms:.1f} ms", "", ""
 
 
 def _own_and_peers(body: Body) -> tuple[list[Body], list[Body]]:

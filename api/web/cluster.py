@@ -1,0 +1,86 @@
+"""The cluster as this node sees it. It asks no other node, so it answers an operator when none does.
+
+A stranger gets one sentence. An account gets the nodes, the rates, and the pushes that it may read. Whatever a node says in
+its own words may name a repository or an address, and is for admins of the cluster.
+"""
+
+from dataclasses import dataclass, replace
+from typing import Any
+
+from api.web.look import Look, Page
+from node.access.rules import CLUSTER, Right
+from node.pages.html import counted, number
+from node.ports.errors import NodeError
+from node.ports.overview import Activity
+from node.ports.service import NodeState, PeerState
+
+SHOWN = 20
+STRANGERS_PAUSE_S = 10
+
+
+@dataclass(frozen=True, slots=True)
+class Line:
+    """One node. ``tone`` is good, warn or bad; ``reason`` is for admins."""
+
+    node: str
+    tone: str
+    words: str
+    reason: str = ""
+    silent: bool = False
+
+
+async def show(look: Look) -> Page:
+    if not look.signed_in:
+        return _page(look, look.service.state(), pause_s=STRANGERS_PAUSE_S)
+    activity, trouble = await _activity(look)
+    state, overview = look.service.state(), look.service.overview
+    lines = [_own(state), *(_of_peer(peer, peer.node in overview.heard) for peer in state.peers)]
+    return _page(
+        look,
+        state,
+        pause_s=overview.pause_s(),
+        lines=sorted(lines, key=lambda line: line.node),
+        in_reach=state.ready + sum(peer.state == "alive" for peer in state.peers),
+        activity=activity,
+        trouble=trouble,
+        admin=look.may(Right.ADMIN, CLUSTER),
+    )
+
+
+def _page(look: Look, state: NodeState, **values: Any) -> Page:
+    taken = state.write_ready and look.service.access.known
+    return look.page("cluster.html", "Cluster", tab="cluster", state=state, taken=taken, **values)
+
+
+async def _activity(look: Look) -> tuple[Activity | None, str]:
+    """Or why there is none. Rights are looked at again afterwards: one may have ended while the journal was read."""
+    try:
+        found = await look.service.overview.activity(
+            lambda repository: look.may(Right.READ, repository), SHOWN, earlier=look.may(Right.ADMIN, CLUSTER)
+        )
+    except NodeError as error:
+        return None, str(error)
+    return replace(found, pushes=[push for push in found.pushes if look.may(Right.READ, push.repository)]), ""
+
+
+def _own(state: NodeState) -> Line:
+    if state.ready:
+        return Line(state.node, "good", "you are here")
+    words = "its disk has failed" if state.failed else "starting" if state.standing == "member" else state.standing
+    return Line(state.node, "bad" if state.failed else "warn", f"{words}, you are here", state.waits_for)
+
+
+def _of_peer(peer: PeerState, heard: bool) -> Line:
+    if peer.state == "alive":
+        return Line(peer.node, "good", "in reach")
+    if heard:
+        return Line(peer.node, "warn", "answers, but cannot vote", peer.reason)
+    words = "not heard yet" if peer.last_seen_s is None else f"silent for {_duration(peer.last_seen_s)}"
+    return Line(peer.node, "bad", words, peer.reason, silent=True)
+
+
+def _duration(seconds: float) -> str:
+    for unit, unit_s in (("day", 86_400), ("hour", 3600), ("minute", 60)):
+        if seconds >= 2 * unit_s:
+            return counted(int(seconds // unit_s), unit)
+    return f"{number(seconds)} s"

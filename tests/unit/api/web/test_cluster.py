@@ -1,0 +1,137 @@
+"""The cluster, the pushes of a repository, and one push: what they say, and to whom."""
+
+import re
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from api.web import pushes
+from node.ports.service import Command
+from node.protocol.ids import Oid
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import OutcomeKind
+from tests.kit.git_node import git
+from tests.kit.runtime import A, B, C, stream, until
+from tests.kit.site import OPERATOR, Site, Visitor, site
+
+WEB = RepositoryName.parse("ada/Web")
+ABSENT = "/-/push/20260101-000000000000"
+
+
+@pytest.fixture
+async def here(tmp_path: Path) -> AsyncIterator[Site]:
+    async with site(tmp_path) as made:
+        yield made
+
+
+async def listed(visitor: Visitor, path: str = "/-/cluster") -> list[str]:
+    """The addresses of its pushes."""
+    return re.findall(r'href="(/-/push/[^"]+)"', (await visitor.get(path)).body.decode())
+
+
+async def refuse(here: Site, ref: str) -> str:
+    """A push from a commit that the ref is not at."""
+    pack = git("pack-objects", "--quiet", "--stdout", cwd=here.client(str(WEB)), stdin=b"")
+    tip = git("rev-parse", "main", cwd=here.client(str(WEB))).decode().strip()
+    outcome = await here.service.push(WEB, [Command(ref, Oid("1" * 40), Oid(tip))], stream(pack), by=OPERATOR)
+    assert outcome.kind is OutcomeKind.REJECTED
+    return f"/-/push/{outcome.txn}"
+
+
+async def test_each_role_sees_its_part_of_the_cluster(here: Site) -> None:
+    ada, bob, root = await here.account("ada"), await here.account("bob"), await here.account("root", admin=True)
+    await here.create("ada/Web", {"a": "1"})
+    await refuse(here, "refs/heads/topic")
+    here.cluster[A].runtime.readings.context.alarms.tell(WEB.key, "its history differs")
+    await until(lambda: bool(here.service.overview.largest()), every_s=0.05)
+    assert await here.stranger().reads("/-/cluster") == "Pushes are taken. Sign in to see more."
+    own, other, everything = [await each.reads("/-/cluster") for each in (ada, bob, root)]
+    assert all("1 of 1 node is in reach, 1 is needed" in each and "2 changes a minute" in each for each in (own, other))
+    assert all(words in own for words in ("ada/Web main ✓ committed", "ada/Web created", "✗ refused"))
+    assert b"ada/" not in (await bob.get("/-/cluster")).body.lower()
+    for words in ("its history differs", " free", "Largest repositories"):
+        assert (words in everything, words in own) == (True, False), words
+
+
+async def test_a_push_that_one_may_not_see_is_like_none(here: Site) -> None:
+    ada, bob = await here.account("ada"), await here.account("bob")
+    await here.create("ada/Web", {"a": "1"})
+    await refuse(here, "refs/heads/topic")
+    addresses, nothing = await listed(ada), await bob.get(ABSENT)
+    assert (len(addresses), nothing.status) == (3, 404)
+    for address in (*addresses, f"{addresses[1]}?repo=ada/web&base=1", "/ada/Web/pushes"):
+        assert (await ada.get(address)).status == 200
+        assert (await bob.get(address)).body == nothing.body, address
+    assert (await bob.get("/-/push/no%20id")).body == nothing.body
+    assert [(await here.stranger().get(address)).status for address in (addresses[0], ABSENT)] == [401, 401]
+
+
+async def test_a_right_that_ends_takes_the_lines_with_it(here: Site) -> None:
+    await here.account("ada")
+    bob = await here.account("bob")
+    await here.create("ada/Web", {"a": "1"}, grants={"bob": "read"})
+    await here.service.access.ask()
+    assert len(await listed(bob)) == 2
+    await here.edit({"ada/web": {"grants": {"bob": None}}})
+    await here.service.access.ask()
+    assert await listed(bob) == []
+
+
+async def test_pushes_before_a_deletion_are_for_cluster_admins(here: Site) -> None:
+    ada, root = await here.account("ada"), await here.account("root", admin=True)
+    await here.create("ada/Web", {"a": "1"})
+    refused = await refuse(here, "refs/heads/topic")
+    earlier = await listed(ada)
+    await here.service.delete(WEB, by=OPERATOR, key=None)
+    await here.create("ada/Web")
+    for path in ("/-/cluster", "/ada/Web/pushes"):
+        assert len(await listed(ada, path)) == 1
+        assert set(earlier) - {refused} < set(await listed(root, path))
+    assert refused in await listed(root)
+    assert await listed(ada, "/ada/Web/pushes?until=2") == []
+    for address in earlier:
+        assert [(await each.get(address)).status for each in (ada, root)] == [404, 200]
+
+
+async def test_older_pushes_are_on_further_pages(here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pushes, "CHANGES_SHOWN", 2)
+    ada = await here.account("ada")
+    first = await here.create("ada/Web", {"a": "1"})
+    second = await here.commit("ada/Web", {"a": "2"})
+    said = await ada.reads("/ada/Web/pushes")
+    assert re.findall(r"Version (\d)", said) == ["3", "2"]
+    assert f"main {first[:7]} → {second[:7]}" in said
+    assert b'href="?until=1"' in (await ada.get("/ada/Web/pushes")).body
+    last = await ada.reads("/ada/Web/pushes?until=1")
+    assert "Version 1 created" in last
+    assert "Older" not in last
+
+
+async def test_every_node_tells_the_story_of_a_push_and_checks_it(tmp_path: Path) -> None:
+    async with site(tmp_path, (A, B, C)) as here:
+        ada = await here.account("ada")
+        await here.create("ada/Web", {"a": "1"})
+        elsewhere, (address, _) = Visitor(here.apps[B], ada.cookie), await listed(ada)
+        await here.cluster[B].service.access.ask()
+        assert (await elsewhere.get("/ada/Web/pushes")).status == 200
+        for visitor in (ada, elsewhere):
+            said = await visitor.reads(address)
+            assert all(words in said for words in ("Push to ada/Web", "committed as version 2", "node-1 ✓ yes", "prepare"))
+            assert b"<rect" in (await visitor.get(address)).body
+        assert "Signatures verified" in await ada.reads(address)
+        created, entry = await here.service.history(WEB, 0, 2)
+        forged = replace(entry.certificate, decision=created.certificate.decision)
+        assert "signature of node-1 is wrong" in await here.service.overview.flaw(replace(entry, certificate=forged))
+
+
+async def test_the_address_of_an_unknown_tells_the_outcome_without_a_record(here: Site) -> None:
+    ada = await here.account("ada")
+    await here.create("ada/Web", {"a": "1"})
+    assert "✗ not committed" in await ada.reads(f"{ABSENT}?repo=ada/web&base=1")
+    assert "Give both repo and base" in await ada.reads(f"{ABSENT}?repo=ada/web&base=x", 422)
+
+
+async def test_many_viewers_look_less_often(here: Site) -> None:
+    assert [here.service.overview.pause_s() for _ in range(50)][19::10] == [2, 3, 4, 5]
