@@ -35,7 +35,12 @@ async def of_repository(look: Look) -> Page:
             pushes += (Push.of(register.name, entry.change, request) for request in reversed(entry.change.requests))
     older = (pushes[-1].version or 0) - 1 if pushes else 0
     copies = await look.service.replicas(look.name)
-    values: dict[str, Any] = {"pushes": pushes, "copies": copies, "newer": until < newest, "older": older if older > floor else 0}
+    values: dict[str, Any] = {
+        "pushes": pushes,
+        "copies": copies,
+        "newer": until < newest,
+        "older": older if older > floor else 0,
+    }
     return look.page("pushes.html", "Pushes", tab="pushes", **values)
 
 

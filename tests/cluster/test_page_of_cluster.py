@@ -1,0 +1,48 @@
+"""The cluster's page on three real nodes. ``-s`` prints how long each piece of news took."""
+
+import sys
+import time
+from contextlib import closing
+
+import pytest
+
+from bench.lab import Lab, lab, wait
+from node.command.drill.push import ZERO, commit
+from node.command.wallet import Wallet
+from tests.cluster.onlooker import PUBLIC, Browser, watch
+
+pytestmark = pytest.mark.cluster
+
+
+def says(browser: Browser, node: int, *words: str) -> None:
+    began_at = time.monotonic()
+    seen_at = wait(lambda: all(each in browser.get(node, "/-/cluster").words for each in words), 60, str(words), 0.1)
+    sys.stdout.write(f"node-{node} after {seen_at - began_at:.2f} s: {words}\n")
+
+
+def operator(cluster: Lab) -> Browser:
+    return Browser(cluster, Wallet(cluster.home).page_word(cluster.node(1).url))
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_it_keeps_private_names_and_tells_of_pushes_and_of_nodes_that_end() -> None:
+    with lab(access="tokens") as cluster:
+        tally = watch(cluster, 50)
+        sys.stdout.write(f"{len(tally.committed)} pushes, {tally.answers} answers, {tally.pairs} pairs of guesses\n")
+        assert tally.pairs
+        assert tally.leaks == []
+
+        browser = operator(cluster)
+        says(browser, 1, "Pushes are taken.", "3 of 3 nodes are in reach")
+        assert browser.get(1, "/-/cluster").words.count(" free") == 3
+        with closing(cluster.client(2, PUBLIC)) as client:
+            client.push("refs/heads/news", ZERO, *commit(ZERO, "news"))
+        for node in (1, 2, 3):
+            says(browser, node, f"{PUBLIC} news ✓ committed")
+        cluster.kill(3)
+        says(browser, 1, "Pushes are taken.", "2 of 3 nodes are in reach", "node-3 ✗ silent for", "gitquorum start node-3")
+        cluster.kill(2)
+        says(browser, 1, "takes no pushes", "1 of 3 nodes is in reach, 2 are needed")
+        says(Browser(cluster), 1, "takes no pushes", "gitquorum open")  # by now it knows no rights
+        says(operator(cluster), 1, "node-2 ✗ silent for", f"{PUBLIC} news ✓ committed")
