@@ -49,7 +49,7 @@ ADDRESSES = (
     _site("/-/account", ANYBODY, account.show),
     _site("/-/account", ANYBODY, account.change, "POST"),
     _site("/-/cluster", EVERYBODY, cluster.show),
-    _site("/-/push/(?P<txn>[^/]+)", Needs(Right.READ, On.SELF), pushes.one),
+    _site("/-/push/(?P<txn>[^/]+)", ANYBODY, pushes.one),
     _site("/(?P<owner>[^/]+)/?", VISITOR, repositories.index),
     _of("/?", FETCH, contents.front),
     _of("/files/(?P<place>.+)", FETCH, contents.files),

@@ -31,12 +31,18 @@ OPEN = {
     "/refs": 200,
 }
 """What a stranger gets of a public repository."""
-SIGNED_IN = {"/log?page=2": 404, "/find/main:?q=the": 200, "/blame/main:README.md": 200, "/archive/main.tar.gz": 200}
+SIGNED_IN = {
+    "/pushes": 200,
+    "/log?page=2": 404,
+    "/find/main:?q=the": 200,
+    "/blame/main:README.md": 200,
+    "/archive/main.tar.gz": 200,
+}
 """What a reader gets beyond that."""
 ADMINS = {"/settings": 200}
 
 OF_A_REPOSITORY = OPEN | SIGNED_IN | ADMINS
-OF_THE_SITE = ("/", "/?q=e", "/acme", "/-/sign-in", "/-/new", "/-/account")
+OF_THE_SITE = ("/", "/?q=e", "/acme", "/-/sign-in", "/-/new", "/-/account", "/-/cluster", "/-/push/20260101-0")
 
 ROLES = {
     # viewer: (what of the public repository, what of the private one)
