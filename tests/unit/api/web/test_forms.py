@@ -225,7 +225,8 @@ async def test_an_unknown_outcome_is_called_that_and_the_form_can_be_sent_again(
         answer = await ada.post("/-/new", NEW)
         network.rule = usual
         assert (answer.status, "The outcome is unknown" in words(answer), bool(lost)) == (202, True, True), words(answer)
-        assert re.search(rb'href="/-/push/[\w.-]+\?repo=ada/shop&amp;base=0"', answer.body)
+        (link,) = re.findall(r'href="(/-/push/[\w.-]+\?repo=ada/shop&amp;base=0)"', answer.body.decode())
+        assert "ada/shop" in await ada.reads(unescape(link))
         assert KEY.encode() in answer.body
         async with asyncio.timeout(60):
             while (answer := await ada.post("/-/new", NEW)).status != 303:
