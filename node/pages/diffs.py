@@ -5,9 +5,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
+from markupsafe import Markup
+
 from node.pages.git import Absent, Git, TooMuch
 from node.pages.html import text_of
 from node.pages.jobs import Job
+from node.pages.within_lines import marked
 
 FOLDED_ABOVE = 400
 """Lines of one file."""
@@ -49,6 +52,11 @@ class File:
     @property
     def folded(self) -> bool:
         return self.added + self.removed > FOLDED_ABOVE
+
+    @property
+    def lines(self) -> Iterator[tuple[Row, Markup]]:
+        """Each row with its text as HTML."""
+        return zip(self.rows, marked("".join(row.sign for row in self.rows), [row.text for row in self.rows]), strict=True)
 
     @property
     def remark(self) -> str:

@@ -10,7 +10,7 @@ from markupsafe import Markup
 from node.pages import markdown
 from node.pages.colours import file_lines
 from node.pages.git import COMMIT_FIELDS, COMMIT_FORMAT, LINK, Commit, Entry, Git, commits_of
-from node.pages.html import TIME_MAX_S, counted, size, text_of, visible
+from node.pages.html import TIME_MAX_S, counted, day, size, text_of, visible
 from node.pages.jobs import HTML_BYTES_MAX, IMAGES, Job, Made
 from node.pages.rendering import links_of, render
 
@@ -87,7 +87,8 @@ class LastChanges:
         if self._last is None:
             return ""
         at = datetime.fromtimestamp(min(self._last.committed_at, TIME_MAX_S), UTC)
-        return f"{at:%B %Y} or earlier"
+        now = datetime.now(UTC)
+        return f"{day(at, now) if (now - at).days < 60 else f'{at:%B %Y}'} or earlier"
 
     def take(self, piece: bytes) -> bool:
         *fields, self._rest = (self._rest + piece).split(b"\0")

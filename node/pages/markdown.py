@@ -29,8 +29,8 @@ _CLEANER = nh3.Cleaner(
     tags=set(TAGS.split()),
     clean_content_tags={"script", "style"},
     attributes={"*": set(), "a": {"href"}, "img": {"src", "alt", "width", "height"}, "ol": {"start"}}
-    | {heading: {"id"} for heading in HEADINGS.values()},
-    set_tag_attribute_values={"pre": {"tabindex": "0"}, "img": {"loading": "lazy"}},
+    | {heading: {"id", "aria-level"} for heading in HEADINGS.values()},
+    set_tag_attribute_values={"pre": {"tabindex": "0"}, "table": {"tabindex": "0"}, "img": {"loading": "lazy"}},
     allowed_classes={"span": {"k", "s", "c"}},
     id_prefix=ANCHOR,
     url_schemes={"http", "https", "mailto"},
@@ -67,6 +67,8 @@ class _Leading(HTMLParser):
         self._heading: tuple[int, list[str]] | None = None
         """Where its tag is, and its words."""
         self._ids: dict[str, int] = {}
+        self._level = 1
+        """Of the last heading, for screen readers: none is skipped, whatever size the author chose."""
 
     def handle_starttag(self, tag: str, attrs: Attributes) -> None:
         given = {name: value or "" for name, value in attrs}
@@ -87,7 +89,9 @@ class _Leading(HTMLParser):
             self._open[tag] -= 1
         if tag in HEADINGS and self._heading is not None:
             (at, words), self._heading = self._heading, None
-            self.html[at] = f'<{HEADINGS[tag]} id="{escape(self._id("".join(words)))}">'
+            self._level = min(int(HEADINGS[tag][1]), self._level + 1)
+            level = "" if HEADINGS[tag] == f"h{self._level}" else f' aria-level="{self._level}"'
+            self.html[at] = f'<{HEADINGS[tag]} id="{escape(self._id("".join(words)))}"{level}>'
         self.html.append(f"</{HEADINGS.get(tag, tag)}>")
 
     def handle_data(self, data: str) -> None:

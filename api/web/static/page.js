@@ -44,10 +44,11 @@ one("#show-keys").addEventListener("click", () => keys.showModal());
 
 document.addEventListener("keydown", (event) => {
   if (event.key === "Escape") closeMenus();
-  if (!keysOn.checked || event.ctrlKey || event.metaKey || event.altKey || keys.open) return;
+  if (!keysOn.checked || event.ctrlKey || event.metaKey || event.altKey || one("dialog[open]")) return;
   if (event.target.closest("input, textarea, select")) return;
   const target = all("[data-key]").find((each) => each.dataset.key === event.key);
   if (event.key === "?") keys.showModal();
+  else if (event.key === "l" && one(".code")) askForLines();
   else if (!target) return;
   else if (event.key === "y") history.replaceState(null, "", target.pathname + location.search + location.hash);
   else if (target.href) target.click();
@@ -56,12 +57,15 @@ document.addEventListener("keydown", (event) => {
 });
 
 function closeMenus(except = null) {
-  all(".menu[open]").forEach((menu) => (menu.open = menu === except));
+  for (const menu of all(".menu[open]").filter((each) => each !== except)) {
+    if (menu.contains(document.activeElement)) one("summary", menu).focus();
+    menu.open = false;
+  }
 }
 
 document.addEventListener("click", (event) => closeMenus(event.target.closest(".menu")));
 
-// ---- line ranges: click 12, shift-click 20.
+// ---- line ranges: click 12, shift-click 20; or "l", and 12-20.
 
 function range() {
   const [, first, last] = location.hash.match(/^#L(\d+)(?:-L(\d+))?$/) ?? [];
@@ -80,10 +84,25 @@ document.addEventListener("click", (event) => {
   const number = Number(event.target.closest(".code > span > a")?.dataset.n);
   if (!number) return;
   event.preventDefault();
-  const other = event.shiftKey ? (range()?.[0] ?? number) : number;
-  const [first, last] = [Math.min(number, other), Math.max(number, other)];
+  chooseLines(number, event.shiftKey ? (range()?.[0] ?? number) : number);
+});
+
+function chooseLines(...numbers) {
+  const [first, last] = [Math.min(...numbers), Math.max(...numbers)];
   history.replaceState(null, "", first === last ? `#L${first}` : `#L${first}-L${last}`);
   markLines();
+}
+
+function askForLines() {
+  one("#lines").showModal();
+  one("#lines input").select();
+}
+
+one("#lines").addEventListener("submit", (event) => {
+  event.preventDefault();
+  one("#lines").close();
+  chooseLines(...one("#lines input").value.match(/\d+/g).map(Number));
+  one(".marked")?.scrollIntoView();
 });
 
 addEventListener("hashchange", markLines);
@@ -108,10 +127,12 @@ if (find) {
     }
     busy = false;
   });
-  find.q.addEventListener("keydown", (event) => {
-    if (event.key !== "ArrowDown") return;
+  document.addEventListener("keydown", (event) => {
+    const stops = [find.q, ...all("#found a")];
+    const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+    if (!step || !stops.includes(event.target)) return;
     event.preventDefault();
-    one("#found a")?.focus();
+    stops[stops.indexOf(event.target) + step]?.focus();
   });
 }
 

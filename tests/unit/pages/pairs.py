@@ -32,7 +32,7 @@ def of_the_page(folder: Path, old: str, new: str, spaces: bool, file: int = 0) -
     diff = diffs.between(Git(str(folder)), job, old, new)
     if not diff.rows:
         return [line for each in diff.files for line in of_the_page(folder, old, new, spaces, each.number)]
-    rows = _ROW.findall(render("diff.html", job, diff=diff, new=new).decode())
+    rows = _ROW.findall(render("diff.html", job, diff=diff, new=new).decode().replace("<mark>", "").replace("</mark>", ""))
     return [(_SIGNS[tag], int(before or 0), int(after or 0), unescape(text)) for tag, before, after, text in rows]
 
 
