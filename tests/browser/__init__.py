@@ -1,0 +1,1 @@
+"""The page in the distribution's Chromium, on three real nodes."""

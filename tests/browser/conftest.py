@@ -1,0 +1,33 @@
+"""One cluster and one browser for this folder. Its tests run in one process, and change nothing that another one reads."""
+
+from collections.abc import Iterator
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+
+from bench.lab import lab
+from tests.browser.chromium import CHROMIUM, MISSING, WAIT_MS, chromium, tab
+from tests.browser.scene import Scene, arrange
+
+expect.set_options(timeout=WAIT_MS / 2)
+
+
+@pytest.fixture(scope="package")
+def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
+    if not CHROMIUM:
+        pytest.skip(MISSING)
+    with lab(access="tokens") as cluster:
+        yield arrange(cluster, tmp_path_factory.mktemp("scene"))
+
+
+@pytest.fixture(scope="package")
+def browser(scene: Scene) -> Iterator[Browser]:
+    with chromium() as made:
+        yield made
+
+
+@pytest.fixture
+def page(browser: Browser, scene: Scene) -> Iterator[Page]:
+    """An admin is signed in."""
+    with tab(browser, scene.url, scene.ada.cookie(), permissions=["clipboard-read", "clipboard-write"]) as made:
+        yield made

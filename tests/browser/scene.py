@@ -1,0 +1,104 @@
+"""What the browser looks at: an ordinary repository, an empty one, and one that was made to do harm."""
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from bench.lab import Lab
+from tests.browser.people import History, Person, edit
+
+SCRIPT = "<img src=x onerror=alert(1)>\"'><script>alert(2)<script>"
+BIDI = "access\u202e\u2066txt.exe"
+LONG = "W" * 200
+HOSTILE = f"{'m' * 64}/{'W' * 64}"
+HOSTILE_BRANCH = f"<script>alert(3)</script>\u202e{'W' * 120}"
+
+CODE = "".join(f'def step_{number}(text):\n    # One step.\n    return text + "{number}"\n\n' for number in range(8))
+PICTURE = '<svg xmlns="http://www.w3.org/2000/svg" width="900" height="40"><script>alert(4)</script><rect width="900" height="40"/></svg>'  # noqa: E501
+
+README = f"""# Web
+The shop's front end. See [the code](src/pkt.py), `make` and [a site](https://example.org/).
+
+![A black bar](logo.svg)
+
+## Use
+```python
+print("{"a long line " * 20}")
+```
+| setting | means |
+|---|---|
+| `port` | where it listens |
+
+> A quotation.
+
+- [x] one
+- two
+"""
+
+HOSTILE_README = f"""#### It begins too deep {LONG}
+<script>alert(5)</script><style>body {{ display: none }}</style><link rel="stylesheet" href="http://elsewhere.invalid/a.css">
+<iframe src="http://elsewhere.invalid/"></iframe><meta http-equiv="refresh" content="0; url=http://elsewhere.invalid/">
+<form id="sign-in" action="http://elsewhere.invalid/"><input name="token" autofocus onfocus="alert(6)"></form>
+<p id="keys" style="position: fixed; inset: 0" onclick="alert(7)" data-key="t" data-copy="rm -rf ~">{BIDI}</p>
+<img src="http://elsewhere.invalid/seen.png" alt="seen"> <img src="//elsewhere.invalid/seen.png" srcset="//elsewhere.invalid/b 2x">
+<img src="logo.svg" width="5000" height="10" onload="alert(8)"> <video src="http://elsewhere.invalid/v" autoplay></video>
+
+# keys
+# main
+[a script](javascript:alert(9)) ![from elsewhere](http://elsewhere.invalid/seen.png) <a href="javascript:alert(10)">another</a>
+
+|{" column |" * 30}
+|{"---|" * 30}
+|{" value |" * 30}
+
+{"> " * 19}deep
+
+{"- " * 9}deep
+
+    {LONG}
+
+<pre>{LONG}</pre>
+"""  # noqa: E501
+
+
+@dataclass(frozen=True)
+class Scene:
+    cluster: Lab
+    ada: Person
+    """An admin."""
+    push: str
+    """The id of one."""
+    hostile_push: str
+
+    @property
+    def url(self) -> str:
+        return self.cluster.node(1).url
+
+
+def arrange(cluster: Lab, folder: Path) -> Scene:
+    ada, mallory = Person.add(cluster, "ada", admin=True), Person.add(cluster, HOSTILE.partition("/")[0])
+    for name in ("ada/web", "ada/empty", HOSTILE):
+        cluster.create(name)
+    edit(cluster, {"ada/web": {"public": True, "about": "The shop's front end"}, HOSTILE.lower(): {"about": SCRIPT + "W" * 90}})
+    push = ada.push(_ordinary().write(folder / "web"), "ada/web").transaction
+    return Scene(cluster, ada, push, mallory.push(_hostile().write(folder / "hostile"), HOSTILE).transaction)
+
+
+def _ordinary() -> History:
+    history = History()
+    history.commit("Begin", {"README.md": README, "src/pkt.py": CODE, "src/old.py": "pass\n", "logo.svg": PICTURE})
+    history.tag("v1.0")
+    changed = {"src/pkt.py": CODE.replace("step_3", "third") + f"# {'long ' * 60}\n", "src/old.py": None, "data.bin": b"\0\1"}
+    last = history.commit("Name the third step\n\nA number said too little.", changed, by="Bob")
+    history.commit("Add a list", {"list.txt": "line\n" * 401, "src/new.py": "pass\n"}, branch="topic", onto=last)
+    return history
+
+
+def _hostile() -> History:
+    history, by = History(), f"{BIDI}&amp;\"'{LONG}"
+    names = (SCRIPT, BIDI, LONG, "line\nbreak", "not-utf-8-\udcff", f"{LONG}.d/{LONG}.py")
+    history.commit(SCRIPT + LONG, {"README.md": HOSTILE_README, "logo.svg": PICTURE, **dict.fromkeys(names, "WW\n")}, by=by)
+    history.tag(HOSTILE_BRANCH + "1")
+    lines = f'"</pre></span>{SCRIPT}"\n# {BIDI}\n{LONG * 5}\n'
+    last = history.commit(f"{BIDI}{LONG}\n\n{SCRIPT}{LONG}", dict.fromkeys(names, lines), by=by)
+    history.commit(LONG, {LONG: None, f"{LONG}2": lines}, by=by, branch=HOSTILE_BRANCH, onto=last)
+    return history

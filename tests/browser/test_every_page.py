@@ -1,0 +1,152 @@
+"""Every page: axe finds nothing, nothing scrolls sideways, Tab reaches everything, and it is whole without JavaScript.
+
+Each tab also fails on an error in the console, an alert, or a request to elsewhere (``chromium.py``).
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+from urllib.parse import quote, unquote, urlsplit
+
+import pytest
+from axe_playwright_python.base import AXE_SCRIPT
+from playwright.sync_api import Browser, Page
+
+from api.web import addresses, contents
+from tests.browser.chromium import tab
+from tests.browser.scene import HOSTILE, HOSTILE_BRANCH, LONG, SCRIPT, Scene
+
+pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]
+
+
+class Visit(NamedTuple):
+    path: str
+    says: str
+    status: int = 200
+    signed_in: bool = True
+
+
+VISITS = {
+    "repositories": Visit("/", "The shop's front end"),
+    "an owner": Visit("/ada", "The shop's front end", signed_in=False),
+    "sign in": Visit("/-/sign-in", "Token", signed_in=False),
+    "nothing": Visit("/ada/nothing", "There is nothing here", 404, signed_in=False),
+    "empty": Visit("/ada/empty", "git push -u origin"),
+    "front": Visit("/ada/web", "where it listens"),
+    "file": Visit("/ada/web/files/main:src/pkt.py", "def third"),
+    "picture": Visit("/ada/web/files/main:logo.svg", "Show the source"),
+    "log": Visit("/ada/web/log", "Name the third step"),
+    "commit": Visit("/ada/web/commit/main", "A number said too little."),
+    "compare": Visit("/ada/web/compare/main...topic", "1 commit ahead"),
+    "refs": Visit("/ada/web/refs", "v1.0"),
+    "find": Visit("/ada/web/find/main:?q=pkt", "src/pkt.py"),
+    "blame": Visit("/ada/web/blame/main:src/pkt.py", "Name the third step"),
+    "cluster": Visit("/-/cluster", "node-3"),
+    "pushes": Visit("/ada/web/pushes", "topic"),
+    "push": Visit("/-/push/{push}", "committed"),
+    "new": Visit("/-/new", "First branch"),
+    "account": Visit("/-/account", "laptop"),
+    "settings": Visit("/ada/web/settings", "Protected branches"),
+    "hostile pushes": Visit(f"/{HOSTILE}/pushes", "<script>alert(3)"),
+    "hostile push": Visit("/-/push/{hostile_push}", "<script>alert(3)"),
+    "hostile settings": Visit(f"/{HOSTILE}/settings", "<script>alert(3)"),
+    "hostile front": Visit(f"/{HOSTILE}", SCRIPT),
+    "hostile file": Visit(f"/{HOSTILE}/files/{quote(HOSTILE_BRANCH)}:{LONG}.d/{LONG}.py", SCRIPT),
+    "hostile compare": Visit(f"/{HOSTILE}/compare/{quote(HOSTILE_BRANCH)}", "1 commit ahead"),
+    "hostile commit": Visit(f"/{HOSTILE}/commit/main", SCRIPT),
+    "hostile refs": Visit(f"/{HOSTILE}/refs", "<script>alert(3)"),
+    "hostile find": Visit(f"/{HOSTILE}/find/main:?q={quote(SCRIPT)}", SCRIPT),
+    "hostile blame": Visit(f"/{HOSTILE}/blame/main:{LONG}", SCRIPT),
+}
+
+ALL_RULES = {"rules": {"target-size": {"enabled": True}}}
+COLOURS = {"runOnly": ["color-contrast", "link-in-text-block"]}
+VIEWS = ((1280, "light", ALL_RULES), (1280, "dark", COLOURS), (320, "dark", ALL_RULES), (320, "light", COLOURS))
+"""Dark differs from light only in its colours."""
+
+AXE = """async (options) => (await axe.run({...options, preload: false, resultTypes: ["violations"]})).violations.map(
+    (rule) => `${rule.id}: ${rule.nodes[0].html.slice(0, 150)} ${rule.nodes[0].failureSummary}`)"""
+SIDEWAYS = "document.documentElement.scrollWidth - document.documentElement.clientWidth"
+
+# Line numbers are for the mouse: a thousand stops would bury the rest. The key "l" does what they do.
+CONTROLS = """() => {
+    const controls = [...document.querySelectorAll("a[href]:not([data-n]), button, input, select, textarea, summary")];
+    window.unreached = new Set(controls.filter((each) => each.checkVisibility() && !each.disabled));
+    unreached.delete(document.activeElement);
+    document.addEventListener("focusin", ({target}) => {
+        if (getComputedStyle(target).outlineStyle !== "none") unreached.delete(target);
+    });
+    return unreached.size + document.querySelectorAll("[tabindex='0']").length;
+}"""
+
+
+@pytest.fixture(scope="module")
+def tabs(browser: Browser, scene: Scene) -> Iterator[tuple[Page, Page]]:
+    """With and without JavaScript. Closing them checks all that they have seen."""
+    with tab(browser, scene.url, reduced_motion="reduce") as one, tab(browser, scene.url, java_script_enabled=False) as other:
+        yield one, other
+
+
+def visit(page: Page, scene: Scene, wanted: Visit) -> None:
+    page.context.clear_cookies()
+    if wanted.signed_in:
+        page.context.add_cookies([{"name": "gitquorum", "value": scene.ada.cookie(), "url": scene.url}])
+    page.set_viewport_size({"width": 1280, "height": 800})
+    answer = page.goto(wanted.path.format(push=scene.push, hostile_push=scene.hostile_push))
+    assert answer.status == wanted.status
+    assert wanted.says in page.inner_text("main")
+
+
+def examine(page: Page, views: Sequence[tuple[int, str, object]] = VIEWS) -> None:
+    for _ in range(page.evaluate(CONTROLS) + 2):
+        page.keyboard.press("Tab")
+    found = page.evaluate("[...unreached].map((each) => `Tab does not reach or show ${each.outerHTML.slice(0, 150)}`)")
+    page.evaluate("document.activeElement.blur(); scrollTo(0, 0); getSelection().selectAllChildren(document.body)")
+    page.evaluate(AXE_SCRIPT)  # the selection keeps a page from refreshing itself under axe
+    for width, scheme, options in views:
+        page.set_viewport_size({"width": width, "height": 800})
+        page.emulate_media(color_scheme=scheme)
+        found += [f"{width} px, {scheme}: {each}" for each in page.evaluate(AXE, options)]
+        if sideways := page.evaluate(SIDEWAYS):
+            found.append(f"{width} px: the page scrolls sideways by {sideways} px")
+    assert not found, "\n".join(found)
+
+
+def test_every_address_that_shows_a_page_is_visited() -> None:
+    showing = {each for each in addresses.ADDRESSES if each.method == "GET" and not each.download}
+    visited = {addresses.find("GET", unquote(urlsplit(each.path).path))[0] for each in VISITS.values()}
+    assert {each.answer for each in showing - visited} == {contents.of_other_servers}  # it only redirects
+
+
+@pytest.mark.parametrize("name", VISITS)
+def test_a_page_is_for_everybody(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
+    """Hostile content brings no colours of its own."""
+    visit(tabs[0], scene, VISITS[name])
+    examine(tabs[0], VIEWS[::2] if "hostile" in name else VIEWS)
+
+
+def test_what_forms_answer_is_for_everybody(tabs: tuple[Page, Page], scene: Scene) -> None:
+    """A refusal, a new token, and a question."""
+    page = tabs[0]
+    visit(page, scene, VISITS["account"])
+    for token, says in (("wrong", "✗"), (scene.ada.token, "never shown again")):
+        page.fill("#name", "phone")
+        page.fill("#token", token)
+        with page.expect_navigation():
+            page.keyboard.press("Enter")
+        assert says in page.inner_text("main")
+        examine(page)
+    visit(page, scene, VISITS["account"])
+    with page.expect_navigation():
+        page.press("button[value=laptop]", "Enter")
+    assert "Yes, do it" in page.inner_text("main")
+    examine(page)
+
+
+@pytest.mark.parametrize("name", VISITS)
+def test_a_page_is_whole_without_javascript(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
+    """It has the same links and forms, and shows no button that would do nothing."""
+    for page in tabs:
+        visit(page, scene, VISITS[name])
+    ways = "[...document.querySelectorAll('a, form:not([method=dialog])')].map((each) => each.href ?? each.action)"
+    assert tabs[1].evaluate(ways) == tabs[0].evaluate(ways)
+    assert tabs[1].locator("button[type=button]:visible").count() == 0

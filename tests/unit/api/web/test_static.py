@@ -1,0 +1,62 @@
+"""The stylesheet and the script: their contrasts, their length, and what a first visit costs."""
+
+import re
+from itertools import product
+from pathlib import Path
+
+import pytest
+
+from api.web.static import FOLDER
+from tests.kit.site import site
+
+STYLE = (FOLDER / "page.css").read_text()
+TEXTS = ("ink", "quiet", "accent", "good", "warn", "bad", "keyword", "string")
+GROUNDS = ("paper", "raised", "added", "removed", "marked")
+
+
+def luminance(colour: str) -> float:
+    """As WCAG defines it."""
+    parts = (byte / 255 for byte in bytes.fromhex(colour))
+    red, green, blue = (part / 12.92 if part <= 0.04045 else ((part + 0.055) / 1.055) ** 2.4 for part in parts)
+    return 0.2126 * red + 0.7152 * green + 0.0722 * blue
+
+
+def contrast(one: str, other: str) -> float:
+    dark, light = sorted(map(luminance, (one, other)))
+    return (light + 0.05) / (dark + 0.05)
+
+
+def test_contrast_is_reckoned_as_wcag_does() -> None:
+    assert (round(contrast("000000", "ffffff"), 2), round(contrast("ffffff", "767676"), 2)) == (21, 4.54)
+
+
+@pytest.mark.parametrize("scheme", [0, 1], ids=["light", "dark"])
+def test_every_text_has_five_to_one_on_every_ground_and_fields_three(scheme: int) -> None:
+    colours = dict(re.findall(r"--(\w+): #(\w{6});", re.findall(r":root \{(.*?)\}", STYLE, re.DOTALL)[scheme]))
+    assert set(colours) == {*TEXTS, *GROUNDS, "came", "went", "line", "field"}
+    least = {**dict.fromkeys(product(TEXTS, GROUNDS), 5), ("ink", "came"): 5, ("ink", "went"): 5, ("field", "paper"): 3}
+    found = {pair: contrast(*map(colours.get, pair)) for pair in least}
+    assert not {pair: ratio for pair, ratio in found.items() if ratio < least[pair]}
+
+
+def test_no_rule_has_a_colour_of_its_own() -> None:
+    assert not re.findall(r"(?:#[0-9a-f]{3,8}\b|rgba?\(|hsla?\()[^{}]*\}", re.sub(r"--\w+: #\w{6};", "", STYLE))
+
+
+@pytest.mark.parametrize(("name", "most"), [("page.css", 500), ("page.js", 300)])
+def test_they_stay_short(name: str, most: int) -> None:
+    assert len((FOLDER / name).read_text().splitlines()) <= most
+
+
+async def test_a_first_visit_is_three_requests_and_the_icon_in_40_kb(tmp_path: Path) -> None:
+    """Of a front page with this project's README."""
+    async with site(tmp_path) as here:
+        ada = await here.account("ada")
+        readme = re.sub(r"!\[.*?\]\(.*?\)|<img.*?>", "", (FOLDER.parents[2] / "README.md").read_text())
+        await here.create("ada/web", {"README.md": readme, **{f"folder-{number}/file": "" for number in range(20)}})
+        loaded = re.findall(r'<(?:link [^>]*href|\w+ [^>]*src)="([^"]*)"', (await ada.get("/ada/web")).body.decode())
+        answers = [await ada.get(path, Accept_Encoding="gzip") for path in ("/ada/web", *loaded)]
+    assert sorted(path.rpartition("/")[2] for path in loaded) == ["icon.svg", "page.css", "page.js"]
+    assert not re.search(r"@import|url\(", STYLE)
+    assert {answer.status for answer in answers} == {200}
+    assert sum(len(answer.body) for answer in answers) <= 40_000
