@@ -1,0 +1,144 @@
+"""Makes the screenshots in docs/images/ anew, from a cluster that it starts. Its repositories are made up.
+
+The times of pushes are real, so run it on a quiet machine.
+
+sudo apt-get install chromium-headless-shell fonts-inter fonts-dejavu-core pngquant
+.venv/bin/python docs/generate_images.py
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+ROOT = Path(__file__).parents[1]
+sys.path.insert(0, str(ROOT))
+
+from playwright.sync_api import Page  # noqa: E402
+
+from bench.lab import Lab, lab, wait  # noqa: E402
+from tests.browser.chromium import CHROMIUM, chromium, tab  # noqa: E402
+from tests.browser.people import History, Person, edit  # noqa: E402
+
+IMAGES = ROOT / "docs" / "images"
+BYTES_MAX = 100_000
+WIDTH, HEIGHT, SCALE = 1184, 760, 1.5
+
+WIRE = "acme/wire"
+ABOUT = {
+    "acme/handbook": "How we work",
+    "acme/deploy": "What runs where",
+    "bob/tools": "Scripts that save a minute",
+    "acme/api": "Orders, prices and stock",
+    "acme/web": "The shop's front end",
+    WIRE: "Reads and writes Git's wire format",
+}
+
+README = """# wire
+Git speaks in *pkt-lines*: four digits for the length, then the bytes. This library reads and writes them.
+[The format](docs/format.md) has the details.
+
+```python
+from wire import pkt
+
+assert pkt(b"hello") == b"0009hello"  # the length counts itself
+```
+"""
+TEST = """from wire import pkt
+
+
+def test_the_length_counts_itself():
+    assert pkt(b"hello") == b"0009hello"
+"""
+
+# Linux's own choice for system-ui is often DejaVu Sans, which is wider than what most readers will see.
+FONTS = """<fontconfig>
+<alias binding="strong"><family>system-ui</family><prefer><family>Inter</family></prefer></alias>
+<alias binding="strong"><family>sans</family><prefer><family>Inter</family></prefer></alias>
+<include>/etc/fonts/fonts.conf</include>
+<match target="font"><edit name="rgba"><const>none</const></edit></match></fontconfig>"""
+
+
+def history() -> History:
+    """Its code is this project's ``pkt.py``."""
+    code, made = (ROOT / "api" / "git" / "pkt.py").read_text(), History()
+    last = "Name the flush packet as git's documents do\n\nEND_PKT could be taken for the end of a response."
+    for hours, by, message, files in (
+        (2000, "Alice", "Begin", {"pyproject.toml": "", "README.md": "# wire\n"}),
+        (900, "Alice", "Parse pkt-lines in one place", {"src/pkt.py": code.replace("FLUSH_PKT", "END_PKT")}),
+        (500, "Carol", "Require Python 3.11", {"pyproject.toml": 'requires-python = ">=3.11"\n'}),
+        (130, "Bob", "Say what a pkt-line is", {"docs/format.md": "# The format\nA pkt-line begins with its length.\n"}),
+        (50, "Carol", "Show an example", {"README.md": README}),
+        (3, "Bob", "Test that the length counts itself", {"tests/test_pkt.py": TEST}),
+        (0.2, "Alice", last, {"src/pkt.py": code}),
+    ):
+        made.commit(message, files, at=int(time.time() - 3600 * hours), by=by)
+    return made
+
+
+def fill(cluster: Lab, work: Path) -> tuple[Person, Person, str]:
+    """(an admin, a colleague, the id of a push)"""
+    alice, bob = Person.add(cluster, "alice", admin=True), Person.add(cluster, "bob")
+    edit(cluster, {"acme": {"kind": "group", "members": {"alice": "admin", "bob": "write"}}})
+    for name, about in ABOUT.items():
+        edit(cluster, {cluster.create(name): {"about": about, "public": name == "acme/handbook"}})
+    for name in ABOUT:
+        bob.push(work, name, "main~2:refs/heads/main")
+    bob.push(work, WIRE, "main~1:refs/heads/main")
+    return alice, bob, alice.push(work, WIRE).transaction
+
+
+def take(page: Page, name: str, path: str, scheme: str = "light") -> None:
+    """As high as the page, up to ``HEIGHT``; with as many colours as fit."""
+    page.emulate_media(color_scheme=scheme)
+    assert page.goto(path).ok, path
+    height = min(HEIGHT, page.evaluate("document.querySelector('main').getBoundingClientRect().bottom"))
+    whole = page.screenshot(clip={"x": 0, "y": 0, "width": WIDTH, "height": height})
+    for colours in ("256", "128", "64", "32"):
+        small = subprocess.run(
+            ["pngquant", "--nofs", "--strip", colours, "-"], input=whole, capture_output=True, check=True
+        ).stdout
+        if len(small) < BYTES_MAX:
+            (IMAGES / f"{name}.png").write_bytes(small)
+            sys.stdout.write(f"docs/images/{name}.png: {len(small):,} bytes\n")
+            return
+    sys.exit(f"{name}.png is larger than {BYTES_MAX:,} bytes, also with {colours} colours")
+
+
+def take_all(page: Page, cluster: Lab, work: Path, bob: Person, push: str) -> None:
+    take(page, "repositories", "/")
+    take(page, "repository", f"/{WIRE}")
+    take(page, "file", f"/{WIRE}/files/main:src/pkt.py", "dark")
+    take(page, "commits", f"/{WIRE}/log")
+    take(page, "commit", f"/{WIRE}/commit/main")
+    take(page, "find", f"/{WIRE}/find/main:?q=pkt")
+    take(page, "push", f"/-/push/{push}")
+    take(page, "settings", f"/{WIRE}/settings")
+    take(page, "account", "/-/account", "dark")
+    cluster.kill(3)
+    wait(lambda: page.goto("/-/cluster") and "2 of 3" in page.inner_text("main"), 60, "node-3 is missed", 0.5)
+    bob.push(work, "acme/web")
+    take(page, "cluster", "/-/cluster")
+
+
+def main() -> None:
+    if not (CHROMIUM and shutil.which("pngquant") and subprocess.check_output(["fc-list", "Inter"])):
+        sys.exit(f"Something is not installed.\n\n{__doc__}")
+    IMAGES.mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory() as folder, lab(access="tokens") as cluster:
+        work = history().write(Path(folder) / "work")
+        alice, bob, push = fill(cluster, work)
+        (fonts := Path(folder) / "fonts.conf").write_text(FONTS)
+        view = {"viewport": {"width": WIDTH, "height": HEIGHT}, "device_scale_factor": SCALE, "reduced_motion": "reduce"}
+        with (
+            chromium({**os.environ, "FONTCONFIG_FILE": str(fonts)}) as browser,
+            tab(browser, cluster.node(1).url, alice.cookie(), **view) as page,
+        ):
+            take_all(page, cluster, work, bob, push)
+
+
+if __name__ == "__main__":
+    main()
