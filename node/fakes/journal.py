@@ -270,7 +270,7 @@ class MemoryJournal:
         """By their time: only a repository's last change has a sequence here."""
         self._read_history()
         found = [
-            Committed(key, row.register.name, entry.change.position.version, entry.committed_at_ms)
+            Committed(key, row.register.name or key, entry.change.position.version, entry.committed_at_ms)
             for key, row in self._rows.items()
             for entry in row.history
             if row.register

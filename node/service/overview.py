@@ -80,7 +80,10 @@ class NodeOverview:
         changes = await self._context.journal.recent(CHANGES_MAX)
         listed = cache(lambda repository: repository != REGISTER.key and shown(repository))
         pushes = await self._committed([each for each in changes if listed(each.repository)], count, earlier)
-        pushes += await self._refused(listed, count, earlier)
+        names = {each.repository: each.name for each in changes}  # a record has the name in lower case
+        pushes += (
+            replace(each, name=names.get(each.repository, each.name)) for each in await self._refused(listed, count, earlier)
+        )
         pushes.sort(key=lambda push: push.at_ms, reverse=True)
         taken, now_ms = self._context.transactions.taken, self._context.clock.wall_ms()
         took_ms = {txn: sum(phases_ms.values()) for txn, _, phases_ms in taken}
@@ -97,8 +100,9 @@ class NodeOverview:
 
     async def _read(self, row: Committed) -> list[Push]:
         entries = await self._context.journal.history(row.repository, row.version - 1, 1)
-        name = row.name if row.name.lower() == row.repository else row.repository
-        self._kept[row] = pushes = [Push.of(name, each.change, request) for each in entries for request in each.change.requests]
+        self._kept[row] = pushes = [
+            Push.of(row.name, each.change, request) for each in entries for request in each.change.requests
+        ]
         return pushes
 
     async def _refused(self, shown: Callable[[RepoId], bool], count: int, earlier: bool) -> list[Push]:

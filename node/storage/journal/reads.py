@@ -175,7 +175,7 @@ def latest(db: sqlite3.Connection, before: int | None, limit: int) -> list[Chang
 
 
 def recent(db: sqlite3.Connection, limit: int) -> list[Committed]:
-    """For a list only: no checksum is looked at."""
+    """For a list only: no checksum is looked at. A name that does not fit its key is replaced by the key."""
     return list(map(Committed._make, db.execute(_READ_RECENT, (limit,))))
 
 
@@ -266,7 +266,7 @@ _READ_LATEST = """
     SELECT r.sequence, r.repository, r.name, h.committed_at_ms FROM registers r JOIN history h USING (sequence)
     WHERE r.present = 1 AND r.sequence < ? ORDER BY r.sequence DESC LIMIT ?"""
 _READ_RECENT = """
-    SELECT h.repository, r.name, h.version, h.committed_at_ms FROM history h CROSS JOIN registers r USING (repository)
-    ORDER BY h.sequence DESC LIMIT ?"""
+    SELECT h.repository, IIF(lower(r.name) = h.repository, r.name, h.repository), h.version, h.committed_at_ms
+    FROM history h CROSS JOIN registers r USING (repository) ORDER BY h.sequence DESC LIMIT ?"""
 _READ_SUMMARIES = """
     SELECT sequence, repository, version, digest FROM registers WHERE sequence > ? ORDER BY sequence LIMIT ?"""

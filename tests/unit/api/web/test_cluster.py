@@ -4,10 +4,13 @@ import re
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
 from api.web import pushes
+from node.access.rules import Credential
+from node.ports.errors import StorageError
 from node.ports.service import Command
 from node.protocol.ids import Oid
 from node.protocol.names import RepositoryName
@@ -131,6 +134,39 @@ async def test_the_address_of_an_unknown_tells_the_outcome_without_a_record(here
     await here.create("ada/Web", {"a": "1"})
     assert "✗ not committed" in await ada.reads(f"{ABSENT}?repo=ada/web&base=1")
     assert "Give both repo and base" in await ada.reads(f"{ABSENT}?repo=ada/web&base=x", 422)
+
+
+async def test_without_a_majority_a_push_says_who_was_missing(tmp_path: Path) -> None:
+    async with site(tmp_path, (A, B, C), prepare_timeout_s=0.5) as here:
+        await here.account("ada")
+        await here.create("ada/Web", {"a": "1"})
+        operator = Visitor(here.apps[A], here.service.access.begin_session(OPERATOR))
+        here.cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
+        outcome = await here.service.writes.delete(WEB, by=OPERATOR, key=None)
+        assert outcome.kind in (OutcomeKind.UNKNOWN, OutcomeKind.ABORTED)
+        assert (await listed(operator))[0] == f"/-/push/{outcome.txn}"
+        said = await operator.reads(f"/-/push/{outcome.txn}")
+        assert all(words in said for words in ("Deletion of ada/Web", "node-2 ! no answer", "node-3 ! no answer"))
+        assert ("outcome unknown" in said) == (outcome.kind is OutcomeKind.UNKNOWN)
+        assert "node-3 ✗ does not answer" in await operator.reads("/ada/Web/pushes")
+
+
+async def test_a_node_that_cannot_read_its_history_still_shows_the_nodes(here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    ada, root = await here.account("ada"), await here.account("root", admin=True)
+    monkeypatch.setattr(
+        here.cluster[A].runtime.readings.context.journal, "recent", AsyncMock(side_effect=StorageError("bob/x"))
+    )
+    assert (await ada.reads("/-/cluster")).endswith("Pushes This node cannot list them now.")
+    assert "cannot list them now: bob/x" in await root.reads("/-/cluster")
+
+
+async def test_admins_see_all_webhooks_without_the_path_of_their_address(tmp_path: Path) -> None:
+    async with site(tmp_path, hook_targets=("https://ci.example.org",)) as here:
+        ada, root = await here.account("ada"), await here.account("root", admin=True)
+        await here.service.hooks.add(Credential.of(ada.token), "ci", "https://ci.example.org/secret", ["ada/*"])
+        await here.service.access.ask()
+        assert "Webhooks Name Target State ci ada/* → https://ci.example.org ✓" in await root.reads("/-/cluster")
+        assert "Webhooks" not in await ada.reads("/-/cluster")
 
 
 async def test_many_viewers_look_less_often(here: Site) -> None:
