@@ -1,7 +1,9 @@
 """Pages that show the content of a repository. Each names a job; a process apart makes the middle (``node/pages``)."""
 
+import asyncio
 from typing import Any
 
+from starlette.requests import ClientDisconnect
 from starlette.responses import RedirectResponse, Response
 
 from api.web.look import Look, Page
@@ -80,12 +82,33 @@ async def make(look: Look, kind: str, rev: Rev, path: str = "", **options: Any) 
     folder = await contents.folder(register)
     copy = register.deleted_at_version, folder.repairs
     job = Job(kind, str(folder.path), register.name, copy, rev.word, rev.oid, path, **options)
-    made = await look.workers.make(job, look.client if look.signed_in else None)
+    made = await _unless_gone(look, job)
     await contents.check(register)
     if made.unreadable:
         contents.doubt(register, made.unreadable)
         raise FetchBroke(made.unreadable)
     return made
+
+
+async def _unless_gone(look: Look, job: Job) -> Made:
+    """A reader who hangs up loses his place in the queue. A page that is begun is finished: a new process costs more."""
+
+    async def watch() -> None:
+        while (await look.request.receive())["type"] != "http.disconnect":
+            pass
+        limit.reschedule(0)
+
+    try:
+        async with asyncio.timeout(None) as limit:
+            watching = asyncio.create_task(watch())
+            try:
+                return await look.workers.make(job, look.client if look.signed_in else None, watching.cancel)
+            finally:
+                watching.cancel()
+    except TimeoutError:
+        if limit.expired():
+            raise ClientDisconnect from None
+        raise
 
 
 def _diff_options(look: Look) -> dict[str, Any]:

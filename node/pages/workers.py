@@ -10,7 +10,7 @@ import signal
 import sys
 from asyncio.subprocess import PIPE, Process
 from collections import OrderedDict
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from math import inf
 
@@ -52,11 +52,15 @@ class Workers:
         """Each until when. The one that was used last is the last."""
         self._kept_bytes = 0
 
-    async def make(self, job: Job, client: str | None) -> Made:
-        """``client`` is ``None`` without a sign-in. The caller has checked the rights. Raises ``Busy``."""
+    async def make(self, job: Job, client: str | None, begins: Callable[[], object] = lambda: None) -> Made:
+        """``client`` is ``None`` without a sign-in. ``begins`` is called when the wait is over.
+
+        The caller has checked the rights. Raises ``Busy``.
+        """
         if (made := self._recall(job)) is not None:
             return made
         async with self.gate.turn(RepoId("" if client is None else f"of {client}")):
+            begins()
             made = self._recall(job) or await self._by_a_process(job)
         if made.fault:
             raise RuntimeError(f"a page could not be made:\n{made.fault}")

@@ -15,7 +15,7 @@ from node.pages import diffs
 from tests.kit.asgi import ask
 from tests.kit.git_node import git
 from tests.kit.runtime import A
-from tests.kit.site import Site, Visitor, site, words
+from tests.kit.site import BROWSER, Site, Visitor, site, words
 
 WEB = "acme/web"
 PNG = b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR"
@@ -307,3 +307,12 @@ async def test_a_damaged_copy_is_repaired_and_no_wrong_page_is_kept(tmp_path: Pa
                 assert answer.status == 503, words(answer)
                 await asyncio.sleep(0.2)
         assert "the text" in words(answer)
+
+
+async def test_a_reader_who_hangs_up_leaves_the_queue(here: Site, you: Visitor) -> None:
+    await here.create(WEB, {"a": "1"})
+    gate = here.workers[A].gate
+    async with gate.turn("one"), gate.turn("another"):
+        answer = await ask(you.app, "GET", f"/{WEB}", headers=BROWSER, then="hang up")
+    assert not answer.complete, "it has waited until the node gave up"
+    assert "a Work" in await you.reads(f"/{WEB}")
