@@ -204,7 +204,8 @@ def measure(cluster: Lab, folder: Path, commits: int, requests: int) -> dict[str
         return map(str.format, cycle(f"/{LARGE}/{form}" for form in forms), unseen)
 
     unseen = cycle(tips[requests:])
-    seen = cycle(f"/{LARGE}{path}" for path in ("", f"/files/main:{LONG_FILE}", "/commit/main", "/log"))
+    known = [f"/{LARGE}{path}" for path in ("/files/main:part-1/unit-1", f"/files/main:{LONG_FILE}", "/commit/main", "/log")]
+    seen = cycle([path for path in known if readers[0].ms(path)])
     new = each_new("files/{}:", f"files/{{}}:{LONG_FILE}", "commit/{}", "log/{}:")
     found["pushes"] = {
         f"pages {how}": beside_pages(readers[0], small, paths, requests) for how, paths in (("seen", seen), ("new", new))
