@@ -13,18 +13,21 @@ from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from api.git.exchange import ClientStalled, GitExchange
+from api.problems import problem
 from api.visits import visit_of
 from api.web.contents import make
 from api.web.frame import GUARDS
 from api.web.look import Look, Page
 from api.web.places import guess, place_of, rev_of
-from node.pages.jobs import IMAGES, Made
-from node.ports.errors import NodeError, TooSlow
+from node.pages.jobs import BEYOND_GIT, IMAGES, Made
+from node.ports.errors import Busy, FetchBroke, NodeError, TooSlow
 from node.ports.objects import Export
 
 TEXT = "text/plain; charset=utf-8"
 POLICY = "default-src 'none'; style-src 'unsafe-inline'; sandbox; frame-ancestors 'none'"
 ARCHIVES = {"tar.gz": "application/gzip", "zip": "application/zip"}
+BEGIN_S = 30.0
+"""For a turn and git's first piece. Until something is written, a client that has hung up looks like one that waits."""
 
 
 async def raw(look: Look) -> Page | ASGIApp:
@@ -80,17 +83,25 @@ async def _download(look: Look, export: Export, media_type: str, save_as: str = 
         except (ClientStalled, TooSlow) as error:
             exchange.visit.tell("left", str(error))
         except NodeError as error:
+            beyond = isinstance(error, FetchBroke) and BEYOND_GIT.search(str(error))
+            if beyond and not exchange.started:
+                raise problem("invalid-request", "Git cannot make this download. Clone the repository.") from error
             if not exchange.started:
                 raise
-            exchange.visit.tell("failed", f"the answer was cut short: {error}")
+            exchange.visit.tell("refused" if beyond else "failed", f"the answer was cut short: {error}")
 
     async def pour(exchange: GitExchange) -> None:
         pieces = look.service.contents.export(look.register, export, client=look.client)
         async with aclosing(pieces):
-            async for piece in pieces:
-                if not exchange.started:
-                    await exchange.start(HTTPStatus.OK, media_type.encode(), sent)
+            try:
+                async with asyncio.timeout(BEGIN_S):
+                    piece = await anext(pieces, None)
+            except TimeoutError:
+                raise Busy("this download did not begin in time; try again, or clone the repository") from None
+            await exchange.start(HTTPStatus.OK, media_type.encode(), sent)
+            while piece is not None:
                 await exchange.write(piece)
+                piece = await anext(pieces, None)
 
     return until_gone(stream)
 

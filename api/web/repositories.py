@@ -21,7 +21,7 @@ async def index(look: Look) -> Page | Response:
     owner, wanted, page = look.parts.get("owner", "").lower(), look.query("q").strip(), look.number("page", 1, PAGES_MAX)
     if looks_like_txn(wanted):
         return RedirectResponse(f"/-/push/{wanted}", 303)
-    words = wanted.lower().split()
+    words = set(wanted.lower().split())
 
     def fits(key: str) -> bool:
         theirs = key.startswith(f"{owner}/") if owner else not key.startswith(f"{SYSTEM}/")
@@ -46,11 +46,13 @@ async def index(look: Look) -> Page | Response:
 
 
 async def _readable(look: Look, fits: Callable[[str], bool], count: int) -> list[Changed]:
-    """Pages have numbers: a cursor would tell how much has happened in the repositories that are left out."""
+    """Pages have numbers: a cursor would tell how much has happened in the repositories that are left out.
+
+    The right is asked first: the time that ``fits`` takes would tell what their names contain."""
     found: list[Changed] = []
     before, size = None, SHOWN + 3
     while len(found) < count and (rows := await look.service.contents.latest(before, size)):
-        found += (each for each in rows if fits(each.repository) and look.may(Right.FETCH, each.repository))
+        found += (each for each in rows if look.may(Right.FETCH, each.repository) and fits(each.repository))
         if len(rows) < size:
             break
         before, size = rows[-1].sequence, READ_AT_ONCE

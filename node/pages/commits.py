@@ -3,7 +3,7 @@
 import shlex
 
 from node.pages import diffs
-from node.pages.git import Absent, Git
+from node.pages.git import Absent, Git, TooMuch
 from node.pages.html import text_of, visible
 from node.pages.jobs import Job, Made
 from node.pages.rendering import render
@@ -35,7 +35,10 @@ def one(git: Git, job: Job) -> Made:
     body, _ = git.some("log", "-n1", "--format=%b", commit.oid, bytes_max=MESSAGE_BYTES_MAX)
     diff = diffs.between(git, job, next(iter(commit.parents), diffs.EMPTY_TREE), commit.oid)
     words = ("for-each-ref", "--format=%(refname)", f"--contains={commit.oid}", "refs/heads", "refs/tags")
-    refs, whole = git.some(*words[:2], "--sort=creatordate", *words[2:], for_s=CONTAINS_S)
+    try:
+        refs, whole = git.some(*words[:2], "--sort=creatordate", *words[2:], for_s=CONTAINS_S)
+    except TooMuch:  # one of them has a date that git cannot sort
+        refs, whole = b"", False
     having = _having(text_of(refs).split("\n")[:-1] if whole else [], git)
     html = render("commit.html", job, commit=commit, body=text_of(body).strip(), diff=diff, having=having, new=commit.oid)
     return Made(visible(commit.subject[:100]), html, commit=commit.oid, hurried=not whole)

@@ -16,6 +16,8 @@ def patch(git: Git, job: Job) -> Made:
     (commit,) = git.commits("-n1", git.commit_id(job.oid, job.rev))
     if len(commit.parents) > 1:
         raise Absent("A merge has no patch.")
+    git.advise("format-patch", "-1", job.rev)
+    git.whole("diff-tree", "-r", "--root", "--name-only", commit.oid)  # a few trees can name more files than fit into memory
     return Made(oid=commit.oid)
 
 

@@ -14,10 +14,12 @@ from dataclasses import dataclass
 from tempfile import TemporaryFile
 
 from node.pages.html import text_of, visible
-from node.pages.jobs import GIT_S, Job
+from node.pages.jobs import BEYOND_GIT, GIT_S, Job
 
 OUTPUT_BYTES_MAX = 8 * 1024**2
 READ_BYTES = 256 * 1024
+WORD_LENGTH_MAX = 16 * 1024
+"""A name in a tree may be longer than what the system passes to a program."""
 
 COMMIT_FORMAT = "--format=%H%x00%P%x00%aN%x00%at%x00%ct%x00%<(400,trunc)%s%x00"
 COMMIT_FIELDS = 6
@@ -30,7 +32,7 @@ class Absent(Exception):
 
 
 class TooMuch(Exception):
-    """Git took too long, or said too much."""
+    """Git took too long, said too much, or cannot show such content."""
 
 
 class Unreadable(Exception):
@@ -108,10 +110,12 @@ class Git:
             if code and not (code == 1 and may_find_nothing):
                 errors.seek(0)
                 said = errors.read(600).decode(errors="replace").strip()
-                raise TooMuch if code < 0 or "memory" in said else Unreadable(said or f"git {words[0]} failed")
+                raise TooMuch if code < 0 or BEYOND_GIT.search(said) else Unreadable(said or f"git {words[0]} failed")
         return output, whole
 
     def _start(self, words: tuple[str, ...], errors: int) -> "subprocess.Popen[bytes]":
+        if max(map(len, words)) > WORD_LENGTH_MAX:
+            raise TooMuch
         pipe = subprocess.PIPE
         return subprocess.Popen(("git", *words), stdin=pipe, stdout=pipe, stderr=errors, env=self._environment, bufsize=0)
 

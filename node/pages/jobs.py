@@ -1,5 +1,7 @@
 """What a node asks of a process that makes pages, and what it gets back. Both travel as MessagePack behind their length."""
 
+import re
+
 import msgspec
 
 HEAD_BYTES = 4
@@ -7,6 +9,9 @@ HTML_BYTES_MAX = 2 * 1024**2
 
 GIT_S = 4.5
 """For all of a page. The node ends the process half a second later."""
+
+BEYOND_GIT = re.compile(r"Timestamp (too large|before)|path too long|working-tree-encoding|memory")
+"""Git's words for content that it stores and cannot show. Whoever may push can cause them, and the copy is sound."""
 
 IMAGES = {
     ".png": "image/png",

@@ -50,7 +50,7 @@ def rendered(text: str, links: Links, folder: str) -> Markup | None:
             leading = _Leading(links, folder)
             leading.feed(_TASK.sub(lambda found: f"{found[1]}{'☐' if found[2] == ' ' else '☑'} ", html))
             leading.close()
-    except (OutOfTime, RecursionError, AssertionError):  # the last is how HTMLParser refuses some declarations
+    except (OutOfTime, RecursionError, AssertionError, ValueError):  # HTMLParser refuses some declarations and numbers so
         return None
     return Markup(_CLEANER.clean("".join(leading.html)))
 

@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from node.pages.git import Git, seconds
+from node.pages.git import Git, TooMuch, seconds
 from node.pages.html import text_of
 from node.pages.jobs import Job, Made
 from node.pages.rendering import render
@@ -31,8 +31,11 @@ def make(git: Git, job: Job) -> Made:
 
 
 def _newest(git: Git, page: int, prefix: str) -> list[Ref]:
-    fields = text_of(git.whole("for-each-ref", "--sort=-creatordate", f"--count={page * SHOWN + 1}", _FORMAT, prefix)).split(
-        "\0"
-    )
+    words = ("for-each-ref", f"--count={page * SHOWN + 1}", _FORMAT)
+    try:
+        output = git.whole(*words, "--sort=-creatordate", prefix)
+    except TooMuch:  # by name, if one has a date that git cannot sort
+        output = git.whole(*words, prefix)
+    fields = text_of(output).split("\0")
     rows = (fields[at : at + 4] for at in range((page - 1) * SHOWN * 4, len(fields) - 4, 4))
     return [Ref(name.lstrip("\n"), seconds(at), author[:200], subject[:400]) for name, at, author, subject in rows]
