@@ -23,7 +23,6 @@ class RepositoryContents:
         self._registry = registry
         self._healing = healing
         self._fetches = fetches
-        self.doubt = healing.doubt
 
     @property
     def alone_s(self) -> float:
@@ -44,6 +43,9 @@ class RepositoryContents:
     async def check(self, register: Register) -> None:
         if (await self._registry.get(register.repository)).register.deleted_at_version != register.deleted_at_version:
             raise RepositoryAbsent(f"repository {register.name} was deleted meanwhile")
+
+    def doubt(self, register: Register, sign: str) -> None:
+        self._healing.doubt(register, sign)
 
     async def export(self, register: Register, export: Export, *, client: str = "") -> AsyncGenerator[bytes | Stored, None]:
         key = register.repository, register.deleted_at_version, self._healing.repair_number(register.repository), export

@@ -39,7 +39,6 @@ class NodeOverview:
 
     def __init__(self, context: Context, registry: Registry, records: Records, disk: Disk, usage: Usage) -> None:
         self.free_bytes: dict[NodeId, int | None] = {}
-        self.alarms = context.alarms.newest_first
         self._context = context
         self._registry = registry
         self._records = records
@@ -55,6 +54,9 @@ class NodeOverview:
 
     def disks(self) -> Mapping[NodeId, int | None]:
         return {**self.free_bytes, self._context.config.me: self._disk.free_bytes}
+
+    def alarms(self) -> Sequence[tuple[RepoId, str]]:
+        return self._context.alarms.newest_first()
 
     def largest(self) -> Mapping[str, int] | None:
         sizes = self._usage.sizes()

@@ -203,7 +203,7 @@ def test_the_memory_of_keys_is_bounded() -> None:
         ("/alice/project.git/info/refs?service=git-upload-pack", True),
         ("/alice/project.git/git-receive-pack", True),
         ("/repos/x.git/info/refs", True),
-        ("/alice/project.git", True),
+        ("/alice/project.git", False),
         ("/alice/project", False),
         ("/repos/alice/project.git", False),
         ("/a/b/c.git/x", False),
