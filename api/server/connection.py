@@ -182,9 +182,12 @@ class Connection(HttpToolsProtocol):
             self._misunderstood(error)
 
     def eof_received(self) -> bool | None:  # type: ignore[override]
-        """A client may finish sending and wait for its answer; one that stops in mid-request has gone."""
+        """A client may finish sending and wait for its answer; one that stops in mid-request has gone. So has a browser."""
         self.transport.end_of_input()
         if self._phase is not ConnectionPhase.ANSWER:
+            return None
+        scope = self.cycle.scope
+        if scope["method"] == "GET" and any(name == b"accept" and b"text/html" in value for name, value in scope["headers"]):
             return None
         self.cycle.keep_alive = False
         return True

@@ -259,6 +259,24 @@ async def test_a_client_may_close_its_half_and_still_be_answered(server: Server)
     assert (await client.until_closed())[0] == 201
 
 
+async def test_a_browser_that_closes_its_half_has_gone(tmp_path: Path) -> None:
+    gone = asyncio.Event()
+
+    async def app(scope: Any, receive: Any, send: Any) -> None:
+        if scope["type"] == "lifespan":
+            return await lifespan(receive, send)
+        while (await receive())["type"] != "http.disconnect":
+            pass
+        gone.set()
+
+    async with serving(tmp_path, app=app) as server:
+        client = await server.connect()
+        await client.send(b"GET / HTTP/1.1\r\nHost: a\r\nAccept: text/html\r\n\r\n")
+        client.writer.write_eof()
+        assert await client.until_closed() == (0, b"")
+        await gone.wait()
+
+
 # ---------------------------------------------------------------- sizes
 
 
