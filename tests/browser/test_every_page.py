@@ -65,6 +65,9 @@ VIEWS = ((1280, "light", ALL_RULES), (1280, "dark", COLOURS), (320, "dark", ALL_
 
 AXE = """async (options) => (await axe.run({...options, preload: false, resultTypes: ["violations"]})).violations.map(
     (rule) => `${rule.id}: ${rule.nodes[0].html.slice(0, 150)} ${rule.nodes[0].failureSummary}`)"""
+WAYS = "[...document.querySelectorAll('a, form:not([method=dialog])')].map((each) => each.href ?? each.action)"
+UNREACHED = """[...unreached].filter((each) => each.isConnected).map(
+    (each) => `Tab does not reach or show ${each.outerHTML.slice(0, 150)}`)"""
 SIDEWAYS = "document.documentElement.scrollWidth - document.documentElement.clientWidth"
 
 # Line numbers are for the mouse: a thousand stops would bury the rest. The key "l" does what they do.
@@ -99,7 +102,7 @@ def visit(page: Page, scene: Scene, wanted: Visit) -> None:
 def examine(page: Page, views: Sequence[tuple[int, str, object]] = VIEWS) -> None:
     for _ in range(page.evaluate(CONTROLS) + 2):
         page.keyboard.press("Tab")
-    found = page.evaluate("[...unreached].map((each) => `Tab does not reach or show ${each.outerHTML.slice(0, 150)}`)")
+    found = page.evaluate(UNREACHED)
     page.evaluate("document.activeElement.blur(); scrollTo(0, 0); getSelection().selectAllChildren(document.body)")
     page.evaluate(AXE_SCRIPT)  # the selection keeps a page from refreshing itself under axe
     for width, scheme, options in views:
@@ -144,9 +147,10 @@ def test_what_forms_answer_is_for_everybody(tabs: tuple[Page, Page], scene: Scen
 
 @pytest.mark.parametrize("name", VISITS)
 def test_a_page_is_whole_without_javascript(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
-    """It has the same links and forms, and shows no button that would do nothing."""
+    """It has all links and forms, and shows no button that would do nothing."""
+    ways = []
     for page in tabs:
         visit(page, scene, VISITS[name])
-    ways = "[...document.querySelectorAll('a, form:not([method=dialog])')].map((each) => each.href ?? each.action)"
-    assert tabs[1].evaluate(ways) == tabs[0].evaluate(ways)
+        ways.append(set(page.evaluate(WAYS)))
+    assert ways[0] <= ways[1]  # the cluster's page may have grown meanwhile
     assert tabs[1].locator("button[type=button]:visible").count() == 0
