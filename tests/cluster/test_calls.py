@@ -2,7 +2,7 @@
 
 import pytest
 
-from bench.call_table import events
+from bench.call_table import events, row_of
 from bench.calls import ALONE, count_calls, idle_calls
 from tests.cluster.sources import sources
 
@@ -12,6 +12,8 @@ MEASURED = {"coordinator": 3200, "voter": 1370}
 """Of one push alone, with RabbitMQ and Python 3.11. ``docs/testing.md`` says at which commit."""
 IDLE = 710
 """A second, with access rights."""
+WATCHING_MAX = 40
+"""Of those on the coordinator, for metrics and logs."""
 GROWTH_MAX = 1.10
 """Runs on a busy machine differ by 4 %."""
 
@@ -33,6 +35,8 @@ def test_a_push_costs_no_more_calls_than_it_did() -> None:
     print(f"Python calls of one push: {sums}")  # noqa: T201  # pytest shows it with a failure, or with -rP
     silent = [event for event, times in events(calls["coordinator"][ALONE]).items() if times <= 0]
     assert not silent, "no push calls the functions that EVENTS in bench/call_table.py names for these: were they renamed?"
+    rows = ((row_of(function.partition(":")[0]), times) for function, times in calls["coordinator"][ALONE].items())
+    assert 0 < sum(times for row, times in rows if row == "metrics and logs") <= WATCHING_MAX
     assert all(sums[role] <= GROWTH_MAX * MEASURED[role] for role in MEASURED), f"{sums} calls, not {MEASURED}{ADVICE}"
 
 
