@@ -15,7 +15,6 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from functools import partial
-from importlib.metadata import version
 from pathlib import Path
 from tomllib import TOMLDecodeError
 
@@ -52,7 +51,7 @@ from node.storage.git.store import DiskObjects
 from node.storage.hook_marks import SqliteMarks
 from node.storage.journal.anew import Open, another
 from node.storage.journal.journal import SqliteJournal
-from node.system import SystemClock, SystemEntropy
+from node.system import VERSION, SystemClock, SystemEntropy
 from node.telemetry.port import MetricsPort
 from node.telemetry.readings import each, of_gate
 from node.telemetry.scrapes import Scrapes, Source
@@ -60,8 +59,6 @@ from node.telemetry.text import Reading
 from node.tls import CertificateRefused, ServerCertificate
 
 log = structlog.get_logger()
-
-VERSION = version("gitquorum")
 
 SWITCH_INTERVAL_S = 0.0001
 """A busy event loop must not take the interpreter lock from the journal's thread each time SQLite releases it. With Python's

@@ -3,7 +3,7 @@
 import shlex
 
 from node.pages import diffs
-from node.pages.git import Absent, Git, TooMuch
+from node.pages.git import Absent, Git, TooMuch, is_plain
 from node.pages.html import text_of, visible
 from node.pages.jobs import Job, Made
 from node.pages.rendering import render
@@ -18,7 +18,7 @@ def log(git: Git, job: Job) -> Made:
     where = ("--", job.path) if job.path else ()
     git.advise("log", job.rev, *where)
     commit = git.commit_id(job.oid, job.rev)
-    plain = not job.path or not {"", ".", ".."} & set(job.path.split("/"))
+    plain = not job.path or is_plain(job.path)
     found = git.commits(f"--skip={(job.page - 1) * SHOWN}", f"-n{SHOWN + 1}", commit, *where) if plain else []
     if not found:
         raise Absent(

@@ -60,7 +60,9 @@ def _folder(git: Git, job: Job, folder: Entry, made: Made) -> None:
     if made.commit:
         where = ("--", f"{job.path}/") if job.path else ()
         words = ("log", COMMIT_FORMAT.replace("=", "=%x01", 1), "--name-only", "--no-renames", "-z", made.commit, *where)
-        changes.take_all(*git.some(*words, for_s=WALK_S, enough=changes.take))
+        _, whole = git.some(*words, for_s=WALK_S, enough=changes.take)
+        if whole:
+            changes.end()
     readmes = sorted((entry for entry in entries if entry.is_file and _README.fullmatch(entry.name)), key=_not_markdown)
     readme = _readme(git, job, readmes[0], made) if readmes and readmes[0].mode != LINK else None
     made.hurried |= bool(made.commit and changes.wanted)
@@ -99,10 +101,9 @@ class LastChanges:
                 self._take_path(text_of(field))
         return not self.wanted
 
-    def take_all(self, output: bytes, whole: bool) -> None:
+    def end(self) -> None:
         """What a whole log has not named came with a merge. Its date is not known."""
-        if whole:
-            self.wanted, self._last = set(), None
+        self.wanted, self._last = set(), None
 
     def _take_head(self, field: bytes) -> None:
         self._head.append(field)

@@ -143,7 +143,7 @@ class Git:
         commit = top.oid if top.mode == SUBMODULE else ""
         if not job.path:
             return commit, Entry(FOLDER, commit, 0, "") if commit else top
-        plain = not {"", ".", ".."} & set(job.path.split("/")) and not top.is_file
+        plain = is_plain(job.path) and not top.is_file
         for entry in self.entries(top.oid, "--", job.path) if plain else ():
             return commit, entry
         raise Absent(f"There is no {visible(job.path)} in {visible(job.rev)}.")
@@ -162,6 +162,11 @@ class Git:
         if not whole and len(output) < bytes_max:
             raise TooMuch
         return output
+
+
+def is_plain(path: str) -> bool:
+    """No tree has another path, and git would fail on it as if the repository were damaged."""
+    return not {"", ".", ".."} & set(path.split("/"))
 
 
 def commits_of(output: bytes) -> list[Commit]:

@@ -17,6 +17,8 @@ NodeError
 ├── FetchBroke                  git could not answer a fetch
 │   └── FetchRefused            because of what the client asked for
 ├── Busy                        a stated bound is reached
+│   ├── ShortOfMemory           git processes took too much together
+│   └── TooSlow                 a reader lost its turn
 ├── AccessRefused               the caller may not do this
 └── ReadRefused                 a read of one repository; has this node's position, if it is known
     ├── RepositoryAbsent        never existed, deleted, or named with other capitals

@@ -1,4 +1,4 @@
-"""Reads the figures that the parts of a running node keep. Nothing here waits, asks a peer, or wakes an idle node (W2).
+"""Reads the figures that the parts of a running node keep. Nothing here waits, asks a peer, or speeds up heartbeats (W2).
 
 The figures of the adapters are read in ``node/serve.py``, which alone knows them.
 """
