@@ -24,7 +24,8 @@ from node.tasks import Tasks
 
 AT_ONCE = 2
 """Each client has one at most, and all who are not signed in are one client."""
-WAITING, WAIT_S = 16, 5.0
+WAITING, WAIT_S = 64, 5.0
+"""One client has a quarter of the places. There are so many that a crowd which hangs up leaves room for a reader who waits."""
 NICE = 10
 START_S = 20.0
 MAKE_S = GIT_S + 0.5
@@ -59,7 +60,8 @@ class Workers:
         """
         if (made := self._recall(job)) is not None:
             return made
-        async with self.gate.turn(RepoId("" if client is None else f"of {client}")):
+        who = "strangers" if client is None else f"account {client}"
+        async with self.gate.turn(RepoId(who), who):
             begins()
             made = self._recall(job) or await self._by_a_process(job)
         if made.fault:

@@ -69,7 +69,7 @@ async def test_pages_are_kept_within_a_bound(
 
 async def test_strangers_share_one_process_and_leave_the_other(workers: Workers, job: Job, tmp_path: Path) -> None:
     (tmp_path / "hold").touch()
-    crowd = asyncio.gather(*(workers.make(replace(job, version=number), None) for number in range(20)), return_exceptions=True)
+    crowd = asyncio.gather(*(workers.make(replace(job, version=number), None) for number in range(28)), return_exceptions=True)
     await until(lambda: len(calls(tmp_path)) == 1, every_s=0.05)
     signed_in = asyncio.ensure_future(workers.make(replace(job, page=2), "ada"))
     await until(lambda: len(calls(tmp_path)) == 2, every_s=0.05)
@@ -77,6 +77,14 @@ async def test_strangers_share_one_process_and_leave_the_other(workers: Workers,
     (tmp_path / "hold").unlink()
     assert (await signed_in).status == 200
     assert sum(isinstance(each, Busy) for each in await crowd) >= 11
+
+
+async def test_twenty_who_wait_leave_room_for_one_more(workers: Workers, job: Job, tmp_path: Path) -> None:
+    (tmp_path / "hold").touch()
+    crowd = asyncio.gather(*(workers.make(replace(job, version=number), f"reader-{number}") for number in range(21)))
+    await until(lambda: workers.gate.load.waiting == 19 or crowd.done(), every_s=0.01)
+    (tmp_path / "hold").unlink()
+    assert {made.status for made in await crowd} == {200}
 
 
 async def test_a_process_that_hangs_is_ended_with_its_git(
