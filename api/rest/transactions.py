@@ -15,7 +15,7 @@ from api.rest.schemas import Rejection, TimedVote, TransactionState, at
 from node.access.rules import Credential, Right, Ruling
 from node.ports.errors import AccessRefused
 from node.ports.journal import TransactionRecord
-from node.ports.service import Consistency, Service
+from node.ports.service import AccessControl, Consistency, Service
 from node.protocol.ids import TxnId
 from node.protocol.names import RepositoryName, check_txn_id
 from node.protocol.outcome import Base, OutcomeKind, VoterReport
@@ -65,21 +65,25 @@ class TransactionRoutes:
 
 
 async def find(service: Service, by: Credential, txn: TxnId, base: Base | None, *, admin: bool) -> TransactionRecord | None:
-    """For REST and the page. ``None``: there is none, or ``by`` may not see it. Raises as ``Service.outcome_at``."""
-    record = await service.transaction(txn, earlier=admin)
-    if record is not None and not await _may_read(service, by, record):
-        record = None
-    if base is not None and (record is None or record.outcome is OutcomeKind.UNKNOWN):
-        record = _together(record, await service.outcome_at(txn, base, by=by))
+    """For REST and the page. ``None``: there is none, or ``by`` may not see it. Both take the same steps.
+    Raises as ``Service.outcome_at``."""
+    judged_by = service.access.snapshot
+    record = await service.transaction(txn, by=by, earlier=admin)
+    if base is not None:
+        open_there = record is None or (record.outcome is OutcomeKind.UNKNOWN and record.repository == base.repository)
+        return _together(record, await service.outcome_at(txn, base, by=by)) if open_there else record
+    if record is None:
+        await _confirm_rights(service.access, by)
+        if service.access.snapshot is not judged_by:
+            return await service.transaction(txn, by=by, earlier=admin)
     return record
 
 
-async def _may_read(service: Service, credential: Credential, record: TransactionRecord) -> bool:
-    """True for readers of the repository, and for the request's sender: it may have been a change of access rights."""
-    decision = await service.access.decide(credential, Right.READ, record.repository)
+async def _confirm_rights(access: AccessControl, by: Credential) -> None:
+    """A right may just have been granted. ``decide`` asks a majority for everybody but a cluster admin, who has all."""
+    decision = await access.decide(by, Right.ADMIN)
     if decision.answer is Ruling.UNKNOWN:
         raise AccessRefused(decision)
-    return decision.answer is Ruling.ALLOWED or decision.who.name == record.actor
 
 
 def base_of(repo: str | None, version: int | None) -> Base | None:

@@ -323,14 +323,16 @@ class Service(Protocol):
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]: ...
 
-    async def transaction(self, txn: TxnId, *, earlier: bool = False) -> TransactionRecord | None:
+    async def transaction(self, txn: TxnId, *, by: Credential, earlier: bool = False) -> TransactionRecord | None:
         """From this node, or from any peer that knows it; a settled record wins over an unknown one. ``earlier`` as in
-        ``history``. Not hidden: the deletion itself, and what was never written."""
+        ``history``. Not hidden: the deletion itself, and what was never written. Only for its sender and for
+        readers of its repository, by the rights that this node has now. A hidden record takes the steps of none."""
         ...
 
     async def outcome_at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
         """For a client that got ``unknown`` with this base: the outcome and the position, also if no node has a record.
         Without a majority it may stay unknown. ``None``: ``by`` may not read that repository, or the id is another one's.
+        An id of another repository that is hidden from ``by`` counts as one that nobody has used.
 
         Raises:
             AccessRefused: this node does not know the rights.

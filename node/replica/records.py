@@ -5,7 +5,7 @@ that this node does not know is unknown, never "aborted" (C6).
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -22,11 +22,17 @@ from node.replica.transactions import certain, first_try, from_history
 
 ASK_TIMEOUT_S = 1.0
 
+Shown = Callable[[TransactionRecord], Awaitable[bool]]
+
 _FORGOTTEN: Mapping[str, Any] = {
     "outcome": OutcomeKind.UNKNOWN,
     "reason": "its node stopped before it was decided; what is still to be found of it is settled, else it never was sent",
 }
 """For a transaction that had no outcome when this node stopped. Another voter may have it, so it is not "aborted" (C6)."""
+
+
+async def _any(record: TransactionRecord) -> bool:
+    return True
 
 
 class Records:
@@ -42,16 +48,20 @@ class Records:
         record = await self._own(txn)
         return msgspec.json.encode(record).decode() if record else ""
 
-    async def find(self, txn: TxnId) -> TransactionRecord | None:
+    async def find(self, txn: TxnId, shown: Shown = _any) -> TransactionRecord | None:
         """The most complete record with a certain outcome: that of the node that received the request, with all votes and
-        phases; else what history says."""
+        phases; else what history says.
+
+        A record that is not ``shown`` takes the steps of one that does not exist. So ``shown`` must not ask any other node."""
         own = await self._own(txn)
-        if own is not None and own.phases_ms and certain(own):
+        if own is not None and own.phases_ms and certain(own) and await shown(own):
             return own
         answers = await asyncio.gather(*(self._of_peer(peer, txn) for peer in sorted(self._peers.others - self._peers.silent)))
         known = [record for record in (own, *answers) if record is not None]
         best = max(known, key=lambda record: (certain(record), bool(record.phases_ms), len(record.votes)), default=None)
-        if own is None or best is None or certain(own) or not certain(best):
+        if best is None or not await shown(best):
+            return None
+        if own is None or certain(own) or not certain(best):
             return best
         # This node had a record of it, but not its outcome: now it does.
         best = replace(best, phases_ms=best.phases_ms or own.phases_ms, votes=best.votes or own.votes)

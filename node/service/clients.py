@@ -1,5 +1,5 @@
 """What the API asks a node (``ports.Service``). ``read.py``, ``write.py`` and ``push.py`` do most of it; fetches, and what is
-known of repositories and transactions, are here."""
+known of repositories, are here."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
@@ -8,10 +8,9 @@ from contextlib import aclosing, suppress
 from node.counts import Load
 from node.hooks.sender import Sender
 from node.ports.errors import FetchBroke, ReadUnavailable, RepositoryAbsent, TransportError
-from node.ports.journal import TransactionRecord
 from node.ports.objects import Stored
 from node.ports.service import ReplicaView, Waiting, Wanted
-from node.protocol.ids import NodeId, RepoId, TxnId
+from node.protocol.ids import NodeId, RepoId
 from node.protocol.messages import HistoryEntry, Query, Status
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
@@ -57,7 +56,6 @@ class ClientService:
         config, store = context.config, context.store
         self._context = context
         self._registry = registry
-        self._records = records
         self._healing = healing
         self._fetches = Fetches(config.fetches_max, context.clock, store, config.free_bytes_min)
         self.contents = RepositoryContents(context, registry, healing, self._fetches)
@@ -71,7 +69,8 @@ class ClientService:
         self.push = pushes.push
         self.access = access
         edits = AccessEdits(access, reads, writes, pushes, [issuer.name for issuer in config.issuers], sender.exchange)
-        self.outcome_at = Outcomes(context, registry, records, access, reads.gate).at
+        outcomes = Outcomes(context, registry, records, access, reads.gate)
+        self.transaction, self.outcome_at = outcomes.transaction, outcomes.at
         self.create, self.delete = edits.create, edits.delete
         self.edit_access, self.create_token = edits.edit, edits.create_token
         self.hooks = HookService(context, access, edits, sender)
@@ -131,13 +130,6 @@ class ClientService:
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
         self._registry.check()
         return await self._context.journal.repositories(after, limit)
-
-    async def transaction(self, txn: TxnId, *, earlier: bool = False) -> TransactionRecord | None:
-        self._registry.check()
-        record = await self._records.find(txn)
-        if earlier or record is None:
-            return record
-        return record if await self._records.follows(record, await self._deleted_at(record.repository)) else None
 
     def upload_pack(self, register: Register, wanted: Wanted, *, client: str = "") -> AsyncIterator[bytes | Stored | Waiting]:
         repository = register.repository

@@ -1,9 +1,13 @@
-"""Answers the address that comes with an ``unknown``: who may ask, and what they are told. ``replica/settling.py`` finds it.
+"""What a client is told of a transaction: its record, or the outcome at the address that comes with an ``unknown``.
 
-The answer has the outcome and the version, and nothing else of the transaction. So it may be given where the record is hidden:
-for a change of access rights, and for a repository that was deleted since. It is never stored: it is only as true as the base
-that the client names.
+A transaction that is hidden from the client takes the steps of one that does not exist. So rights are applied in the lookup.
+
+The answer at an address has the outcome and the version, and nothing else of the transaction. So it may be given where the
+record is hidden: for a change of access rights, and for a repository that was deleted since. It is never stored: it is only as
+true as the base that the client names. ``replica/settling.py`` finds it.
 """
+
+from functools import partial
 
 from node.access.records import REGISTER, Name
 from node.access.rules import SELF, Credential, Right, Ruling, client_of
@@ -12,9 +16,10 @@ from node.ports.journal import TransactionRecord
 from node.protocol.ids import NodeId, Position, TxnId
 from node.protocol.outcome import Base, OutcomeKind
 from node.replica.context import Context
-from node.replica.records import Records
+from node.replica.records import Records, Shown
 from node.replica.registry import Registry
 from node.replica.settling import Fate, Settling
+from node.replica.transactions import from_history
 from node.service.access import Access
 from node.service.gates import Gate
 
@@ -30,8 +35,27 @@ class Outcomes:
         self._gate = gate
         self._settling = Settling(context)
 
+    async def transaction(self, txn: TxnId, *, by: Credential, earlier: bool = False) -> TransactionRecord | None:
+        """See ``ports.Service``."""
+        self._registry.check()
+        return await self._records.find(txn, partial(self._shown, by, earlier=earlier))
+
+    async def _shown(self, by: Credential, record: TransactionRecord, *, earlier: bool = False) -> bool:
+        """To its repository's readers, and its sender: it may have been a change of access rights. It asks no other node."""
+        if not self._access.open:
+            decision = self._access.judge(by, Right.READ, record.repository)
+            if decision.answer is not Ruling.ALLOWED and decision.who.name != record.actor:
+                return False
+        if earlier:
+            return True
+        return await self._records.follows(record, (await self._registry.get(record.repository)).register.deleted_at_version)
+
     async def at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
         """See ``ports.Service``."""
+
+        async def counts(record: TransactionRecord) -> bool:
+            return record.repository == base.repository or await self._shown(by, record)
+
         on = SELF if base.repository == REGISTER.key else base.repository  # everybody changes their own tokens there
         decision = await self._access.decide(by, Right.READ, on)
         if decision.answer is Ruling.UNKNOWN:
@@ -39,11 +63,11 @@ class Outcomes:
         if decision.answer is not Ruling.ALLOWED:
             return None
         async with self._gate.turn(base.repository, client_of(decision.who.name)):
-            known = await self._records.find(txn)
+            known = await self._records.find(txn, counts)
             if known is None or (known.outcome is OutcomeKind.UNKNOWN and known.repository == base.repository):
                 replica = await self._registry.get(base.repository)
                 fate = await self._settling.fate(replica, txn, base.version, may_settle=await self._may_write(by, on))
-                return await self._checked(txn, base, fate)
+                return await self._checked(txn, base, fate, counts)
         return _bare(txn, base, known.outcome, position=known.position) if known.repository == base.repository else None
 
     async def _may_write(self, by: Credential, on: Name) -> bool:
@@ -51,11 +75,12 @@ class Outcomes:
         rulings = [(await self._access.decide(by, right, on)).answer for right in (Right.WRITE, Right.ADMIN)]
         return Ruling.ALLOWED in rulings
 
-    async def _checked(self, txn: TxnId, base: Base, fate: Fate) -> TransactionRecord | None:
-        """What history has is never called aborted, even if the client names a wrong base."""
+    async def _checked(self, txn: TxnId, base: Base, fate: Fate, counts: Shown) -> TransactionRecord | None:
+        """What history has is never called aborted, even if the client names a wrong base; unless it is hidden."""
         if fate.kind is OutcomeKind.UNKNOWN:
             return _bare(txn, base, fate.kind, reason=fate.reason)
-        if fate.kind is OutcomeKind.ABORTED and (found := await self._journal.find(txn)) is not None:
+        found = await self._journal.find(txn) if fate.kind is OutcomeKind.ABORTED else None
+        if found is not None and await counts(from_history(txn, *found)):
             if found[0] != base.repository:
                 return None
             fate = Fate(OutcomeKind.COMMITTED, "found in history", found[1].change.position)

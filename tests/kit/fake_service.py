@@ -16,7 +16,7 @@ from msgspec.structs import asdict
 from node.access.edit import TokenExists, edited
 from node.access.log import RecordChange
 from node.access.records import check_name, encode, tag_of, tokens_of
-from node.access.rules import Credential
+from node.access.rules import Credential, Right, Ruling
 from node.access.tokens import Token, sha256_of
 from node.config import Config, Member
 from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReached
@@ -164,9 +164,13 @@ class FakeService:
         found = sorted(key for key, register in self.registers.items() if register.exists and key > after)
         return [self.registers[key] for key in found[:limit]]
 
-    async def transaction(self, txn: TxnId, *, earlier: bool = False) -> TransactionRecord | None:
+    async def transaction(self, txn: TxnId, *, by: Credential, earlier: bool = False) -> TransactionRecord | None:
         self._called(f"transaction {txn}")
         record = self.records.get(txn)
+        if record is not None:
+            decision = await self.access.decide(by, Right.READ, record.repository)
+            if decision.answer is not Ruling.ALLOWED and decision.who.name != record.actor:
+                return None
         if earlier or record is None or record.position is None:
             return record
         return record if record.position.version >= self._register(record.repository).deleted_at_version else None

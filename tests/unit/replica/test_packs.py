@@ -162,7 +162,7 @@ async def test_a_large_atomic_push_with_one_stale_ref_travels_nowhere_and_is_rec
             outcome = await service.push(NAME, commands, stream(BIG), by=Credential(), atomic=atomic)
             assert outcome.kind is kind
             assert bool(cluster.network.sent[A, "Stage"]) != atomic
-            record = await service.transaction(outcome.txn)
+            record = await service.transaction(outcome.txn, by=Credential())
             assert record is not None
             assert record.outcome is kind
 

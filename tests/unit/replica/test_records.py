@@ -2,6 +2,7 @@
 
 import asyncio
 
+from node.access.rules import Credential
 from node.ports.journal import TransactionRecord
 from node.protocol.ids import NodeId, RefName, TxnId
 from node.protocol.messages import Abort, Commit, Message, Prepare, Vote
@@ -15,7 +16,7 @@ QUICK = 0.001
 
 
 async def record_of(cluster: Cluster, node: NodeId, txn: TxnId) -> TransactionRecord:
-    record = await cluster[node].service.transaction(txn)
+    record = await cluster[node].service.transaction(txn, by=Credential())
     assert isinstance(record, TransactionRecord)
     return record
 
@@ -52,7 +53,7 @@ async def test_a_repository_does_not_show_what_came_before_its_deletion() -> Non
 
         async def seen(**more: bool) -> tuple[list[int], list[bool]]:
             history = await service.history(NAME, 0, 9, **more)
-            known = [await service.transaction(outcome.txn, **more) is not None for outcome in outcomes]
+            known = [await service.transaction(outcome.txn, by=Credential(), **more) is not None for outcome in outcomes]
             return [entry.change.position.version for entry in history], known
 
         assert await seen() == ([4, 5], [False, False, True, True, True])
@@ -126,7 +127,7 @@ async def test_a_push_that_only_its_dead_coordinator_accepted_is_not_called_abor
         await vanish(cluster, pushing, A)
         cluster.network.rule = lambda sender, to, message: QUICK
         await cluster.settle(6)
-        assert await cluster[B].service.transaction(txn) is None
+        assert await cluster[B].service.transaction(txn, by=Credential()) is None
         assert (await cluster.push(B, 2, content=b"y")).kind is COMMITTED
         await cluster[A].start()
         await cluster.settle()

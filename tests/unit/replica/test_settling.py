@@ -52,7 +52,7 @@ async def test_a_base_that_is_still_the_last_is_settled_and_the_push_never_appea
         await cluster.create(A)
         told = await unknown_that_nobody_got(cluster)
         assert told.base == Base(NAME.key, 1)
-        assert await cluster[B].service.transaction(told.txn) is None
+        assert await cluster[B].service.transaction(told.txn, by=Credential()) is None
         prepare = next(message for *_, message in reversed(cluster.network.log) if isinstance(message, Prepare))
         for node in (B, C):
             record = await ask(cluster, node, told)

@@ -23,7 +23,7 @@ QUICK = 0.001
 
 async def shown(cluster: Cluster, outcome: Outcome) -> dict[str, Any]:
     """As another node's API gives it."""
-    return state_of(await cluster[B].service.transaction(outcome.txn)).model_dump()
+    return state_of(await cluster[B].service.transaction(outcome.txn, by=Credential())).model_dump()
 
 
 async def ready(cluster: Cluster) -> None:

@@ -53,7 +53,8 @@ async def test_readers_are_told_history_and_only_writers_make_a_node_write(
 async def test_a_repository_of_ones_own_opens_no_transaction_of_another() -> None:
     async with Cluster(access="tokens") as cluster:
         txn = await furnish(cluster)
-        assert await cluster[B].service.outcome_at(txn, Base(RepoId("eve/own"), 0), by=Credential.of("eve-all")) is None
+        record = await cluster[B].service.outcome_at(txn, Base(RepoId("eve/own"), 0), by=Credential.of("eve-all"))
+        assert (record.repository, record.outcome, record.position) == ("eve/own", ABORTED, None)
 
 
 @simulated

@@ -433,7 +433,7 @@ async def test_shutdown_answers_who_still_waits_and_ends_every_task() -> None:
         await cluster.settle()
         assert len(await cluster.positions()) == 1
         for outcome in outcomes:
-            record = await cluster[B].service.transaction(outcome.txn)
+            record = await cluster[B].service.transaction(outcome.txn, by=Credential())
             assert record is not None, "what became of it is known on another node"
 
 

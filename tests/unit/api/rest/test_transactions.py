@@ -1,0 +1,83 @@
+"""A transaction that somebody may not see is like none: in the answer, and in what the node asks its peers."""
+
+from collections import Counter
+
+import pytest
+
+from api.rest.transactions import find, state_of
+from node.access.rules import Credential
+from node.ports.errors import AccessRefused
+from node.protocol.ids import NodeId, RepoId, TxnId
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import Base
+from tests.kit.access import user
+from tests.kit.runtime import NAME, A, B, C, Cluster, simulated
+
+OPERATOR, EVE = Credential(operator=A), Credential.of("eve-all")
+OWN = RepositoryName.parse("eve/own")
+NONE = TxnId("none")
+BEATS = ("Ping", "Pong")
+
+
+async def furnish(cluster: Cluster) -> dict[str, TxnId]:
+    """Transactions that eve may not see."""
+    service = cluster[A].service
+    rights = await service.edit_access(OPERATOR, {"alice": user("alice"), "eve": user("eve")})
+    private = await service.create(NAME, by=OPERATOR, head=None, key=None)
+    await service.create(OWN, by=OPERATOR, head=None, key=None)
+    earlier = await service.create(again := RepositoryName.parse("eve/again"), by=OPERATOR, head=None, key=None)
+    await service.delete(again, by=OPERATOR, key=None)
+    await cluster.settle(1)
+    return {"rights": rights.txn, "private": private.txn, "before a deletion": earlier.txn}
+
+
+async def steps(cluster: Cluster, node: NodeId, txn: TxnId, base: Base | None) -> tuple[object, dict[str, int]]:
+    """The answer, and the questions of that node."""
+    await cluster.settle(1)
+    before = Counter(cluster.network.sent)
+    record = await find(cluster[node].service, EVE, txn, base, admin=False)
+    asked = {kind: n for (sender, kind), n in (cluster.network.sent - before).items() if sender == node and kind not in BEATS}
+    if record is None:
+        return None, asked
+    # The ballot in ``settled_by`` rises with each question.
+    return state_of(record).model_dump(exclude={"transaction_id", "settled_by"}) | {"by": record.settled_by[:40]}, asked
+
+
+@pytest.mark.parametrize("node", [A, B], ids=["its own node", "another node"])
+@pytest.mark.parametrize(
+    "base",
+    [None, Base(OWN.key, 0), Base(OWN.key, 1), Base(RepoId("eve/absent"), 0), Base(NAME.key, 0)],
+    ids=["no base", "own, old", "own, newest", "own, absent", "private"],
+)
+@simulated
+async def test_a_hidden_transaction_takes_the_steps_of_none(node: NodeId, base: Base | None) -> None:
+    async with Cluster(access="tokens", access_max_age_s=600) as cluster:
+        hidden = await furnish(cluster)
+        await steps(cluster, node, NONE, base)  # the first question makes this node the coordinator
+        nothing = await steps(cluster, node, NONE, base)
+        assert nothing[1]["Transaction"] >= 2
+        for what, txn in hidden.items():
+            assert await find(cluster[node].service, OPERATOR, txn, None, admin=True)
+            assert await steps(cluster, node, txn, base) == nothing, what
+
+
+@simulated
+async def test_without_a_majority_neither_is_called_absent() -> None:
+    async with Cluster(access="tokens") as cluster:
+        hidden = await furnish(cluster)
+        cluster.network.cut |= {frozenset((A, B)), frozenset((A, C))}
+        for txn in (NONE, hidden["private"]):
+            with pytest.raises(AccessRefused, match="cannot ask the others"):
+                await find(cluster[A].service, EVE, txn, None, admin=False)
+
+
+@simulated
+async def test_a_right_that_this_node_has_missed_counts_at_once() -> None:
+    async with Cluster(access="tokens", access_max_age_s=600) as cluster:
+        hidden = await furnish(cluster)
+        cluster.network.cut |= {frozenset((A, C)), frozenset((B, C))}
+        await cluster[A].service.edit_access(OPERATOR, {NAME.key: {"grants": {"eve": "read"}}})
+        await cluster.settle(0.05)
+        cluster.network.cut.clear()
+        assert not cluster[C].service.access.snapshot.repository(NAME.key).grants
+        assert await find(cluster[C].service, EVE, hidden["private"], None, admin=False)
