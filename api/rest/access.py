@@ -28,6 +28,7 @@ from api.rest.schemas import (
     WhoAmI,
     at,
 )
+from api.rest.tagged import TaggedRoute
 from node.access.log import RecordChange, concerns, makers_of
 from node.access.records import REGISTER, Record, as_json, check_name, encode, for_logs
 from node.access.records import Name as RecordName
@@ -94,7 +95,7 @@ class AccessRoutes:
         self._service = service
         self._config = config
         self._listing = asyncio.Semaphore(LISTS_MAX)
-        self.router = APIRouter(tags=["access"])
+        self.router = APIRouter(tags=["access"], route_class=TaggedRoute)
         nothing = [Depends(only())]
         add = self.router.add_api_route
         add(

@@ -12,6 +12,7 @@ from api.rest.bodies import check_media_type, decode_json, read_body
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
 from api.rest.parameters import only
 from api.rest.schemas import AccessChanged, HookList, HookMade, HookShown, HookTested, Unsettled, at
+from api.rest.tagged import TaggedRoute
 from node.access.hooks import PATTERNS_MAX, URL_LENGTH_MAX
 from node.config import Config
 from node.ports.hooks import HookState
@@ -56,7 +57,7 @@ class HookRoutes:
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
-        self.router = APIRouter(tags=["hooks"], dependencies=[Depends(only())])
+        self.router = APIRouter(tags=["hooks"], route_class=TaggedRoute, dependencies=[Depends(only())])
         named, unsettled = ("bad-name", "hook-absent", "no-such-path", *READ_PROBLEMS), {202: ("Location",)}
         refused = ("bad-name", "bad-record", "hook-exists", "repository-absent", *BODY_PROBLEMS, *READ_PROBLEMS)
         add = self.router.add_api_route

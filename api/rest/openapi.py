@@ -11,6 +11,7 @@ from fastapi import FastAPI
 from fastapi.openapi.utils import get_openapi
 from pydantic import BaseModel
 
+from api.etags import ASK_AGAIN
 from api.problems import CONTENT_TYPE, KINDS
 from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN
 from api.rest.schemas import DIGEST, TXN, CommittedChange, NodeVote, ProblemDocument
@@ -32,6 +33,16 @@ HEADERS: Mapping[str, tuple[str, str]] = {
     "Link": ("The next page, rel=next; absent on the last one.", '</repos?cursor=YWxpY2U&limit=100>; rel="next"'),
     "Location": ("Where the outcome will be.", f"/transactions/{TXN}?repo=alice/project&base=41"),
     "Retry-After": ("Seconds after which to try again.", "2"),
+    "ETag": ("Names this body; send it as If-None-Match.", 'W/"5d41402abc4b2a76b9719d911017c592"'),
+    "Cache-Control": ("A client may keep the answer, and has to ask again before each use.", ASK_AGAIN),
+}
+
+IF_NONE_MATCH = {
+    "name": "If-None-Match",
+    "in": "header",
+    "required": False,
+    "description": "The ETag of an answer that the client has kept. If the body is still the same: 304.",
+    "schema": {"type": "string"},
 }
 
 DESCRIPTION = """A cluster of Git servers in which every write is on a quorum of nodes before the client hears "ok".
@@ -75,6 +86,13 @@ def documented(
         titles = [example["summary"] for example in entry["content"][CONTENT_TYPE]["examples"].values()]
         entry["description"] = "; ".join(titles) + "."
     return found
+
+
+def with_etag(responses: Responses) -> Responses:
+    """Those of a read that a client may keep."""
+    headers = responses[200]["headers"] | {name: _header(name) for name in ("ETag", "Cache-Control")}
+    unchanged = {"description": "The body is the one that If-None-Match names.", "headers": headers}
+    return {**responses, 200: {**responses[200], "headers": headers}, 304: unchanged}
 
 
 def body_of(schema: Mapping[str, Any]) -> dict[str, Any]:
@@ -143,7 +161,7 @@ def _restore_examples(made: dict[str, Any]) -> None:
     for methods in made["paths"].values():
         for operation in methods.values():
             for response in operation["responses"].values():
-                for content in response["content"].values():
+                for content in response.get("content", {}).values():
                     extra = examples.get(content["schema"]["$ref"].rpartition("/")[2])
                     if "example" in content and isinstance(extra, dict):
                         content["example"] = extra["example"]

@@ -49,6 +49,7 @@ from api.rest.schemas import (
     RepositoryPage,
     Unsettled,
 )
+from api.rest.tagged import TaggedRoute
 from node.access.rules import Right, Who, right_of
 from node.config import Config
 from node.ports.service import Consistency, Service
@@ -85,7 +86,7 @@ class RepositoryRoutes:
         self._config = config
         self._keys = KeyMemory()
         self._listing = asyncio.Semaphore(LISTS_MAX)
-        self.router = APIRouter(tags=["repositories"])
+        self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
         self._add_routes()
 
     def _add_routes(self) -> None:

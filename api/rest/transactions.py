@@ -12,6 +12,7 @@ from api.rest.answers import answer
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, TXN_PATTERN, only
 from api.rest.schemas import Rejection, TimedVote, TransactionState, at
+from api.rest.tagged import TaggedRoute
 from node.access.rules import Credential, Right, Ruling
 from node.ports.errors import AccessRefused
 from node.ports.journal import TransactionRecord
@@ -39,7 +40,7 @@ class TransactionRoutes:
 
     def __init__(self, service: Service) -> None:
         self._service = service
-        self.router = APIRouter(tags=["transactions"])
+        self.router = APIRouter(tags=["transactions"], route_class=TaggedRoute)
         self.router.add_api_route(
             "/transactions/{transaction_id}",
             self.show,

@@ -12,6 +12,7 @@ from urllib.parse import quote
 from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from api.etags import is_kept
 from api.git.exchange import ClientStalled, GitExchange
 from api.problems import problem
 from api.visits import visit_of
@@ -65,7 +66,7 @@ def _absent(made: Made) -> Page:
 async def _download(look: Look, export: Export, media_type: str, save_as: str = "") -> ASGIApp:
     """An id names its content, so it is the ``ETag``."""
     headers = {**GUARDS, "content-security-policy": POLICY, "etag": f'W/"{export.oid}"'}
-    if headers["etag"] in look.request.headers.get("if-none-match", ""):
+    if is_kept(look.request, headers["etag"]):
         return Response(None, 304, headers)
     if save_as:
         headers["content-disposition"] = f"attachment; filename*=UTF-8''{quote(save_as, safe='')}"

@@ -6,11 +6,11 @@ A browser may keep a page, but asks again each time. So Back is quick, and a rig
 import asyncio
 import gzip
 import time
-from hashlib import blake2b
 
 from starlette.requests import Request
 from starlette.responses import Response
 
+from api.etags import ASK_AGAIN, etag_of, is_kept
 from api.web import static
 from api.web.look import Look, Page
 from node.access.rules import Right
@@ -28,7 +28,7 @@ GUARDS = {
     "x-content-type-options": "nosniff",
     "referrer-policy": "same-origin",  # with no-referrer browsers send "Origin: null", and every form would fail
     "cross-origin-resource-policy": "same-origin",
-    "cache-control": "private, no-cache",
+    "cache-control": ASK_AGAIN,
 }
 
 
@@ -48,8 +48,8 @@ def _answer(request: Request, page: Page, parts: tuple[bytes, ...]) -> Response:
     if page.secret:
         return Response(body, page.status, {**headers, "cache-control": "no-store"}, "text/html")
     if page.status == 200 and request.method != "POST":
-        headers["etag"] = f'W/"{blake2b(body, digest_size=16).hexdigest()}"'
-        if headers["etag"] in request.headers.get("if-none-match", ""):
+        headers["etag"] = etag_of(body)
+        if is_kept(request, headers["etag"]):
             return Response(None, 304, headers)
     if "gzip" in request.headers.get("accept-encoding", ""):
         body, headers["content-encoding"] = gzip.compress(body, 3, mtime=0), "gzip"

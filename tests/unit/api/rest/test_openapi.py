@@ -56,6 +56,9 @@ def test_every_answer_has_a_description_a_request_id_and_a_valid_example(operati
     for status, response in operation["responses"].items():
         assert response["description"], status
         assert "X-Request-Id" in response["headers"], status
+        if status == "304":
+            assert "content" not in response
+            continue
         (media_type, content), *more = response["content"].items()
         assert not more
         assert (media_type == "application/problem+json") == (int(status) >= 400)

@@ -1,0 +1,78 @@
+"""REST's reads may be kept by a client: ``ETag``, 304, and the right before both."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from api.app import bare_app, create_app
+from api.rest import openapi
+from node.access.rules import Credential
+from node.protocol.names import RepositoryName
+from tests.kit.access import FakeAccess, access, user
+from tests.kit.asgi import Answer, ask
+from tests.kit.fake_service import FakeService, make_config
+
+READS = {path: methods["get"] for path, methods in openapi.document(bare_app())["paths"].items() if "get" in methods}
+NOT_KEPT = {"/health", "/livez", "/readyz", "/problems/{slug}"}
+PARTS = {"owner": "ada", "repo": "web", "transaction_id": "tx-1", "slug": "busy"}
+REPO = "/repos/ada/web"
+
+
+@pytest.fixture
+async def service() -> FakeService:
+    made = FakeService()
+    await made.create(RepositoryName("ada", "web"), by=Credential(), head=None, key=None)
+    return made
+
+
+@pytest.fixture
+def app(service: FakeService, tmp_path: Path) -> Any:
+    return create_app(service, make_config(tmp_path))
+
+
+def lasting(answer: Answer) -> dict[str, str]:
+    return {name: value for name, value in answer.headers.items() if not name.startswith(("content-", "x-request-id"))}
+
+
+@pytest.mark.parametrize("template", sorted(READS.keys() - NOT_KEPT))
+async def test_a_read_that_the_client_has_is_304_with_the_same_headers(app: Any, template: str) -> None:
+    first = await ask(app, "GET", template.format_map(PARTS))
+    assert (first.status, first.headers["cache-control"]) == (200, "private, no-cache")
+    again = await ask(app, "GET", template.format_map(PARTS), headers={"If-None-Match": first.headers["etag"]})
+    assert (again.status, again.body, lasting(again)) == (304, b"", lasting(first))
+    assert "content-length" not in again.headers
+    assert "ETag" in READS[template]["responses"]["304"]["headers"]
+    assert [each["name"] for each in READS[template]["parameters"]].count("If-None-Match") == 1
+
+
+@pytest.mark.parametrize(("given", "status"), [('"x", W/{}', 304), ("{}", 304), ("*", 304), ('W/"x"', 200), ("", 200)])
+async def test_tags_are_compared_weakly_and_may_come_in_a_list(app: Any, given: str, status: int) -> None:
+    tag = (await ask(app, "GET", REPO)).headers["etag"].removeprefix("W/")
+    assert (await ask(app, "GET", REPO, headers={"If-None-Match": given.format(tag)})).status == status
+
+
+async def test_a_change_gives_another_tag(app: Any) -> None:
+    kept = {"If-None-Match": (await ask(app, "GET", "/repos")).headers["etag"]}
+    await ask(app, "POST", "/repos", json_body={"repo_id": "ada/more"})
+    after = await ask(app, "GET", "/repos", headers=kept)
+    assert (after.status, after.headers["etag"] == kept["If-None-Match"]) == (200, False)
+
+
+async def test_a_right_that_is_lost_counts_also_for_a_client_that_has_the_answer(app: Any, service: FakeService) -> None:
+    accounts, bob = {"ada": user("ada"), "bob": user("bob")}, {"Authorization": "Bearer bob-read"}
+    service.access = FakeAccess(access({**accounts, "ada/web": {"grants": {"bob": "read"}}}))
+    tag = (await ask(app, "GET", REPO, headers=bob)).headers["etag"]
+    service.access = FakeAccess(access(accounts))
+    for given in (tag, "*"):
+        answer = await ask(app, "GET", REPO, headers={**bob, "If-None-Match": given})
+        assert (answer.status, "etag" in answer.headers) == (404, False)
+
+
+async def test_writes_and_probes_are_never_kept(app: Any) -> None:
+    anything = {"If-None-Match": "*"}
+    answers = [await ask(app, "GET", path.format_map(PARTS), headers=anything) for path in NOT_KEPT]
+    answers.append(await ask(app, "POST", "/repos", json_body={"repo_id": "ada/more"}, headers=anything))
+    answers.append(await ask(app, "DELETE", REPO, headers=anything))
+    for answer in answers:
+        assert (answer.status < 300, answer.headers["cache-control"], "etag" in answer.headers) == (True, "no-store", False)
