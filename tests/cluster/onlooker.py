@@ -1,4 +1,4 @@
-"""What the page tells somebody of repositories that he may not read, while 50 pushes a second go into them.
+"""What the page tells somebody of repositories that he may not read, while at least 50 pushes a second go into them.
 
     .venv/bin/python -m tests.cluster.onlooker [PUSHES]
 
@@ -18,7 +18,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from html import unescape
 from http.client import HTTPConnection
 from itertools import count
@@ -30,10 +30,14 @@ from bench.lab import Lab, lab, machine, wait
 from node.command.client import request
 from node.command.drill.push import ZERO, Fate, commit
 
-PER_S = 50
+PER_S = 55
+"""The pushers never run ahead of this, so it lies above the 50 that are to be reached."""
 PRIVATE = 6
+PUSHERS = 4 * PRIVATE
+"""Each waits for its answer. With so many, the rate holds while a push takes up to 0.4 s."""
 REFUSED_EVERY = 10
 PUBLIC = "town/square"
+OWN = "viewer/own"
 
 OF_THE_SITE = ("/", "/?q=e", "/?page=2", "/town", "/-/cluster", "/-/sign-in", "/-/account", "/-/new", "/-/none")
 OF_A_REPOSITORY = (
@@ -59,6 +63,11 @@ class Got:
     def lasting(self) -> object:
         """All but what differs between any two answers."""
         return self.status, self.body, {k: v for k, v in self.headers.items() if k not in ("date", "x-request-id")}
+
+    def without(self, txn: str) -> "Got":
+        """For a page that repeats the id that was asked for."""
+        headers = {name: value for name, value in self.headers.items() if name not in ("etag", "content-length")}
+        return replace(self, headers=headers, body=self.body.replace(txn.encode(), b"ID"))
 
 
 class Browser:
@@ -111,6 +120,8 @@ class Tally:
 
     def look(self, browser: Browser, node: int, path: str) -> Got:
         got = browser.get(node, path)
+        if asked := re.match(rf"/-/push/(.+)\?repo={OWN}&", path):
+            got = got.without(asked[1])
         self.answers, self.size_bytes = self.answers + 1, self.size_bytes + len(got.body)
         if found := addresses.find("GET", unquote(path.partition("?")[0])):
             self.asked.add(found[0])
@@ -136,6 +147,7 @@ def watch(cluster: Lab, pushes: int) -> Tally:
     _edit(cluster, {"town": {"kind": "group"}, tally.mark: {"kind": "group"}})
     names = [cluster.create(f"{tally.mark}/{tally.mark}-{number}") for number in range(PRIVATE)]
     _edit(cluster, {cluster.create(PUBLIC): {"public": True}, **{name: {"about": name} for name in names}})
+    cluster.create(OWN)
     with closing(cluster.client(1, PUBLIC)) as client:
         own = client.push("refs/heads/main", ZERO, *commit(ZERO, "for everybody")).txn
     with closing(cluster.client(1, names[0])) as client:
@@ -144,8 +156,8 @@ def watch(cluster: Lab, pushes: int) -> Tally:
     tally.refused = re.findall(r'/-/push/([^"]+)', admin.get(1, "/-/cluster").body.decode())[:1]
     assert "✗ refused" in admin.get(1, f"/-/push/{tally.refused[0]}").words
     done, began_at = Event(), time.monotonic()
-    with ThreadPoolExecutor(PRIVATE) as pool:
-        pushers = [pool.submit(_push, cluster, 1 + n % 3, name, tally, done) for n, name in enumerate(names)]
+    with ThreadPoolExecutor(PUSHERS) as pool:
+        pushers = [pool.submit(_push, cluster, n, names[n % PRIVATE], tally, done) for n in range(PUSHERS)]
         try:
             wait(lambda: tally.refusals, 60, "a push is committed, and one refused")
             for turn in count():
@@ -178,22 +190,24 @@ def _round(tally: Tally, who: str, browser: Browser, turn: int, name: str, own: 
         tally.guess(
             browser, node, f"{who}, a base", f"/-/push/{txn}?repo={name}&base=1", f"/-/push/{none}?repo={absent}&base=1"
         )
+        tally.guess(browser, node, f"{who}, an own base", *(f"/-/push/{each}?repo={OWN}&base=0" for each in (txn, none)))
 
 
-def _push(cluster: Lab, node: int, name: str, tally: Tally, done: Event) -> None:
-    """Now and then one that is refused: the cluster's page lists those too."""
-    ref, old, due_at = f"refs/heads/{tally.mark}", ZERO, time.monotonic()
-    with closing(cluster.client(node, name, 60)) as client:
-        for number in count(1):
-            new, pack = commit(old, f"{tally.mark} {number}")
+def _push(cluster: Lab, pusher: int, name: str, tally: Tally, done: Event) -> None:
+    """Now and then one that is refused: the cluster's page lists those too. Pushers take turns; one that is late catches up."""
+    ref, old, began_at = f"refs/heads/{tally.mark}-{pusher}", ZERO, time.monotonic()
+    with closing(cluster.client(1 + pusher % 3, name, 60)) as client:
+        for number in count():
+            if done.wait(max(0.0, began_at + (number * PUSHERS + pusher) / PER_S - time.monotonic())):
+                return
+            new, pack = commit(old, f"{tally.mark} {pusher} {number}")
             pushed = client.push(ref, old, new, pack)
             if pushed.fate is Fate.ACKNOWLEDGED:
                 old = new
                 tally.committed.append(pushed.txn)
-            if old != ZERO and number % REFUSED_EVERY == 1:
-                tally.refusals += client.push(ref, ZERO, *commit(ZERO, name)).fate is Fate.REFUSED
-            if done.wait(max(0.0, (due_at := due_at + PRIVATE / PER_S) - time.monotonic())):
-                return
+            refusing = old != ZERO and (number + pusher) % REFUSED_EVERY == 0
+            if refusing and client.push(ref, ZERO, *commit(ZERO, name)).fate is Fate.REFUSED:
+                tally.refusals += 1
 
 
 def main() -> int:
