@@ -12,7 +12,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from api.ceiling import Ceiling
 from api.hosts import check_host
-from api.web import addresses, door, static, trouble
+from api.web import addresses, door, sign_in, static, trouble
 from api.web.frame import framed
 from api.web.look import Look, Page, templates
 from node.access.records import RESERVED, SYSTEM
@@ -59,7 +59,11 @@ class Web:
             raise
         except Exception as error:
             answer = trouble.page(look, error)
-        await (await framed(look, answer) if isinstance(answer, Page) else answer)(scope, receive, send)
+        if isinstance(answer, Page):
+            answer = await framed(look, answer)
+            if look.stale_cookie:
+                answer.set_cookie(sign_in.COOKIE, max_age=0, httponly=True)  # without a date: all 404s stay equal
+        await answer(scope, receive, send)
 
     async def _answer(self, look: Look) -> Page | ASGIApp:
         scope = look.request.scope

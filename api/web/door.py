@@ -53,7 +53,7 @@ async def _identify(look: Look, address: Address | None) -> None:
     if decision.answer is Ruling.ALLOWED:
         look.by, look.who = by, decision.who
     elif decision.answer is Ruling.UNIDENTIFIED and not bearer:
-        look.by, look.who = Credential(), ANONYMOUS
+        look.by, look.who, look.stale_cookie = Credential(), ANONYMOUS, by != Credential()
     elif not (address and address.needs is EVERYBODY):
         raise AccessRefused(decision)
 

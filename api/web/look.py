@@ -67,6 +67,8 @@ class Look:
     parts: Mapping[str, str] = field(default_factory=dict)
     by: Credential = field(default_factory=Credential)
     who: Who = ANONYMOUS
+    stale_cookie: bool = False
+    """Its token has ended. The browser is told to drop it: each refusal costs a question to a majority."""
     client: str = ""
     """Whose turn it is when many wait."""
     found: Register | None = None

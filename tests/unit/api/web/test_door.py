@@ -124,6 +124,17 @@ async def test_a_session_that_has_ended_or_lost_its_token_is_a_strangers(world: 
     await asyncio.gather(*(check(world.viewers[role], "stranger") for role in ("reader", "owner", "boss")))
 
 
+async def test_a_browser_is_told_to_drop_a_session_that_has_lost_its_token(world: World) -> None:
+    reader = world.viewers["reader"]
+    for visitor in (reader, world.here.stranger(), Visitor(reader.app, "of-another-cluster")):
+        assert "set-cookie" not in (await visitor.get("/")).headers
+    await world.here.edit({"reader": {"tokens": {"browser": None}}})
+    for path in ("/", "/acme/hidden", "/acme/absent"):
+        assert re.match(r'gitquorum="";.* Max-Age=0; Path=/;', (await reader.get(path)).headers["set-cookie"])
+    assert (await reader.post("/-/sign-in", {"token": world.viewers["owner"].token})).status == 303
+    assert (await reader.get("/acme/hidden")).status == 200
+
+
 async def test_a_right_that_is_lost_counts_at_once_also_for_a_browser_that_has_the_page(world: World) -> None:
     reader = world.viewers["reader"]
     tags = {path: (await reader.get(path)).headers["etag"] for path in ("/acme/hidden/log", "/acme/hidden/raw/main:README.md")}
