@@ -171,3 +171,11 @@ async def test_admins_see_all_webhooks_without_the_path_of_their_address(tmp_pat
 
 async def test_many_viewers_look_less_often(here: Site) -> None:
     assert [here.service.overview.pause_s() for _ in range(50)][19::10] == [2, 3, 4, 5]
+
+
+async def test_a_first_push_that_sets_the_default_branch_names_it_once(here: Site) -> None:
+    ada = await here.account("ada")
+    await here.create("ada/Web")
+    await here.commit("ada/Web", {"a": "1"}, branch="master")
+    assert "default branch: master" in await ada.reads("/ada/Web/pushes")
+    assert "ada/Web master ✓ committed" in await ada.reads("/-/cluster")
