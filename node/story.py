@@ -73,8 +73,14 @@ def _bar(at_ms: float, ms: float, total_ms: float) -> str:
 
 def _remark(vote: Body, body: Body) -> str:
     parts = ", ".join(f"{name} {ms:.1f} ms" for name, ms in _parts(vote, body).items())
-    late = ("decided without it" if body["outcome"] == "committed" else "too late") if vote["after_decision"] else ""
-    return "; ".join(filter(None, (parts, late)))
+    return "; ".join(filter(None, (parts, _late(body) if vote["after_decision"] else "")))
+
+
+def _late(body: Body) -> str:
+    """A quorum decides. The answer then waits a moment for the other votes."""
+    if body["outcome"] != "committed":
+        return "too late"
+    return "only the answer waited for it" if body["phases_ms"].get("answer") else "decided without it"
 
 
 def _parts(vote: Body, body: Body) -> dict[str, float]:

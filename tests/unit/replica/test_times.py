@@ -68,7 +68,7 @@ async def test_the_picture_has_every_phase_and_they_add_up_to_the_clients_wait()
             ("prepare", "10.0 ms", "█" * 10, ""),
             ("  node-1", "3.0 ms", "█" * 3, "disk 3.0 ms, work 0.0 ms"),
             ("  node-2", "7.0 ms", " " * 3 + "█" * 7, "way 2.0 ms, disk 5.0 ms, work 0.0 ms"),
-            ("  node-3", "27.0 ms", " " * 3 + "█" * 27, "way 2.0 ms, disk 25.0 ms, work 0.0 ms; decided without it"),
+            ("  node-3", "27.0 ms", " " * 3 + "█" * 27, "way 2.0 ms, disk 25.0 ms, work 0.0 ms; only the answer waited for it"),
             ("decide", "0.0 ms", " " * 10 + "█", ""),
             ("answer", "20.0 ms", " " * 10 + "█" * 20, ""),
             ("together", "30.0 ms", "", ""),
@@ -144,7 +144,7 @@ async def test_a_voter_of_an_older_version_has_one_number(monkeypatch: pytest.Mo
         cluster[C].journal.write_s = 0.05
         body = await shown(cluster, await cluster.push(A, 1, content=b"x"))
         assert story.causes(body) == ["It waited 52 ms for node-3, which does not say where its time went."]
-        assert ("  node-3", "52.0 ms", "█" * 30, "decided without it") in story.picture(body)
+        assert ("  node-3", "52.0 ms", "█" * 30, "only the answer waited for it") in story.picture(body)
 
 
 @pytest.mark.parametrize("size", [10, 100_000])
