@@ -13,7 +13,7 @@ may be tried again.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Coroutine, Sequence
 from http import HTTPStatus
 
 from starlette.types import Message, Receive, Scope, Send
@@ -109,6 +109,20 @@ class GitExchange:
         """The answer is complete."""
         await self.body.skip(*self.linger)
         await self._bounded({"type": "http.response.body", "body": b"", "more_body": False})
+
+    async def until_gone(self, answering: Coroutine[None, None, None]) -> None:
+        """Runs ``answering``, and cancels it when the client hangs up. Nothing else may read the body meanwhile."""
+        sending, watching = asyncio.create_task(answering), asyncio.create_task(self.body.gone())
+        try:
+            await asyncio.wait((sending, watching), return_when=asyncio.FIRST_COMPLETED)
+            if sending.done():
+                sending.result()
+            else:
+                self.visit.tell("left", "the client hung up")
+        finally:
+            for task in (sending, watching):
+                task.cancel()
+            await asyncio.gather(sending, watching, return_exceptions=True)
 
     @property
     def stock_git(self) -> bool:

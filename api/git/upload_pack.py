@@ -74,18 +74,9 @@ async def _look_at(body: bytes, version: int) -> FetchRequest:
 async def _stream(exchange: GitExchange, asked: Objects, answer: AsyncIterator[bytes | Stored | Waiting]) -> None:
     """Send until the answer ends or the client hangs up, whichever is first, be it while it waits for its turn; what is behind
     the answer ends with it."""
-    sending = asyncio.create_task(_send_all(FetchAnswer(exchange, asked), exchange.visit, answer))
-    watching = asyncio.create_task(exchange.body.gone())
     try:
-        await asyncio.wait((sending, watching), return_when=asyncio.FIRST_COMPLETED)
-        if sending.done():
-            sending.result()
-        else:
-            exchange.visit.tell("left", "the client hung up")
+        await exchange.until_gone(_send_all(FetchAnswer(exchange, asked), exchange.visit, answer))
     finally:
-        for task in (sending, watching):
-            task.cancel()
-        await asyncio.gather(sending, watching, return_exceptions=True)
         if (close := getattr(answer, "aclose", None)) is not None:
             await close()
 

@@ -15,7 +15,6 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from api.etags import is_kept
 from api.git.exchange import ClientStalled, GitExchange
 from api.problems import problem
-from api.visits import visit_of
 from api.web.contents import make
 from api.web.frame import GUARDS
 from api.web.look import Look, Page
@@ -73,8 +72,11 @@ async def _download(look: Look, export: Export, media_type: str, save_as: str = 
     sent = [(name.encode(), value.encode()) for name, value in headers.items()]
 
     async def stream(scope: Scope, receive: Receive, send: Send) -> None:
-        """The answer begins with git's first piece. Until then the edge can still say why there is none."""
         exchange = GitExchange(scope, receive, send, look.config)
+        await exchange.until_gone(answer(exchange))
+
+    async def answer(exchange: GitExchange) -> None:
+        """It begins with git's first piece. Until then the edge can still say why there is none."""
         try:
             if exchange.method != "HEAD":
                 await pour(exchange)
@@ -104,26 +106,4 @@ async def _download(look: Look, export: Export, media_type: str, save_as: str = 
                 await exchange.write(piece)
                 piece = await anext(pieces, None)
 
-    return until_gone(stream)
-
-
-def until_gone(answer: ASGIApp) -> ASGIApp:
-    """Ends the answer, and git with it, when the client hangs up."""
-
-    async def watched(scope: Scope, receive: Receive, send: Send) -> None:
-        async def gone() -> None:
-            while (await receive())["type"] != "http.disconnect":
-                pass
-
-        tasks = [asyncio.ensure_future(answer(scope, receive, send)), asyncio.ensure_future(gone())]
-        try:
-            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            if tasks[0].done():
-                return tasks[0].result()
-            visit_of(scope).tell("left", "the client hung up")
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
-
-    return watched
+    return stream
