@@ -50,10 +50,7 @@ async def log(look: Look) -> Page:
 
 async def find(look: Look) -> Page:
     rev, path = place_of(look.register, look.parts["place"])
-    query = look.query("q").strip()[:QUERY_LENGTH_MAX]
-    return await _with_bar(
-        look, "find", rev, path, query=query if fits(query.replace("\\", "")) else "", names_only=bool(look.query("names"))
-    )
+    return await _with_bar(look, "find", rev, path, query=_sought(look), names_only=bool(look.query("names")))
 
 
 async def blame(look: Look) -> Page:
@@ -73,7 +70,7 @@ async def compare(look: Look) -> Page:
 
 async def refs(look: Look) -> Page:
     rev, page = Rev(default_branch(look.register), ""), look.number("page", 1, PAGES_MAX)
-    return _page(await make(look, "refs", rev, version=look.register.position.version, page=page), "refs")
+    return _page(await make(look, "refs", rev, version=look.register.position.version, page=page, query=_sought(look)), "refs")
 
 
 async def make(look: Look, kind: str, rev: Rev, path: str = "", **options: Any) -> Made:
@@ -109,6 +106,11 @@ async def _unless_gone(look: Look, job: Job) -> Made:
         if limit.expired():
             raise ClientDisconnect from None
         raise
+
+
+def _sought(look: Look) -> str:
+    query = look.query("q").strip()[:QUERY_LENGTH_MAX]
+    return query if fits(query.replace("\\", "")) else ""
 
 
 def _diff_options(look: Look) -> dict[str, Any]:

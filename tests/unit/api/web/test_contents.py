@@ -316,3 +316,20 @@ async def test_a_reader_who_hangs_up_leaves_the_queue(here: Site, you: Visitor) 
         answer = await ask(you.app, "GET", f"/{WEB}", headers=BROWSER, then="hang up")
     assert not answer.complete, "it has waited until the node gave up"
     assert "a Work" in await you.reads(f"/{WEB}")
+
+
+async def test_among_many_refs_one_is_found_by_a_part_of_its_name(here: Site, you: Visitor) -> None:
+    first = await here.create(WEB, {"a": "1"})
+    assert 'name="q" type="search" value=""' not in (await html(you, "/refs")).partition("<main")[2]
+    names = [*(f"heads/topic/{number}" for number in range(101)), "heads/a/Fix/b", "heads/hotfix", "tags/fixed"]
+    await here.commit(WEB, {"a": "2"}, more="".join(f"reset refs/{name}\nfrom {first}\n\n" for name in names).encode())
+    assert 'name="q" type="search" value=""' in (await html(you, "/refs")).partition("<main")[2]
+
+    async def found(query: str) -> set[str]:
+        return set(re.findall(r'class="file">(?:<[^>]*>)+([^<]+)', await html(you, f"/refs?q={query}")))
+
+    assert await found("fix") == {"a/Fix/b", "hotfix", "fixed"}
+    assert await found("ic/100") == {"topic/100"}
+    assert [await found(query) for query in ("*", "%3F", "[a-z]", "%5C", "--all", "heads")] == [set()] * 6
+    assert 'href="?q=topic&amp;page=2"' in await html(you, "/refs?q=topic")
+    assert len(await found("topic&page=2")) == 1
