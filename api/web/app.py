@@ -33,6 +33,7 @@ class Web:
         self._config = config
         self._workers = workers
         self._ceiling = Ceiling(config)
+        self._watchers = door.Watchers(64)
         self._ready: asyncio.Task[None] | None = None
 
     def takes(self, scope: Scope) -> bool:
@@ -74,7 +75,7 @@ class Web:
             return RedirectResponse(f"{moved[1]}.git/info/refs?{query}" if path.endswith("/refs") else moved[1], 301)
         address, look.parts = addresses.find(look.request.method, path) or (None, {})
         try:
-            await door.admit(look, address, self._ceiling)
+            await door.admit(look, address, self._ceiling, self._watchers)
         except RepositoryAbsent as absent:
             if absent.there:  # the same name with other capitals
                 return RedirectResponse(f"/{absent.there}", 302)

@@ -4,25 +4,33 @@
 """
 
 import asyncio
+from time import monotonic
 from urllib.parse import urlsplit
 
 from api.access import EVERYBODY, On, client_of, note, secret_of
 from api.ceiling import Ceiling
 from api.problems import problem
 from api.visits import visit_of
+from api.web import cluster
 from api.web.addresses import Address
 from api.web.look import Look, Nothing
 from api.web.sign_in import COOKIE
 from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Right, Ruling
+from node.latest import Latest
 from node.ports.errors import AccessRefused, ReadUnavailable
 from node.ports.service import Consistency
 from node.protocol.names import BadRepositoryName, RepositoryName
 
 MAJORITY_S = 0.3
 """A page waits so long for a majority. Then it shows what this node has, and says so."""
+WATCHING_S = 60.0
+"""The cluster's page fetches itself every 2 s. The log notes an operator who watches it once in this time."""
+
+Watchers = Latest[tuple[str, str], float]
+"""When the log last noted an operator, by name and address."""
 
 
-async def admit(look: Look, address: Address | None, ceiling: Ceiling) -> None:
+async def admit(look: Look, address: Address | None, ceiling: Ceiling, watchers: Watchers) -> None:
     """Fills in ``look``. Raises ``Nothing``, ``AccessRefused``, ``ReadRefused``, ``Busy``, ``Problem``."""
     access, scope = look.service.access, look.request.scope
     if look.request.method == "POST":
@@ -38,8 +46,21 @@ async def admit(look: Look, address: Address | None, ceiling: Ceiling) -> None:
         await _open(look, right)
     elif right is not Right.NONE:
         await access.require(look.by, right, CLUSTER if on is On.CLUSTER else SELF)
+    if address.answer is cluster.show and _watches_on(look, watchers):
+        return
     repository = look.found.repository if look.found else ""
     note(access, look.who, f"page {address.answer.__name__}", repository, scope, reads=look.request.method != "POST")
+
+
+def _watches_on(look: Look, watchers: Watchers) -> bool:
+    """Whether this look at the cluster needs no line of its own in the log."""
+    if not look.by.operator:
+        return False
+    key, now = (look.who.name, look.request.client.host if look.request.client else ""), monotonic()
+    if key in watchers and now - watchers[key] < WATCHING_S:
+        return True
+    watchers[key] = now
+    return False
 
 
 async def _identify(look: Look, address: Address | None) -> None:

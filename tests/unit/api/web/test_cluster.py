@@ -7,8 +7,9 @@ from pathlib import Path
 from unittest.mock import AsyncMock
 
 import pytest
+from structlog.testing import capture_logs
 
-from api.web import pushes
+from api.web import door, pushes
 from node.access.rules import Credential
 from node.ports.errors import StorageError
 from node.ports.service import Command
@@ -179,3 +180,18 @@ async def test_a_first_push_that_sets_the_default_branch_names_it_once(here: Sit
     await here.commit("ada/Web", {"a": "1"}, branch="master")
     assert "default branch: master" in await ada.reads("/ada/Web/pushes")
     assert "ada/Web master ✓ committed" in await ada.reads("/-/cluster")
+
+
+async def test_an_operator_who_watches_the_cluster_is_logged_once_a_minute(here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    operator = Visitor(here.apps[A], here.service.access.begin_session(OPERATOR))
+    with capture_logs() as logs:
+        for path in ("/-/cluster", "/", "/-/cluster", "/", "/-/cluster"):
+            await operator.reads(path)
+        monkeypatch.setattr(door, "WATCHING_S", 0.0)
+        await operator.reads("/-/cluster")
+    assert [line["what"] for line in logs if line["event"] == "access"] == [
+        "page show",
+        "page index",
+        "page index",
+        "page show",
+    ]
