@@ -291,7 +291,15 @@ class Connection(HttpToolsProtocol):
             self.transport.cork()
             await send(message)
 
-        await self._served_app(scope, watched_receive, watched_send)
+        try:
+            await self._served_app(scope, watched_receive, watched_send)
+        except asyncio.CancelledError:
+            task = asyncio.current_task()
+            if task is None or not task.cancelling():
+                raise
+            # The server stops, and the task ends here. uvicorn would log a traceback, and answer 500 for an unknown outcome.
+            self.cycle.disconnected = True
+            self.transport.abort()
 
     async def _send_file(self, file: IO[bytes], at: int, size: int) -> None:
         """One chunk of an answer. Without TLS the socket takes what it has room for straight from the file. The write that

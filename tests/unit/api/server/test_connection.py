@@ -520,6 +520,32 @@ async def test_draining_finishes_what_is_under_way_and_closes_the_idle(tmp_path:
     assert time.monotonic() - began < 2.5
 
 
+async def test_an_answer_that_outlasts_the_draining_is_cut_without_a_traceback(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    begun, ended = asyncio.Event(), asyncio.Event()
+
+    async def endless(scope: Any, receive: Any, send: Any) -> None:
+        if scope["type"] == "lifespan":
+            return await lifespan(receive, send)
+        await send({"type": "http.response.start", "status": 200, "headers": []})
+        await send({"type": "http.response.body", "body": b"half", "more_body": True})
+        begun.set()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            ended.set()
+
+    async with asyncio.timeout(10):
+        async with serving(tmp_path, replace(QUICK, drain_s=1), app=endless) as server:
+            client = await server.connect()
+            await client.send(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+            await begun.wait()
+        await ended.wait()
+    assert not (await client.until_closed())[1].endswith(b"0\r\n\r\n"), "half an answer must not look whole"
+    assert [record.getMessage() for record in caplog.records if record.exc_info or "ASGI" in record.getMessage()] == []
+
+
 PROGRAM = """
 import asyncio, sys
 from pathlib import Path
