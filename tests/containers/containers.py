@@ -14,6 +14,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
+from node.access.operators import PAGE
 from node.command.client import NodeSilent, acting_with, request
 from node.command.local.home import Home
 from node.command.wallet import Wallet
@@ -56,6 +57,10 @@ class Operator:
 
     def secret(self, url: str = "") -> str:
         return self._wallet.operator()
+
+    def word(self) -> str:
+        """What signs a browser in."""
+        return self._wallet.operator(PAGE)
 
     def own(self, url: str) -> str:
         return self.secret()

@@ -4,7 +4,8 @@ import http.client
 import re
 import threading
 import time
-from urllib.parse import urlsplit
+from urllib.parse import urlencode, urlsplit
+from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
 
 import pytest
 
@@ -29,6 +30,27 @@ def test_a_push_to_one_container_is_cloned_from_another(containers: Containers, 
     wait(lambda: containers.states(1, name) == ["current"] * 3, 30, "all three replicas are current")
     git("clone", "--quiet", "--branch", "main", containers.url(3, name), "copy", cwd=work.path.parent)
     assert Work(work.path.parent / "copy").tip() == tip
+
+
+def test_a_container_serves_the_page(containers: Containers, work: Work) -> None:
+    """The image has the templates and the static files, and the process that makes pages starts in it."""
+    name = containers.create()
+    work.commit("seen in a browser")
+    work.git("push", containers.url(1, name), "HEAD:main")
+    browser = build_opener(ProxyHandler({}), HTTPCookieProcessor())
+    url = containers.url(2)
+    browser.addheaders = [("Accept", "text/html"), ("Origin", url)]
+
+    def read(path: str, **form: str) -> str:
+        with browser.open(url + path, urlencode(form).encode() or None, timeout=30) as answer:
+            return str(answer.read().decode())
+
+    read("/-/sign-in", token=containers.operator.word())
+    page = read(f"/{name}")
+    assert "seen in a browser" in page
+    files = re.findall(r'"(/[^"]+\.(?:css|js|svg))[?"]', page)
+    assert len(files) == 3
+    assert all(map(read, files))
 
 
 def test_a_container_that_was_killed_misses_nothing(containers: Containers, work: Work) -> None:
