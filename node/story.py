@@ -73,14 +73,21 @@ def _bar(at_ms: float, ms: float, total_ms: float) -> str:
 
 def _remark(vote: Body, body: Body) -> str:
     parts = ", ".join(f"{name} {ms:.1f} ms" for name, ms in _parts(vote, body).items())
-    return "; ".join(filter(None, (parts, _late(body) if vote["after_decision"] else "")))
+    return "; ".join(filter(None, (parts, _late(vote, body) if vote["after_decision"] else "")))
 
 
-def _late(body: Body) -> str:
+def _late(vote: Body, body: Body) -> str:
     """A quorum decides. The answer then waits a moment for the other votes."""
     if body["outcome"] != "committed":
         return "too late"
-    return "only the answer waited for it" if body["phases_ms"].get("answer") else "decided without it"
+    return "only the answer waited for it" if vote in _waited_for(body) else "decided without it"
+
+
+def _waited_for(body: Body) -> list[Body]:
+    """The peer that cost the client most: the last of the quorum, or the last of all if the answer waited longer."""
+    _, peers = _own_and_peers(body)
+    in_time = [vote for vote in peers if not vote["after_decision"]]
+    return in_time[-1:] if in_time and in_time[-1]["after_ms"] >= body["phases_ms"].get("answer", 0.0) else peers[-1:]
 
 
 def _parts(vote: Body, body: Body) -> dict[str, float]:
@@ -109,10 +116,10 @@ def _slow_phases(body: Body) -> Iterator[tuple[float, str]]:
 
 
 def _slow_voters(body: Body) -> Iterator[tuple[float, str]]:
-    """The client waits for the coordinator's own write, and then for the last of its peers."""
+    """The client waits for the coordinator's own write, and then for its peers."""
     own, peers = _own_and_peers(body)
     left_ms = sum(body["phases_ms"].get(phase, 0.0) for phase in ("prepare", "decide", "answer"))
-    for vote in (*own, *peers[-1:]):
+    for vote in (*own, *_waited_for(body)):
         ms = min(vote["after_ms"], left_ms)  # a vote may come after the answer
         yield ms, f"It waited {ms:.0f} ms for {vote['node_id']}{_cause(vote, body)}."
         left_ms -= ms if vote in own else 0.0

@@ -76,6 +76,18 @@ async def test_the_picture_has_every_phase_and_they_add_up_to_the_clients_wait()
 
 
 @simulated
+async def test_of_two_slow_voters_the_one_that_made_the_quorum_is_named() -> None:
+    async with Cluster() as cluster:
+        await ready(cluster)
+        cluster[B].journal.write_s, cluster[C].journal.write_s = 0.4, 0.9
+        outcome = await cluster.push(A, 1, content=b"x")
+        await cluster.settle(2)
+        body = await shown(cluster, outcome)
+        assert story.causes(body) == ["It waited 402 ms for node-2: its disk took 400 ms."]
+        assert [step.name for step in story.steps(body) if step.remark.endswith("decided without it")] == ["node-3"]
+
+
+@simulated
 async def test_a_vote_that_comes_after_the_answer_is_added_to_the_record() -> None:
     async with Cluster() as cluster:
         await ready(cluster)
