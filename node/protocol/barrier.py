@@ -33,7 +33,8 @@ def fresh(answers: Mapping[NodeId, Status], known: Incarnations) -> dict[NodeId,
 def barrier(answers: Collection[Status]) -> Barrier:
     """``answers`` come from a majority of the voters, including this node unless it is rejoining or set aside."""
     committed = max(answer.committed.version for answer in answers)
-    top = max(answers, key=lambda answer: answer.accepted_ballot)
-    if top.accepted_change and top.accepted_base.version == committed:
+    on_it = (answer for answer in answers if answer.accepted_base.version == committed)  # P5
+    top = max(on_it, key=lambda answer: answer.accepted_ballot, default=None)
+    if top is not None and top.accepted_change:
         return Barrier(committed + 1, doubtful=True)
     return Barrier(committed, doubtful=False)

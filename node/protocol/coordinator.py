@@ -208,8 +208,8 @@ class Coordinator:
     def _examine(self, now: float) -> None:
         """C3: finish the change in the highest accepted record. Without one, end any doubt by "no change", or own the round."""
         here = self.register.position
-        top = self._promises.top()
-        if top is not None and top.change is not None and top.base == here:
+        top = self._promises.top(here)
+        if top is not None and top.change is not None:
             self._stage(top)
         elif self._settling or self._clients.doubt or self._promises.changes_on(here):
             self._issue(ProposalKind.NONE, here, None, now + self._timing.prepare_s, now)

@@ -46,9 +46,10 @@ class Promises:
         """Nodes whose committed version is at least ``version``."""
         return tuple(node for node, promise in self._of.items() if promise.committed.version >= version)
 
-    def top(self) -> Accepted | None:
-        """The accepted record with the highest ballot: it decides what must be finished (C3)."""
-        accepted = (promise.accepted for promise in self._of.values() if promise.accepted is not None)
+    def top(self, base: Position) -> Accepted | None:
+        """P5: of the accepted records on ``base``, the one with the highest ballot. It decides what must be finished (C3)."""
+        records = (promise.accepted for promise in self._of.values())
+        accepted = (record for record in records if record is not None and record.base == base)
         return max(accepted, key=lambda record: record.ballot, default=None)
 
     def changes_on(self, base: Position) -> tuple[Change, ...]:

@@ -438,7 +438,7 @@ COORDINATOR = (
             rewritten(
                 Coordinator,
                 "_examine",
-                ("if top is not None and top.change is not None and top.base == here:", "if False:"),
+                ("if top is not None and top.change is not None:", "if False:"),
                 (
                     "elif self._settling or self._clients.doubt or self._promises.changes_on(here):",
                     "elif self._settling or self._clients.doubt:",
@@ -454,7 +454,7 @@ COORDINATOR = (
             rewritten(
                 Coordinator,
                 "_examine",
-                ("if top is not None and top.change is not None and top.base == here:", "if False:"),
+                ("if top is not None and top.change is not None:", "if False:"),
             ),
         ),
     ),

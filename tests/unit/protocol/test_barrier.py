@@ -27,7 +27,8 @@ def status(committed: int, at: Ballot = NO_BALLOT, base: int = 0, *, change: boo
         # only the record with the highest ballot says anything
         ([status(3, ballot(5), 3, change=True), status(3, ballot(5, A, 2), 3)], Barrier(3, doubtful=False)),
         ([status(3, ballot(5), 3), status(3, ballot(6, B), 3, change=True)], Barrier(4, doubtful=True)),
-        ([status(3, ballot(4), 3, change=True), status(3, ballot(9, B), 2, change=True)], Barrier(3, doubtful=False)),
+        # P5: a record on an older version hides nothing
+        ([status(3, ballot(4), 3, change=True), status(3, ballot(9, B), 2, change=True)], Barrier(4, doubtful=True)),
     ],
 )
 def test_what_a_majority_says(answers: list[Status], expected: Barrier) -> None:

@@ -34,7 +34,7 @@ def test_the_highest_ballot_decides_and_not_what_more_voters_hold() -> None:
     often, once = change("often", HERE), change("once", HERE)
     low, high = Accepted(Ballot(2, A, 1), HERE, often), Accepted(Ballot(3, B, 1), HERE, once)
     promises = gathered(a=promise(accepted=low), b=promise(accepted=high), c=promise(accepted=low))
-    assert promises.top() == high
+    assert promises.top(HERE) == high
     assert set(promises.changes_on(HERE)) == {often, once}
 
 
@@ -44,7 +44,7 @@ def test_no_change_at_the_highest_ballot_hides_no_change_below_it() -> None:
     promises = gathered(
         a=promise(accepted=Accepted(Ballot(2, A, 1), HERE, lower)), b=promise(accepted=Accepted(Ballot(3, B, 1), HERE, None))
     )
-    top = promises.top()
+    top = promises.top(HERE)
     assert top is not None
     assert top.change is None
     assert promises.changes_on(HERE) == (lower,)
@@ -55,6 +55,13 @@ def test_a_change_on_an_older_version_is_not_on_this_one() -> None:
     promises = gathered(a=promise(accepted=Accepted(Ballot(2, A, 1), position(3), old)))
     assert promises.changes_on(HERE) == ()
     assert promises.changes_on(position(3)) == (old,)
+
+
+def test_a_higher_ballot_on_an_older_version_hides_no_change() -> None:
+    """P5."""
+    old = Accepted(Ballot(8, A, 1), position(3), change("old", position(3)))
+    new = Accepted(Ballot(2, B, 1), HERE, change("new", HERE))
+    assert gathered(a=promise(position(3), old), b=promise(accepted=new)).top(HERE) == new
 
 
 def test_who_is_ahead_is_known_and_the_same_version_with_another_digest_is_a_clash() -> None:
@@ -81,5 +88,5 @@ def test_nobody_has_promised_yet() -> None:
     promises = Promises()
     assert len(promises) == 0
     assert NodeId("node-1") not in promises
-    assert promises.top() is None
+    assert promises.top(HERE) is None
     assert repr(promises) == "<Promises of nobody>"
