@@ -14,7 +14,8 @@ from importlib.metadata import version
 from api.git.fetch_request import LsRefs
 from api.git.pkt import FLUSH_PKT, pkt, pkt_lines
 from node.protocol.ids import ZERO_OID, RefName
-from node.protocol.register import Ref, Register
+from node.protocol.refs import Ref
+from node.protocol.register import Register
 
 AGENT = f"agent=gitquorum/{version('gitquorum')}".encode()
 

@@ -21,7 +21,8 @@ from node.protocol.ids import ORIGIN, NodeId, Position, RepoId, TxnId
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
 from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
-from node.protocol.register import EMPTY, Register
+from node.protocol.refs import EMPTY
+from node.protocol.register import NO_PACKS, Register
 from node.protocol.set_aside import SetAside, harder
 from node.storage.journal.deferred import Deferred, Notes
 from node.storage.journal.group_commit import LINGER_S, RETRY_S
@@ -255,7 +256,7 @@ class MemoryJournal:
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
         self._read_history()
         registers = [row.register for _, row in sorted(self._rows.items()) if row.register and row.register.exists]
-        return [replace(register, refs=EMPTY) for register in registers if register.repository > after][:limit]
+        return [replace(register, refs=EMPTY, packs=NO_PACKS) for register in registers if register.repository > after][:limit]
 
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
         self._read_history()

@@ -197,7 +197,7 @@ class Journal(Protocol):
         ...
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
-        """Existing repositories after ``after``, sorted by key; without their refs."""
+        """Existing repositories after ``after``, sorted by key; without their refs and packs."""
         ...
 
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:

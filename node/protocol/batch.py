@@ -1,7 +1,7 @@
 """Group commit: combines the requests that wait for one repository into one change, in order (C1).
 
 Requests that fail by themselves (stale old values, names, conflicts) are rejected here, before any prepare, and leave the
-batch. After the prepare the batch has one outcome. Creations and deletions get a change of their own.
+batch. After the prepare the batch has one outcome. Creations, deletions and joined packs get a change of their own.
 """
 
 from collections.abc import Sequence
@@ -11,7 +11,8 @@ from node.protocol.change import REQUESTS_PER_CHANGE_MAX, Change, ChangeKind, Re
 from node.protocol.events import Submitted
 from node.protocol.ids import RefName, TxnId
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
-from node.protocol.register import Draft, Register
+from node.protocol.refs import Draft
+from node.protocol.register import Register
 
 CHANGE_BYTES_MAX = 6 * 1024 * 1024
 """Ref updates of one batch, roughly, as JSON: a prepare, or a promise with the change, must fit in one envelope."""
@@ -59,7 +60,7 @@ class Batch:
 def form(register: Register, queue: Sequence[Pending]) -> Batch:
     """Combine requests from ``queue`` into a change of ``register``, in order of arrival, until the change is full."""
     batch = Batch()
-    draft = Draft(register)
+    draft = Draft(register.refs, register.head)
     requests: list[Request] = []
     change_bytes = inline_bytes = 0
     for n, pending in enumerate(queue):
@@ -84,8 +85,14 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
             requests.append(request)
             batch.taken.append(pending)
     if requests:
-        batch.change = Change(register.repository, register.position, ChangeKind.UPDATE, tuple(requests))
+        batch.change = _change(register, ChangeKind.UPDATE, tuple(requests))
     return batch
+
+
+def _change(register: Register, kind: ChangeKind, requests: tuple[Request, ...], name: str = "") -> Change:
+    """K6: it says to which value it leads."""
+    parts = register.repository, register.position, kind, requests, name, register.voters if name else None
+    return Change(*parts, register.value_after(Change(*parts)))
 
 
 def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch) -> None:
@@ -103,9 +110,13 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
     elif not creates and not register.exists:
         batch.rejected.append((pending, "repository does not exist"))
         return
-    if request is not None:
-        voters = register.voters if creates else None
-        batch.change = Change(register.repository, register.position, asked.kind, (request,), asked.name, voters)
+    if request is None:
+        return
+    change = _change(register, asked.kind, (request,), asked.name)
+    if asked.kind is ChangeKind.PACK and (reason := register.refuses(change)):
+        batch.rejected.append((pending, reason))
+    else:
+        batch.change = change
         batch.taken.append(pending)
 
 

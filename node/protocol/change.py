@@ -24,6 +24,7 @@ from node.protocol.quorum import VoterSet
 PACKS_PER_REQUEST_MAX = 8
 UPDATES_PER_REQUEST_MAX = 25_000
 REQUESTS_PER_CHANGE_MAX = 64
+REPLACED_MAX = 2048
 
 
 class ChangeKind(Enum):
@@ -35,6 +36,8 @@ class ChangeKind(Enum):
     """Ref updates, all of them or none."""
     DELETE = "delete"
     """A tombstone: a version, never an absence."""
+    PACK = "pack"
+    """K1: new packs take the place of others. No ref moves."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +84,7 @@ class PackRef:
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """What one client asked for: a push, a creation or a deletion."""
+    """What one client asked for: a push, a creation or a deletion. Or a node, for itself: other packs."""
 
     txn: TxnId
     actor: str
@@ -96,6 +99,8 @@ class Request:
     packs: tuple[PackRef, ...] = ()
     key: str | None = None
     """The client's ``Idempotency-Key``. It is part of history, so every node can recognise a repeated request."""
+    replaces: tuple[str, ...] = ()
+    """In a change of kind ``PACK``: the names of the packs that go."""
 
     def __post_init__(self) -> None:
         check_txn_id(self.txn)
@@ -104,12 +109,23 @@ class Request:
             check_writable_ref(self.head)
         if len(self.updates) > UPDATES_PER_REQUEST_MAX or len(self.packs) > PACKS_PER_REQUEST_MAX:
             raise ValueError("too many ref updates or packs in one request")
+        if self.replaces and (self.updates or self.head or not self.packs or len(self.replaces) > REPLACED_MAX):
+            raise ValueError("a bounded number of packs is replaced by at least one, and no ref moves")
         if len(self.actor) > 256 or (self.key is not None and len(self.key) > 256):
             raise ValueError("actor and idempotency key are at most 256 characters long")
 
     @property
     def update_count(self) -> int:
         return len(self.updates)
+
+
+@dataclass(frozen=True, slots=True)
+class Needs:
+    """Packs that a node needs to stand at ``position``. A ``Change`` has the same three attributes."""
+
+    repository: RepoId
+    position: Position
+    packs: tuple[PackRef, ...]
 
 
 class _Remembered:
@@ -132,6 +148,8 @@ class Change(_Remembered):
     """``owner/name`` as its creator wrote it; set by a creation only."""
     voters: VoterSet | None = None
     """The voter set; set by a creation only, kept through deletion and re-creation."""
+    value: str = ""
+    """K6: ``Register.value`` after this change. A coordinator always sets it; a change without one proves no snapshot."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -142,6 +160,10 @@ class Change(_Remembered):
             raise ValueError("a creation, and nothing else, carries a name and a voter set")
         if creates and RepositoryName.parse(self.name).key != self.repository:
             raise ValueError("the name belongs to another register")
+        packs = self.kind is ChangeKind.PACK
+        for request in self.requests:
+            if packs != bool(request.replaces) or (packs and len(self.requests) > 1):
+                raise ValueError("a change of packs, and nothing else, replaces packs; it has one request")
 
     @property
     def position(self) -> Position:
@@ -182,4 +204,8 @@ class Change(_Remembered):
             lines.append(f"request {request.txn} {request.node} {request.at_ms} {request.head or '-'} {quoted}")
             lines += (f"ref {u.ref} {u.old} {u.new} {u.peeled or '-'}" for u in request.updates)
             lines += (f"pack {p.name} {p.sha256} {p.size_bytes} {p.index_sha256} {p.index_size_bytes}" for p in request.packs)
+            if request.replaces:
+                lines.append(f"replaces {json.dumps(request.replaces)}")
+        if self.value:
+            lines.append(f"value {self.value}")
         return digest_of(*lines)

@@ -1,31 +1,34 @@
-"""The register's value (ref table, HEAD, "deleted"), and pure functions of it.
+"""The register's value (refs, HEAD, packs, "deleted"), and pure functions of it.
 
-``refuses`` says why a change is not possible (old values, names, directory/file conflicts), in git's own words. ``applied`` is
-the value after a change. Both depend on the value alone, so all voters at one base give the same answer: no voter can refuse a
-found change for a reason that another does not have.
+``refuses`` says why a change is not possible. ``applied`` is the value after a change. Both depend on the value alone, so all
+voters at one base give the same answer: no voter can refuse a found change for a reason that another does not have.
 """
 
-from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
-from types import MappingProxyType
 
-from node.protocol.change import Change, ChangeKind, RefUpdate
-from node.protocol.ids import ORIGIN, ZERO_OID, NodeId, Oid, Position, RefName, RepoId, digest_of
+from node.protocol.change import Change, ChangeKind, Needs, PackRef
+from node.protocol.ids import ORIGIN, Digest, NodeId, Position, RefName, RepoId, digest_of
 from node.protocol.quorum import VoterSet
+from node.protocol.refs import EMPTY, Draft, Ref, RefTable, value_of
+from node.protocol.table import Table
 
 DEFAULT_HEAD = RefName("refs/heads/main")
 
 
 @dataclass(frozen=True, slots=True)
-class Ref:
-    """Where a ref points, and what that peels to if it is an annotated tag."""
+class Listed:
+    """K1: a pack of the repository, and the version of the last change that brought it."""
 
-    oid: Oid
-    peeled: Oid | None = None
+    pack: PackRef
+    version: int
+
+    def __str__(self) -> str:
+        pack = self.pack
+        return f"{pack.sha256} {pack.size_bytes} {pack.index_sha256} {pack.index_size_bytes} {self.version}"
 
 
-EMPTY: Mapping[RefName, Ref] = MappingProxyType({})
+NO_PACKS = Table[str, Listed]()
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,27 +42,54 @@ class Register:
     exists: bool = False
     name: str = ""
     head: RefName = DEFAULT_HEAD
-    refs: Mapping[RefName, Ref] = field(default_factory=lambda: EMPTY)
+    refs: RefTable = field(default_factory=lambda: EMPTY)
     deleted_at_version: int = 0
     """Version of the last deletion: packs of changes up to it are gone, and not needed."""
+    packs: Table[str, Listed] = field(default_factory=lambda: NO_PACKS)
+    """By name. They hold everything that the refs reach."""
+
+    @property
+    def value(self) -> Digest:
+        """K6: a digest of all but the position."""
+        facts = f"{self.exists} {self.name} {self.head} {self.deleted_at_version} {self.refs.sum:x} {self.packs.sum:x}"
+        return digest_of("gitquorum-value-v1", self.repository, self.voters.digest, facts)
+
+    def needs(self, since: int) -> Needs:
+        """The packs that came after version ``since``, the oldest first."""
+        newer = sorted((each for each in self.packs.values() if each.version > since), key=lambda each: each.version)
+        return Needs(self.repository, self.position, tuple(each.pack for each in newer))
 
     def applied(self, change: Change) -> "Register":
         """The value after ``change``, whose base must be this position."""
         if change.base != self.position:
             raise ValueError(f"{change.base} is not where {self.repository} stands ({self.position})")
-        at = change.position
+        return self._after(change, change.position)
+
+    def value_after(self, change: Change) -> Digest:
+        """K6: what ``change.value`` must be."""
+        return self._after(change, self.position).value
+
+    def _after(self, change: Change, at: Position) -> "Register":
+        version = change.base.version + 1
         if change.kind is ChangeKind.CREATE:
             assert change.voters is not None
             head = change.requests[0].head or DEFAULT_HEAD
-            return replace(self, position=at, exists=True, name=change.name, head=head, refs=EMPTY, voters=change.voters)
+            return Register(self.repository, change.voters, at, True, change.name, head, EMPTY, self.deleted_at_version)
         if change.kind is ChangeKind.DELETE:
-            return replace(self, position=at, exists=False, refs=EMPTY, deleted_at_version=at.version)
+            return replace(self, position=at, exists=False, refs=EMPTY, deleted_at_version=version, packs=NO_PACKS)
         head = self.head
-        refs = dict(self.refs)
+        refs: dict[RefName, Ref | None] = {}
+        packs: dict[str, Listed | None] = {}
         for request in change.requests:
-            _update(refs, request.updates)
             head = request.head or head
-        return replace(self, position=at, head=head, refs=MappingProxyType(refs))
+            for update in request.updates:
+                refs[update.ref] = value_of(update)
+            for name in request.replaces:
+                packs[name] = None
+            for pack in request.packs:
+                packs[pack.name] = Listed(pack, version)
+        table, listed = self.refs.changed(refs), self.packs.changed(packs)
+        return Register(self.repository, self.voters, at, self.exists, self.name, head, table, self.deleted_at_version, listed)
 
     def refuses(self, change: Change) -> str | None:
         """Why ``change`` cannot follow this value, or ``None``. A voter checks this before its yes (V2)."""
@@ -70,7 +100,10 @@ class Register:
             return "the voter set of a repository never changes" if known and change.voters != self.voters else None
         if not self.exists:
             return "repository does not exist"
-        draft = Draft(self)
+        if change.kind is ChangeKind.PACK:
+            gone = [name for name in change.requests[0].replaces if name not in self.packs]
+            return f"{gone[0]} is no pack of this repository any more" if gone else None
+        draft = Draft(self.refs, self.head)
         for request in change.requests:
             for update in request.updates:
                 if reason := draft.refuses(update):
@@ -85,91 +118,7 @@ class Register:
         return f"<Register {self.repository} {self.position} {'exists' if self.exists else 'absent'} {len(self.refs)} refs>"
 
 
-class Draft:
-    """A ref table under construction: requests are applied to it one after another while a batch is formed or checked."""
-
-    def __init__(self, register: Register) -> None:
-        self._refs = dict(register.refs)
-        self.head = register.head
-        self._folders: Counter[str] | None = None
-        """Number of refs below each folder; counted when the first ref is created."""
-
-    def copy(self) -> "Draft":
-        """An independent copy, for a trial."""
-        twin = Draft.__new__(Draft)
-        twin._refs, twin.head = dict(self._refs), self.head
-        twin._folders = None if self._folders is None else self._folders.copy()
-        return twin
-
-    def refuses(self, update: RefUpdate) -> str | None:
-        """Why this update cannot follow, in git's words, or ``None``."""
-        current = self._refs.get(update.ref)
-        if update.old != (current.oid if current else ZERO_OID):
-            return _stale(update, current)
-        if update.deletes:
-            return "deletion of the current branch prohibited" if current and update.ref == self.head else None
-        return None if current else self._conflict(update.ref)
-
-    def take(self, update: RefUpdate) -> None:
-        if self._folders is not None and update.deletes != (update.ref not in self._refs):
-            for parent in _parents(update.ref):
-                self._folders[parent] += -1 if update.deletes else 1
-        _update(self._refs, (update,))
-
-    def refuses_head(self, head: RefName | None) -> str | None:
-        """Why HEAD cannot point there, or ``None``. It names no branch only while there is none."""
-        if head is None or (head in self._refs and head.startswith("refs/heads/")):
-            return None
-        return f"{head} is no branch here: push it first"
-
-    def point_head(self, head: RefName | None) -> None:
-        """Move HEAD, if the request says so."""
-        self.head = head or self.head
-
-    def head_after(self) -> RefName | None:
-        """What HEAD should become if it names no branch while branches exist (a first push of ``master``)."""
-        if self.head in self._refs:
-            return None
-        usual = (RefName("refs/heads/main"), RefName("refs/heads/master"))
-        branches = (ref for ref in self._refs if ref.startswith("refs/heads/"))
-        return next((ref for ref in usual if ref in self._refs), min(branches, default=None))
-
-    def _conflict(self, ref: RefName) -> str | None:
-        """A ref cannot be a directory and a file at once."""
-        for parent in _parents(ref):
-            if parent in self._refs:
-                return f"cannot create '{ref}': '{parent}' exists"
-        if self._folders is None:
-            self._folders = Counter(parent for other in self._refs for parent in _parents(other))
-        if not self._folders.get(ref):
-            return None
-        below = next(other for other in self._refs if other.startswith(f"{ref}/"))
-        return f"cannot create '{ref}': '{below}' exists"
-
-
-def _stale(update: RefUpdate, current: Ref | None) -> str:
-    if current is None:
-        return "reference does not exist"
-    if update.old == ZERO_OID:
-        return f"reference already exists, fetch first (it is at {current.oid[:10]})"
-    return f"fetch first (stale: it is at {current.oid[:10]}, not {update.old[:10]})"
-
-
 def preferred(repository: RepoId, voters: VoterSet, alive: Iterable[NodeId]) -> NodeId | None:
     """The preferred writer: the first live voter by rendezvous hash (C7). Never a safety rule."""
     candidates = sorted(set(alive).intersection(voters.nodes), key=lambda node: digest_of(repository, node))
     return candidates[0] if candidates else None
-
-
-def _update(refs: dict[RefName, Ref], updates: Iterable[RefUpdate]) -> None:
-    for update in updates:
-        if update.deletes:
-            refs.pop(update.ref, None)
-        else:
-            refs[update.ref] = Ref(update.new, update.peeled)
-
-
-def _parents(ref: RefName) -> Iterable[RefName]:
-    """``refs/heads/a/b`` → ``refs/heads/a``; the namespaces themselves are not refs and are left out."""
-    parts = ref.split("/")
-    return (RefName("/".join(parts[:n])) for n in range(3, len(parts))) if len(parts) > 3 else ()

@@ -106,6 +106,8 @@ class Replica:
 
     def _commit(self, change: Change, certificate: Certificate | None, now: float) -> None:
         self.register = self._applied(self.register, change)
+        if change.value and change.value != self.register.value and self.aside is None:  # K6: a quorum had the other value
+            self._alarm(SetAside(Cause.INTERNAL_ERROR, f"its value is not that of version {change.position.version}"), now)
         self._out.append(Apply(change, self.register, certificate))
         self._tell_both(Committed(change, self.register, certificate), now)
 

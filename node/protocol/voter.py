@@ -191,6 +191,9 @@ class Voter:
             assert isinstance(message, Prepare)
             session.move(VoterTrigger.STAGE)
             self._out.append(StageObjects(change, (*message.holders, session.sender), message.packs))
+        elif change is not None and change.value and change.value != self.register.value_after(change):  # K6
+            self._out.append(Alarm(f"{session.sender} and this node have different refs or packs at version {base.version}"))
+            self._vote(session, VoteKind.NO, "its refs or packs differ")
         else:
             if change is not None and (staged := self._staged.get(change.position.digest)):
                 self._staged[change.position.digest] = (change, max(staged[1], ballot))

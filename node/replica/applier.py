@@ -28,6 +28,7 @@ from node.protocol.change import Change, ChangeKind
 from node.protocol.ids import Digest, RepoId
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
+from node.protocol.table import SMALL_MAX
 from node.replica.context import Context
 from node.replica.materialise import ObjectsMissing, place
 from node.replica.packs import Packs
@@ -39,9 +40,6 @@ RUN_MAX = 128
 """The most changes that are placed together."""
 
 RECENT_MAX = 128
-
-WAITING_REFS_MAX = 100_000
-"""Each change that waits keeps the ref table after it. Beyond this many refs in all, they are placed at once."""
 
 SYNC_DELAY_S, SYNC_PAUSE_S_MAX = 1.0, 60.0
 """Changes are placed and synced after this delay. It doubles while syncs fail."""
@@ -128,15 +126,16 @@ class Applier:
 
     def add(self, change: Change, after: Register) -> None:
         """``change`` is committed and leads to ``after``. Called in order. It waits for company, unless it is history from
-        another node, a deletion, or has a large pack: these take much room."""
+        another node, a deletion, or has a large pack or many refs: these take much room."""
         self._waiting.append((change, after))
-        if change.kind is not ChangeKind.UPDATE:
+        if change.kind is ChangeKind.UPDATE:
+            self.recent.extendleft([pack.sha256 for pack in change.packs])
+        elif change.kind is not ChangeKind.PACK:
             self.recent.clear()
-        self.recent.extendleft([pack.sha256 for pack in change.packs])
         version = after.position.version
         accepted_here = self._unwritten and self._unwritten[-1][0] == version
         small = change.kind is not ChangeKind.DELETE and len(self._context.store.inline(change.packs)) == len(change.packs)
-        room = len(self._waiting) < RUN_MAX and len(self._waiting) * len(after.refs) <= WAITING_REFS_MAX
+        room = len(self._waiting) < RUN_MAX and change.update_count <= SMALL_MAX
         if not (accepted_here and small and room) or self._gap or self._refusals:
             self._want(version)
         self._show()
@@ -362,7 +361,8 @@ class Applier:
     async def _some(self, run: list[tuple[Change, Register]]) -> None:
         context = self._context
         changes, after = [change for change, _ in run], run[-1][1]
-        wanted = [change for change in changes if change.kind is not ChangeKind.UPDATE or not self._gone(after)]
+        lasting = (ChangeKind.CREATE, ChangeKind.DELETE)
+        wanted = [change for change in changes if change.kind in lasting or not self._gone(after)]
         if wanted:
             packs = [pack for change in wanted for pack in (await self._packs.small(change)).values()]
             await context.store.apply(wanted, after, packs)

@@ -39,7 +39,7 @@ LEARN_BYTES_MAX = 64 * 1024**2
 """Total size of the packs that are staged before their changes are committed. A larger page is learned in several parts."""
 
 APPLY_BEHIND_MAX = 256
-"""Changes that are committed and not yet placed. Each is kept in memory, with the whole ref table after it."""
+"""Changes that are committed and not yet placed. Each is kept in memory, with the value after it."""
 
 APPLY_WAIT_S = 60.0
 

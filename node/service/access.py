@@ -22,7 +22,8 @@ from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who
 from node.access.snapshot import Snapshot
 from node.ports.errors import AccessRefused, NodeError
 from node.protocol.ids import RefName
-from node.protocol.register import Ref, Register
+from node.protocol.refs import Ref
+from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.reads import Reader, refuse_if_set_aside
 from node.replica.registry import Registry

@@ -25,7 +25,7 @@ from node.ports.service import Command, Consistency, NewToken, TokenWish
 from node.protocol.ids import ZERO_OID, RefName
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.register import Ref
+from node.protocol.refs import Ref
 from node.service.access import Access
 from node.service.push import Pushes, whole
 from node.service.read import Reads

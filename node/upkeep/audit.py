@@ -18,7 +18,7 @@ from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.registry import Registry
 
-HISTORY_PAGE = 64
+PACKS_PAGE = 64
 
 QUIET_TRIES = 20
 QUIET_PAUSE_S = 0.25
@@ -97,7 +97,7 @@ class Examiner:
         """A faster ``findings`` for a request that waits; the rate is not limited. It checks the refs, that every pack exists
         in full length, and the content of the packs in ``packs`` (``None``: of all). It does not ask git whether all objects
         can be found: an unchanged pack still contains what it contained. Without ``lengths`` it looks at no other
-        packs, and without ``packs`` too it reads no history. Raises what ``findings`` raises."""
+        packs. Raises what ``findings`` raises."""
         async with self.still(repository) as register:
             found = [*await self._context.store.verify_refs(register)]
         if not register.exists or any(finding.part == "repository" for finding in found):
@@ -142,10 +142,9 @@ class Examiner:
     ) -> list[Finding]:
         """Packs that are not as they were written. If ``named`` is given, of other packs at most ``lengths`` are checked."""
         store, broken = self._context.store, list[Finding]()
-        async for page in self._packs(register):
-            packs = [pack for pack in page if lengths or named is None or pack.name in named]
-            if not packs:
-                continue
+        listed = [pack for pack in register.needs(0).packs if lengths or named is None or pack.name in named]
+        for at in range(0, len(listed), PACKS_PAGE):
+            packs = listed[at : at + PACKS_PAGE]
             absent = await store.verify_presence(register.name, packs)
             broken += absent
             gone = {finding.pack for finding in absent}
@@ -153,7 +152,10 @@ class Examiner:
             for pack in await self._not_seen_whole(register, to_read, spend):
                 if (wrong := await store.verify_pack(register.name, pack, spend)) is not None:
                     broken.append(wrong)
-        return broken
+        now = await self._register(register.repository) if broken else register
+        if now.deleted_at_version != register.deleted_at_version:
+            return broken
+        return [finding for finding in broken if finding.pack is None or finding.pack.name in now.packs]  # else it was replaced
 
     async def _not_seen_whole(self, register: Register, packs: Sequence[PackRef], spend: Spend) -> list[PackRef]:
         """Reads the small ones in one job. Returns those that need a check of their own, which takes seven."""
@@ -162,17 +164,6 @@ class Examiner:
         if whole:
             await spend(sum(pack.size_bytes + pack.index_size_bytes for pack in whole))
         return [pack for pack in packs if pack not in whole]
-
-    async def _packs(self, register: Register) -> AsyncIterator[list[PackRef]]:
-        """Every pack that the repository should contain, page by page: the packs of all changes since its last creation."""
-        seen: set[str] = set()
-        version = register.deleted_at_version
-        while entries := await self._context.journal.history(register.repository, version, HISTORY_PAGE):
-            changes = [entry.change for entry in entries if entry.change.position.version <= register.position.version]
-            packs = {pack.sha256: pack for change in changes for pack in change.packs if pack.sha256 not in seen}
-            seen |= packs.keys()
-            yield list(packs.values())
-            version = entries[-1].change.position.version
 
 
 async def _at_once(count: int) -> None:

@@ -92,7 +92,8 @@ class FileRepair:
         small = {pack.sha256: pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= INLINE_PACK_BYTES_MAX}
         if len(small) > DOWNLOADS_MAX:
             missing = dict(small)
-            pages = range(register.deleted_at_version, register.position.version, HISTORY_PAGE)
+            versions = (each.version for each in register.packs.values() if each.pack.sha256 in small)
+            pages = sorted({(version - 1) // HISTORY_PAGE * HISTORY_PAGE for version in versions})
             await _side_by_side(partial(self._restore_page, register, missing, set()), pages)
             actions.append(f"{len(small) - len(missing)} small packs downloaded together")
             packs = [pack for pack in packs if pack.sha256 in missing or pack.sha256 not in small]

@@ -103,7 +103,8 @@ def coordinator_desk(record: AcceptorRecord = RECORD, quorum: str = "majority") 
 def made(txn: str) -> Change:
     """What the coordinator makes of ``submitted(txn)``: the first branch of a repository becomes its HEAD."""
     plain = change(txn)
-    return replace(plain, requests=(replace(plain.requests[0], head=RefName(f"refs/heads/{txn}")),))
+    first = replace(plain, requests=(replace(plain.requests[0], head=RefName(f"refs/heads/{txn}")),))
+    return replace(first, value=REGISTER.value_after(first))
 
 
 def state(desk: Desk) -> State:

@@ -1,5 +1,6 @@
 """Short ways to write the values that journal tests need."""
 
+from dataclasses import replace
 from hashlib import sha256
 
 from node.protocol.acceptor import AcceptOp, CommitOp, PromiseOp
@@ -41,6 +42,11 @@ def update(base: Change | Position, txn: str, *updates: RefUpdate, packs: tuple[
 
 def delete(base: Change, txn: str) -> Change:
     return Change(base.repository, base.position, ChangeKind.DELETE, (request(txn),))
+
+
+def join(base: Change, txn: str, joined: PackRef, *replaced: PackRef) -> Change:
+    asked = replace(request(txn, packs=(joined,)), replaces=tuple(pack.name for pack in replaced))
+    return Change(base.repository, base.position, ChangeKind.PACK, (asked,))
 
 
 def point(ref: RefName = MAIN, new: int = 1, old: int = 0) -> RefUpdate:

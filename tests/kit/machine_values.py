@@ -1,6 +1,7 @@
 """Values for the tests of the two machines: three voters, a repository at version 1, changes on it, a look at effects."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TypeVar
 
 from node.protocol.acceptor import AcceptorRecord, CommitOp
@@ -32,7 +33,8 @@ def change(txn: str, base: Position = BASE, branch: str | None = None, *, packed
     """A push of one new branch, named after the transaction."""
     packs = (pack(txn),) if packed else ()
     request = Request(TxnId(txn), "alice", A, 0, (update(branch or txn, "-", txn),), packs=packs)
-    return Change(REPOSITORY, base, ChangeKind.UPDATE, (request,))
+    made = Change(REPOSITORY, base, ChangeKind.UPDATE, (request,))
+    return replace(made, value=REGISTER.value_after(made)) if base == BASE else made
 
 
 def submitted(

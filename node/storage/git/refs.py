@@ -21,7 +21,7 @@ from dulwich.refs import Ref as DulwichRef
 from dulwich.refs import write_packed_refs
 
 from node.protocol.ids import RefName
-from node.protocol.register import Ref
+from node.protocol.refs import Ref
 from node.storage.files import write_anew
 
 LOOSE_UPDATES_MAX = 16

@@ -20,7 +20,8 @@ from node.ports.objects import INDEX_OVER_PACKS, PART_INDEX, Finding
 from node.protocol.change import PackRef
 from node.protocol.ids import Oid, RefName
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
-from node.protocol.register import Ref, Register
+from node.protocol.refs import Ref
+from node.protocol.register import Register
 from node.storage.git.imprint import FOREIGN
 from node.storage.git.process import Git
 from node.storage.git.repositories import CONFIG, Repositories, holds, pack_base, usable

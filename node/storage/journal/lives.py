@@ -259,5 +259,5 @@ def _clear(db: sqlite3.Connection, record: MemberRecord, incarnation: int, incar
 
 
 def _forget(db: sqlite3.Connection, repository: RepoId) -> None:
-    for table in ("registers", "accepted", "refs", "history", "history_txns", "history_keys", "pack_uses"):
+    for table in ("registers", "accepted", "refs", "packs", "history", "history_txns", "history_keys", "pack_uses"):
         db.execute(f"DELETE FROM {table} WHERE repository = ?", (repository,))

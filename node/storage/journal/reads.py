@@ -5,20 +5,21 @@ They run on a few threads of their own (``ReadPool``), so neither the event loop
 
 import asyncio
 import sqlite3
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from queue import SimpleQueue
-from types import MappingProxyType
 from typing import TypeVar
 
 from node.ports.errors import DamagedPart, DiskRefused, JournalDamaged, StorageError
 from node.ports.journal import Changed, Committed, Loaded, TransactionRecord
-from node.protocol.ids import ORIGIN, Digest, Oid, Position, RefName, RepoId, TxnId
+from node.protocol.ids import ORIGIN, Digest, Position, RefName, RepoId, TxnId
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
 from node.protocol.quorum import VoterSet
-from node.protocol.register import EMPTY, Ref, Register
+from node.protocol.refs import EMPTY, RefTable
+from node.protocol.register import NO_PACKS, Listed, Register
+from node.protocol.table import Table
 from node.storage.journal.codec import read_certificate, read_change, read_transaction, read_voters
 from node.storage.journal.errors import storage_error
 from node.storage.journal.rows import (
@@ -28,11 +29,11 @@ from node.storage.journal.rows import (
     pack_sum,
     read_row,
     record_of,
-    ref_sum,
     transaction_sum,
     use_sum,
 )
 from node.storage.journal.schema import connect_reader
+from node.storage.journal.values import read_packs, read_refs
 
 T = TypeVar("T")
 
@@ -105,19 +106,7 @@ def load(db: sqlite3.Connection, repository: RepoId, members: VoterSet) -> Loade
     record = record_of(row, accepted)
     if row is None or record.committed == ORIGIN:
         return Loaded(record, Register(repository, members), *((row.set_aside, row.synced) if row else ()))
-    return Loaded(record, register_of(row, refs(db, repository, row.refs_sum)), row.set_aside, row.synced)
-
-
-def refs(db: sqlite3.Connection, repository: RepoId, refs_sum: int) -> Mapping[RefName, Ref]:
-    """Raises ``JournalDamaged`` if a ref is damaged or missing."""
-    found: dict[RefName, Ref] = {}
-    total = 0
-    for name, oid, peeled in db.execute(_READ_REFS, (repository,)):
-        total ^= ref_sum(repository, name, oid, peeled)
-        found[RefName(name)] = Ref(Oid(oid), _oid(peeled))
-    if total != refs_sum:
-        raise JournalDamaged(repository, DamagedPart.REFS, "the refs are not what was written")
-    return MappingProxyType(found)
+    return Loaded(record, register_of(row, read_refs(db, row), read_packs(db, row)), row.set_aside, row.synced)
 
 
 def unsynced(db: sqlite3.Connection) -> list[tuple[RepoId, int]]:
@@ -165,7 +154,7 @@ def repositories(db: sqlite3.Connection, after: str, limit: int) -> list[Registe
     """Leaves out damaged repositories. A request for one by name gets the reason."""
     rows = db.execute(_READ_REPOSITORIES, (after, limit)).fetchall()
     found = ((RegisterRow(*columns), value_sum) for *columns, value_sum in rows)
-    return [register_of(row, EMPTY) for row, value_sum in found if row.value_sum == value_sum]
+    return [register_of(row) for row, value_sum in found if row.value_sum == value_sum]
 
 
 def latest(db: sqlite3.Connection, before: int | None, limit: int) -> list[Changed]:
@@ -217,7 +206,7 @@ def transaction(db: sqlite3.Connection, txn: TxnId) -> TransactionRecord | None:
     return read_transaction(row[2])
 
 
-def register_of(row: RegisterRow, refs: Mapping[RefName, Ref]) -> Register:
+def register_of(row: RegisterRow, refs: RefTable = EMPTY, packs: Table[str, Listed] = NO_PACKS) -> Register:
     """The register of a repository that was created at least once, so it has voters of its own."""
     position = Position(row.version, Digest(row.digest))
     assert row.voters is not None
@@ -230,6 +219,7 @@ def register_of(row: RegisterRow, refs: Mapping[RefName, Ref]) -> Register:
         RefName(row.head),
         refs,
         row.floor,
+        packs,
     )
 
 
@@ -248,11 +238,6 @@ def _entry(
     return HistoryEntry(read_change(change), read_certificate(certificate) if certificate else None, committed_at_ms)
 
 
-def _oid(text: str | None) -> Oid | None:
-    return Oid(text) if text is not None else None
-
-
-_READ_REFS = "SELECT name, oid, peeled FROM refs WHERE repository = ?"
 _ENTRY = "h.repository, h.version, h.digest, h.change, h.certificate, h.committed_at_ms, h.sum, h.certificate_sum"
 _READ_HISTORY = f"SELECT {_ENTRY} FROM history AS h WHERE repository = ? AND version > ? ORDER BY version LIMIT ?"
 _FIND_TXN = f"SELECT {_ENTRY} FROM history_txns AS t JOIN history AS h USING (repository, version) WHERE txn = ?"

@@ -8,7 +8,7 @@ A row whose acceptor record is damaged is not repaired: that is amnesia (R4).
 import sqlite3
 
 from node.protocol.change import PackRef
-from node.protocol.ids import ORIGIN, RepoId
+from node.protocol.ids import RepoId
 from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside, harder
@@ -21,10 +21,10 @@ from node.storage.journal.rows import (
     pack_sum,
     read_record_row,
     read_row,
-    ref_sum,
     use_sum,
     write_row,
 )
+from node.storage.journal.values import read_packs, store_value, unsynced_uses
 
 REPAIRED = SetAside(Cause.DAMAGED, "the journal was repaired, the repository is looked at")
 
@@ -63,7 +63,7 @@ def repair_history(db: sqlite3.Connection, entry: HistoryEntry) -> None:
 
 
 def repair_value(db: sqlite3.Connection, value: Register) -> bool:
-    """Stores refs, name, HEAD and voters as history has them. Unknown marks become 0. False: history has grown."""
+    """Stores refs, packs, name, HEAD and voters as history has them. Unknown marks become 0. False: history has grown."""
     repository = value.repository
     found, _ = read_record_row(db, repository)
     if found is None or (found[0].version, found[0].digest) != (value.position.version, value.position.digest):
@@ -71,23 +71,7 @@ def repair_value(db: sqlite3.Connection, value: Register) -> bool:
     kept, kept_sum = found
     whole = kept.value_sum == kept_sum
     (sequence,) = db.execute("SELECT COALESCE(MAX(sequence), 0) FROM history WHERE repository = ?", (repository,)).fetchone()
-    rows = [(repository, name, ref.oid, ref.peeled) for name, ref in value.refs.items()]
-    db.execute("DELETE FROM refs WHERE repository = ?", (repository,))
-    db.executemany("INSERT INTO refs VALUES (?, ?, ?, ?, ?)", [(*row, ref_sum(*row)) for row in rows])
-    total = 0
-    for row in rows:
-        total ^= ref_sum(*row)
-    created = value.position != ORIGIN
-    repaired = kept._replace(
-        sequence=sequence,
-        present=int(value.exists),
-        name=value.name,
-        head=value.head if created else "",
-        voters=to_text(value.voters) if created else None,
-        floor=value.deleted_at_version,
-        refs_sum=total,
-        synced=kept.synced if whole else 0,
-    )
+    repaired = store_value(db, kept._replace(sequence=sequence, synced=kept.synced if whole else 0), value)
     write_row(db, repaired if whole else repaired.with_aside(harder(_believed(kept), REPAIRED)))
     return True
 
@@ -101,7 +85,7 @@ def _believed(row: RegisterRow) -> SetAside | None:
 
 
 def repair_index(db: sqlite3.Connection, repository: RepoId) -> None:
-    """Which change contains which transaction, and which repository needs which pack, from history and the acceptor record.
+    """Which change contains which transaction, and which repository needs which pack, from history, value and acceptor record.
 
     Raises:
         JournalDamaged: history has to be repaired first.
@@ -114,7 +98,7 @@ def repair_index(db: sqlite3.Connection, repository: RepoId) -> None:
     db.execute("DELETE FROM history_txns WHERE repository = ?", (repository,))
     db.execute("DELETE FROM history_keys WHERE repository = ?", (repository,))
     db.execute("DELETE FROM pack_uses WHERE repository = ?", (repository,))
-    uses: set[tuple[str, str, str, int]] = set()
+    uses = {(sha256, repository, "committed", version) for sha256, version in unsynced_uses(db, repository, synced)}
     for version, *kept in db.execute(_HISTORY, (repository,)).fetchall():
         check_history(repository, version, *kept)
         change = read_change(kept[1])
@@ -122,8 +106,6 @@ def repair_index(db: sqlite3.Connection, repository: RepoId) -> None:
             db.execute("INSERT OR REPLACE INTO history_txns VALUES (?, ?, ?)", (request.txn, repository, version))
             if request.key is not None:
                 db.execute("INSERT OR IGNORE INTO history_keys VALUES (?, ?, ?)", (repository, request.key, version))
-        if version > synced:
-            uses |= {(pack.sha256, repository, "committed", version) for pack in change.packs}
     doubtful = read_accepted(accepted).change if accepted is not None else None
     if doubtful is not None:
         uses |= {(pack.sha256, repository, "accepted", doubtful.base.version + 1) for pack in doubtful.packs}
@@ -136,11 +118,8 @@ def waited_for(db: sqlite3.Connection, repository: RepoId) -> list[PackRef]:
     if row is None:
         return []
     change = read_accepted(accepted).change if accepted is not None else None
-    found = list(change.packs) if change else []
-    for version, *kept in db.execute(_HISTORY, (repository,)).fetchall():
-        if version > row.synced:
-            found += read_change(kept[1]).packs
-    return found
+    unsynced = (each.pack for each in read_packs(db, row).values() if each.version > row.synced)
+    return [*(change.packs if change else ()), *unsynced]
 
 
 def repair_pack(db: sqlite3.Connection, pack: InlinePack) -> None:
@@ -155,7 +134,7 @@ def drop_pack(db: sqlite3.Connection, sha256: str) -> None:
 
 def drop_strays(db: sqlite3.Connection) -> None:
     """Drops rows under unknown keys. The repository that they belonged to lacks them, and they are made again there."""
-    for table in ("accepted", "refs", "history"):
+    for table in ("accepted", "refs", "packs", "history"):
         db.execute(f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)")
 
 

@@ -3,8 +3,8 @@
 A disk may return other bytes than were written, and SQLite does not notice as long as its pages still make sense: a flipped bit
 in ``promised`` is a forgotten promise. So every row carries 64 bits of BLAKE2b over its table's name and its columns, keys
 included (a row cannot stand for another one). A repository's row also covers its rows in other tables: ``accepted_sum`` is the
-sum of its accepted row (0: there is none), ``refs_sum`` those of all its refs, combined by XOR. So missing rows are noticed
-too.
+sum of its accepted row (0: there is none), ``refs_sum`` and ``packs_sum`` those of all its refs and packs, combined by XOR.
+So missing rows are noticed too.
 
 The row of ``registers`` has two sums: ``sum`` over the acceptor record, whose loss is amnesia (R4), and ``value_sum`` over what
 can be made again from history. Contract: every change of a row goes through this module. ``verify.py`` checks rows that are not
@@ -48,6 +48,7 @@ class RegisterRow(NamedTuple):
     floor: int = 0
     """``Register.deleted_at_version``."""
     refs_sum: int = 0
+    packs_sum: int = 0
     synced: int = 0
     aside: str = ""
     """The name of the cause."""
@@ -89,10 +90,6 @@ def row_sum(table: str, *columns: object) -> int:
 
 def accepted_sum(repository: str, accepted: str) -> int:
     return row_sum("accepted", repository, accepted)
-
-
-def ref_sum(repository: str, name: str, oid: str, peeled: str | None) -> int:
-    return row_sum("refs", repository, name, oid, peeled)
 
 
 def history_sum(repository: str, version: int, digest: str, change: str, committed_at_ms: int) -> int:

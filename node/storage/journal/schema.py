@@ -24,7 +24,7 @@ from node.storage.journal.rows import row_sum
 
 FOLDER_NAME = ".journal"
 FILE_NAME = "journal.sqlite"
-SCHEMA = 7
+SCHEMA = 8
 BUSY_TIMEOUT_S = 5.0
 
 TABLES = """
@@ -35,7 +35,7 @@ CREATE TABLE identity (
 ) STRICT;
 
 -- every sum is a checksum of its row, see rows.py
--- one row per repository: the acceptor record's small columns, and the register's value without its refs
+-- one row per repository: the acceptor record's small columns, and the register's value without its refs and packs
 CREATE TABLE registers (
     repository TEXT PRIMARY KEY,
     promised_round INTEGER NOT NULL DEFAULT 0, promised_node TEXT NOT NULL DEFAULT '',
@@ -47,6 +47,7 @@ CREATE TABLE registers (
     present INTEGER NOT NULL DEFAULT 0, name TEXT NOT NULL DEFAULT '', head TEXT NOT NULL DEFAULT '',
     voters TEXT, floor INTEGER NOT NULL DEFAULT 0,
     refs_sum INTEGER NOT NULL,             -- of all its refs, by XOR
+    packs_sum INTEGER NOT NULL,            -- likewise
     synced INTEGER NOT NULL DEFAULT 0,
     aside TEXT NOT NULL DEFAULT '', aside_detail TEXT NOT NULL DEFAULT '',  -- why it is set aside: Cause, and words
     sum INTEGER NOT NULL, value_sum INTEGER NOT NULL
@@ -60,6 +61,13 @@ CREATE TABLE accepted (repository TEXT PRIMARY KEY, accepted TEXT NOT NULL, sum 
 
 CREATE TABLE refs (
     repository TEXT NOT NULL, name TEXT NOT NULL, oid TEXT NOT NULL, peeled TEXT, sum INTEGER NOT NULL,
+    PRIMARY KEY (repository, name)
+) STRICT, WITHOUT ROWID;
+
+-- K1; version is that of the last change that brought the pack
+CREATE TABLE packs (
+    repository TEXT NOT NULL, name TEXT NOT NULL, sha256 TEXT NOT NULL, size_bytes INTEGER NOT NULL,
+    index_sha256 TEXT NOT NULL, index_size_bytes INTEGER NOT NULL, version INTEGER NOT NULL, sum INTEGER NOT NULL,
     PRIMARY KEY (repository, name)
 ) STRICT, WITHOUT ROWID;
 

@@ -19,9 +19,9 @@ from node.protocol.ids import ORIGIN, Digest, Position, RepoId
 from node.protocol.set_aside import Cause
 from node.storage.journal.codec import read_accepted, read_certificate, read_change, read_voters
 from node.storage.journal.errors import DAMAGE, primary_code, storage_error
-from node.storage.journal.reads import refs
 from node.storage.journal.rows import RegisterRow, certificate_sum, history_sum, pack_sum, read_record_row, use_sum
 from node.storage.journal.schema import connect_reader
+from node.storage.journal.values import read_packs, read_refs, unsynced_uses
 
 HISTORY_STEP = 200
 """Versions per question, so that no snapshot is kept open for long."""
@@ -106,7 +106,7 @@ def verify_database(path: Path, rest_s: float) -> str:
 
 def _strays(db: sqlite3.Connection) -> str:
     """A row under an unknown key is missing from another repository."""
-    for table in ("accepted", "refs", "history"):
+    for table in ("accepted", "refs", "packs", "history"):
         query = f"SELECT repository FROM {table} WHERE repository NOT IN (SELECT repository FROM registers) LIMIT 1"
         if (row := db.execute(query).fetchone()) is not None:
             return f"a row of {table} belongs to {row[0]!r}, which is unknown"
@@ -122,7 +122,8 @@ def _value(db: sqlite3.Connection, row: RegisterRow, value_sum: int) -> Iterator
         return
     try:
         read_voters(row.voters or "")
-        refs(db, repository, row.refs_sum)
+        read_refs(db, row)
+        read_packs(db, row)
     except JournalDamaged as error:
         yield error
     except JournalRefused:
@@ -196,11 +197,7 @@ def _packs(db: sqlite3.Connection, row: RegisterRow, accepted: Change | None) ->
             yield JournalDamaged(repository, Part.INDEX, "who needs which pack is not what was written")
             return
         held.add((use[0], use[2], use[3]))
-    for version, text in db.execute(_UNSYNCED, (repository, row.synced)).fetchall():
-        try:
-            wanted |= {(pack.sha256, "committed", version) for pack in read_change(text).packs}
-        except JournalRefused:
-            continue  # reported as damage of history
+    wanted |= {(sha256, "committed", version) for sha256, version in unsynced_uses(db, repository, row.synced)}
     if not wanted <= held:
         yield JournalDamaged(repository, Part.INDEX, "a pack that is waited for is not named")
         return
@@ -213,4 +210,3 @@ def _packs(db: sqlite3.Connection, row: RegisterRow, accepted: Change | None) ->
 _PAGE = """
     SELECT version, digest, change, committed_at_ms, sum, certificate, certificate_sum FROM history
     WHERE repository = ? AND version > ? AND version <= ?"""
-_UNSYNCED = "SELECT version, change FROM history WHERE repository = ? AND version > ?"

@@ -16,12 +16,12 @@ from node.latest import Latest
 from node.ports.errors import JournalDamaged, StorageError
 from node.protocol.acceptor import Accepted, AcceptOp, AcceptorRecord, CommitOp, Op, RejoinOp, WriteVerdict
 from node.protocol.certificate import Certificate
-from node.protocol.change import Change, ChangeKind, RefUpdate
-from node.protocol.ids import Digest, Position, RefName, RepoId
+from node.protocol.change import Change
+from node.protocol.ids import Digest, Position, RepoId
 from node.protocol.messages import InlinePack
 from node.protocol.outcome import OutcomeKind
-from node.protocol.register import DEFAULT_HEAD
 from node.protocol.set_aside import SetAside, harder
+from node.storage.journal import values
 from node.storage.journal.codec import to_text
 from node.storage.journal.deferred import Notes
 from node.storage.journal.rows import (
@@ -33,7 +33,6 @@ from node.storage.journal.rows import (
     pack_sum,
     read_row,
     record_of,
-    ref_sum,
     transaction_sum,
     use_sum,
     write_row,
@@ -103,10 +102,9 @@ class OpWrite:
             db.execute(_ADD_TXN, (request.txn, change.repository, version))
             if request.key is not None:
                 db.execute(_ADD_KEY, (change.repository, request.key, version))
-        refs_sum = _store_refs(db, change, row.refs_sum)
         _store_packs(db, change, "committed", self.packs)
         assert sequence is not None
-        return _valued(row._replace(sequence=sequence, refs_sum=refs_sum), change)
+        return values.store_change(db, row, change, sequence)
 
 
 def check_step(before: AcceptorRecord, after: AcceptorRecord) -> None:
@@ -227,41 +225,6 @@ def _mark(db: sqlite3.Connection, repository: RepoId, synced: int) -> None:
         _drop_unused(db, named)
 
 
-def _valued(row: RegisterRow, change: Change) -> RegisterRow:
-    """The effect of ``change`` on the register without its refs, by column as in ``Register.applied`` (a test compares)."""
-    if change.kind is ChangeKind.CREATE:
-        assert change.voters is not None
-        head = change.requests[0].head or DEFAULT_HEAD
-        return row._replace(present=1, name=change.name, head=head, voters=to_text(change.voters))
-    if change.kind is ChangeKind.DELETE:
-        return row._replace(present=0, floor=row.version)
-    heads = [request.head for request in change.requests if request.head]
-    return row._replace(head=heads[-1]) if heads else row
-
-
-def _store_refs(db: sqlite3.Connection, change: Change, refs_sum: int) -> int:
-    """Writes only the refs that change; of several updates to one ref the last one counts. Returns the new sum of all refs."""
-    repository = change.repository
-    if change.kind is not ChangeKind.UPDATE:
-        db.execute("DELETE FROM refs WHERE repository = ?", (repository,))
-        return 0
-    updates = [update for request in change.requests for update in request.updates]
-    last: dict[RefName, RefUpdate] = {update.ref: update for update in updates}
-    for ref in last if refs_sum else ():  # a first push has none, and looking costs as much as writing
-        known = db.execute(_REF_SUM, (repository, ref)).fetchone()
-        refs_sum ^= known[0] if known else 0
-    gone = [(repository, ref) for ref, update in last.items() if update.deletes]
-    kept = [(repository, ref, update.new, update.peeled) for ref, update in last.items() if not update.deletes]
-    if gone:
-        db.executemany("DELETE FROM refs WHERE repository = ? AND name = ?", gone)
-    if kept:
-        rows = [(*row, ref_sum(*row)) for row in kept]
-        db.executemany("INSERT OR REPLACE INTO refs VALUES (?, ?, ?, ?, ?)", rows)
-        for row in rows:
-            refs_sum ^= row[-1]
-    return refs_sum
-
-
 _ADD_HISTORY = """
     INSERT INTO history (repository, version, digest, change, certificate, committed_at_ms, sum, certificate_sum)
     VALUES (?, ?, ?, ?, ?, ?, ?, ?)"""
@@ -271,7 +234,6 @@ _HISTORY_AT = "SELECT digest, change, committed_at_ms, sum FROM history WHERE re
 _ADD_CERTIFICATE = """
     UPDATE history SET certificate = ?, certificate_sum = ?
     WHERE repository = ? AND version = ? AND digest = ? AND certificate IS NULL"""
-_REF_SUM = "SELECT sum FROM refs WHERE repository = ? AND name = ?"
 _USES_SYNCED = """
     SELECT DISTINCT sha256 FROM pack_uses JOIN registers USING (repository)
     WHERE repository = ? AND pack_uses.version <= synced"""

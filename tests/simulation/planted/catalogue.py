@@ -18,7 +18,7 @@ from node.protocol.lives import Life
 from node.protocol.messages import Status
 from node.protocol.promises import Promises
 from node.protocol.proposal import Proposal
-from node.protocol.register import Draft
+from node.protocol.refs import Draft
 from node.protocol.rejoin import Rejoin
 from node.protocol.voter import Voter
 from tests.scenarios import reader

@@ -9,7 +9,8 @@ from hypothesis import strategies as st
 from node.protocol.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.ids import NodeId, RefName, TxnId
 from node.protocol.quorum import VoterSet
-from node.protocol.register import DEFAULT_HEAD, Ref, Register, preferred
+from node.protocol.refs import Ref
+from node.protocol.register import DEFAULT_HEAD, Register, preferred
 from tests.kit.machine_values import REGISTER, VOTERS, A, B, C, change
 from tests.scenarios.values import REPOSITORY, oid, update
 

@@ -21,7 +21,8 @@ from node.ports.service import Consistency
 from node.protocol.ids import ZERO_OID, Position, RefName, TxnId, digest_of
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.register import Ref, Register
+from node.protocol.refs import Ref
+from node.protocol.register import Register
 from tests.kit.asgi import Answer, ask
 from tests.kit.git_node import GitNode, git, git_node
 from tests.kit.runtime import A, chunks_of, stream

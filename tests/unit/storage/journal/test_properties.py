@@ -15,7 +15,7 @@ from node.protocol.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.ids import ORIGIN, ZERO_OID, NodeId, RefName, RepoId, TxnId
 from node.protocol.register import Register
 from node.storage.journal.journal import SqliteJournal
-from tests.kit.journal_values import ME, MEMBERS, OTHERS, ballot, create, delete, oid, pack, point, update
+from tests.kit.journal_values import ME, MEMBERS, OTHERS, ballot, create, delete, join, oid, pack, point, update
 
 Journal = SqliteJournal | MemoryJournal
 Check = Callable[[Journal], Awaitable[None]]
@@ -60,6 +60,8 @@ def histories(draw: st.DrawFn) -> list[Change]:
         batch = tuple(draw(requests(f"t-{number}-{each}")) for each in range(several))
         creates = kind is ChangeKind.CREATE
         change = Change(RepoId("o/a"), base, kind, batch, "O/a" if creates else "", OTHERS if creates else None)
+        if kind is ChangeKind.UPDATE and not draw(st.integers(0, 3)):
+            change = join(changes[-1], f"t-{number}", *(pack(draw(st.integers(1, 4)))[0] for _ in range(3)))
         changes.append(change)
         base = change.position
     return changes
@@ -99,6 +101,7 @@ def candidates() -> list[Change]:
         other = update(first, f"t-{repository[-1]}-3", point(new=2), packs=(pack(1)[0], pack(2)[0]))
         third = update(second, f"t-{repository[-1]}-4", point(new=3), packs=(pack(3)[0],))
         changes += [first, rival, second, other, third, delete(third, f"t-{repository[-1]}-5")]
+        changes += [join(second, f"t-{repository[-1]}-6", pack(2)[0], pack(1)[0])]
     return changes
 
 

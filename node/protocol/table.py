@@ -1,0 +1,89 @@
+"""A mapping that never changes, and of which a changed copy costs little however large it is.
+
+It has two layers: a large dictionary that its copies share, and a small one with the latest changes. It also keeps a sum over
+the hashes of its entries, so that two nodes can compare whole tables at every change (K6). The sum finds damage and bugs. It
+is no defence against a voter that lies.
+"""
+
+from collections.abc import ItemsView, Iterator, Mapping, ValuesView
+from hashlib import blake2b
+from typing import Any, Self, TypeVar
+
+Key = TypeVar("Key", bound=str)
+Value = TypeVar("Value")
+
+SMALL_MAX = 1000
+"""With more changes the layers become one. A table of no more entries always has one layer."""
+
+_MODULUS = 2**512
+
+
+class Table(Mapping[Key, Value]):
+    """``str(value)`` must tell all of a value: the sum is made of it."""
+
+    __slots__ = ("_large", "_length", "_small", "sum")
+
+    def __init__(self, entries: Mapping[Key, Value] | None = None) -> None:
+        self._large = dict(entries or {})
+        self._small: dict[Key, Value | None] = {}
+        """``None``: deleted."""
+        self._length = len(self._large)
+        self.sum = sum(map(_hash, self._large, self._large.values())) % _MODULUS
+
+    def changed(self, changes: Mapping[Key, Value | None]) -> Self:
+        """A copy with these values; ``None`` deletes."""
+        if not changes:
+            return self
+        length, total = self._length, self.sum
+        for key, new in changes.items():
+            if (old := self.get(key)) is not None:
+                length, total = length - 1, total - _hash(key, old)
+            if new is not None:
+                length, total = length + 1, total + _hash(key, new)
+        twin = object.__new__(type(self))
+        twin._large, twin._small, twin._length, twin.sum = self._large, {**self._small, **changes}, length, total % _MODULUS
+        if length <= SMALL_MAX or len(twin._small) > SMALL_MAX:
+            twin._large, twin._small = twin._whole(), {}
+        return twin
+
+    def get(self, key: Key, default: Any = None) -> Any:
+        if key in self._small:
+            return default if self._small[key] is None else self._small[key]
+        return self._large[key] if key in self._large else default  # noqa: SIM401  (a call less on every push)
+
+    def __getitem__(self, key: Key) -> Value:
+        if (value := self._small[key] if key in self._small else self._large[key]) is None:
+            raise KeyError(key)
+        return value
+
+    def __contains__(self, key: Any) -> bool:
+        return self._small[key] is not None if key in self._small else key in self._large
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __iter__(self) -> Iterator[Key]:
+        return iter(self._whole())
+
+    def items(self) -> ItemsView[Key, Value]:
+        return self._whole().items()
+
+    def values(self) -> ValuesView[Value]:
+        return self._whole().values()
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} of {self._length}>"
+
+    def _whole(self) -> dict[Key, Value]:
+        """Not to be changed."""
+        if not self._small:
+            return self._large
+        whole: dict[Key, Any] = {**self._large, **self._small}
+        for key, value in self._small.items():
+            if value is None:
+                del whole[key]
+        return whole
+
+
+def _hash(key: str, value: object) -> int:
+    return int.from_bytes(blake2b(f"{key} {value}".encode(errors="surrogateescape")).digest())

@@ -1,0 +1,124 @@
+"""The register's value as rows: its columns in ``registers``, and the tables ``refs`` and ``packs``.
+
+Writes touch only the rows that change. They return the register's row with its new sums, and the caller stores it.
+"""
+
+import sqlite3
+from collections.abc import Mapping
+from typing import Any
+
+from node.ports.errors import DamagedPart, JournalDamaged
+from node.protocol.change import Change, ChangeKind, PackRef
+from node.protocol.ids import ORIGIN, Digest, RepoId
+from node.protocol.refs import Ref, RefTable
+from node.protocol.register import DEFAULT_HEAD, Listed, Register
+from node.protocol.table import Table
+from node.storage.journal.codec import to_text
+from node.storage.journal.rows import RegisterRow, row_sum
+
+Columns = tuple[Any, ...]
+"""Of one row, between its name and its sum."""
+
+
+class _Rows:
+    """One of the two tables. The sum of a repository's rows is the XOR of theirs."""
+
+    def __init__(self, table: str, columns: str) -> None:
+        self._table = table
+        self._all = f"SELECT name, {columns}, sum FROM {table} WHERE repository = ?"
+        self._sum = f"SELECT sum FROM {table} WHERE repository = ? AND name = ?"
+        self._drop = f"DELETE FROM {table} WHERE repository = ? AND name = ?"
+        self._drop_all = f"DELETE FROM {table} WHERE repository = ?"
+        self._store = f"INSERT OR REPLACE INTO {table} VALUES (?, ?, {'?, ' * len(columns.split())}?)"
+
+    def read(self, db: sqlite3.Connection, repository: str, wanted_sum: int) -> dict[Any, Columns]:
+        """Raises ``JournalDamaged`` if a row is damaged or missing."""
+        found, total = {}, 0
+        for row in db.execute(self._all, (repository,)):
+            total ^= row_sum(self._table, repository, *row[:-1])
+            found[row[0]] = row[1:-1]
+        if total != wanted_sum:
+            raise JournalDamaged(RepoId(repository), DamagedPart.REFS, f"the {self._table} are not what was written")
+        return found
+
+    def change(self, db: sqlite3.Connection, repository: str, total: int, changes: Mapping[Any, Columns | None]) -> int:
+        """``None`` deletes. Returns the sum that was ``total`` before."""
+        first = not total  # then there are no rows, and looking costs as much as writing
+        for name, columns in changes.items():
+            if not first and (known := db.execute(self._sum, (repository, name)).fetchone()):
+                total ^= known[0]
+            if columns is None:
+                db.execute(self._drop, (repository, name))
+            else:
+                own = row_sum(self._table, repository, name, *columns)
+                db.execute(self._store, (repository, name, *columns, own))
+                total ^= own
+        return total
+
+    def replace(self, db: sqlite3.Connection, repository: str, rows: Mapping[Any, Columns]) -> int:
+        """Believes nothing that is there. Returns the sum."""
+        db.execute(self._drop_all, (repository,))
+        return self.change(db, repository, 0, rows)
+
+
+_REFS = _Rows("refs", "oid, peeled")
+_PACKS = _Rows("packs", "sha256, size_bytes, index_sha256, index_size_bytes, version")
+
+
+def read_refs(db: sqlite3.Connection, row: RegisterRow) -> RefTable:
+    """Raises ``JournalDamaged``."""
+    return RefTable({name: Ref(*columns) for name, columns in _REFS.read(db, row.repository, row.refs_sum).items()})
+
+
+def read_packs(db: sqlite3.Connection, row: RegisterRow) -> Table[str, Listed]:
+    """Raises ``JournalDamaged``."""
+    rows = _PACKS.read(db, row.repository, row.packs_sum)
+    return Table({name: Listed(PackRef(name, *columns), version) for name, (*columns, version) in rows.items()})
+
+
+def unsynced_uses(db: sqlite3.Connection, repository: RepoId, synced: int) -> list[tuple[Digest, int]]:
+    """(sha256, version) of the packs that came after version ``synced``. Not verified."""
+    return db.execute("SELECT sha256, version FROM packs WHERE repository = ? AND version > ?", (repository, synced)).fetchall()
+
+
+def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, sequence: int) -> RegisterRow:
+    """As ``Register.applied`` (a test compares). ``row`` is at the position that ``change`` leads to."""
+    repository = row.repository
+    if change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
+        sums = _REFS.replace(db, repository, {}), _PACKS.replace(db, repository, {})
+        row = row._replace(sequence=sequence, refs_sum=sums[0], packs_sum=sums[1])
+        if change.voters is None:
+            return row._replace(present=0, floor=row.version)
+        created = change.requests[0].head or DEFAULT_HEAD
+        return row._replace(present=1, name=change.name, head=created, voters=to_text(change.voters))
+    head = row.head
+    refs: dict[str, Columns | None] = {}
+    packs: dict[str, Columns | None] = {}
+    for request in change.requests:
+        head = request.head or head
+        for update in request.updates:
+            refs[update.ref] = None if update.deletes else (update.new, update.peeled)
+        for name in request.replaces:
+            packs[name] = None
+        for pack in request.packs:
+            packs[pack.name] = _columns(pack, row.version)
+    sums = _REFS.change(db, repository, row.refs_sum, refs), _PACKS.change(db, repository, row.packs_sum, packs)
+    return row._replace(sequence=sequence, head=head, refs_sum=sums[0], packs_sum=sums[1])
+
+
+def store_value(db: sqlite3.Connection, row: RegisterRow, value: Register) -> RegisterRow:
+    """The whole value, whatever is there."""
+    created = value.position != ORIGIN
+    return row._replace(
+        present=int(value.exists),
+        name=value.name,
+        head=value.head if created else "",
+        voters=to_text(value.voters) if created else None,
+        floor=value.deleted_at_version,
+        refs_sum=_REFS.replace(db, row.repository, {name: (ref.oid, ref.peeled) for name, ref in value.refs.items()}),
+        packs_sum=_PACKS.replace(db, row.repository, {name: _columns(it.pack, it.version) for name, it in value.packs.items()}),
+    )
+
+
+def _columns(pack: PackRef, version: int) -> Columns:
+    return pack.sha256, pack.size_bytes, pack.index_sha256, pack.index_size_bytes, version

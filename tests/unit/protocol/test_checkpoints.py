@@ -1,0 +1,67 @@
+"""K1 and K6: the list of packs, and the value that every change names."""
+
+from dataclasses import replace
+
+import pytest
+
+from node.protocol.batch import Pending, form
+from node.protocol.change import Change, ChangeKind, Request
+from node.protocol.effects import Alarm, KeepAside
+from node.protocol.events import Decided, Submitted
+from node.protocol.ids import RefName, TxnId
+from node.protocol.messages import Vote, VoteKind
+from node.protocol.refs import Ref
+from node.protocol.register import Register
+from node.protocol.replica import Replica, machines
+from tests.kit.desk import prepare, replies, voter_desk
+from tests.kit.machine_values import RECORD, REGISTER, TIMING, A, B, change, only
+from tests.scenarios.values import oid, pack
+
+WRONG = replace(REGISTER, refs=REGISTER.refs.changed({RefName("refs/heads/ghost"): Ref(oid("g"))}))
+
+
+def pushed(*names: str) -> Register:
+    register = REGISTER
+    for name in names:
+        register = register.applied(change(name, register.position, packed=True))
+    return register
+
+
+def joining(joined: str, *replaced: str) -> Pending:
+    request = Request(TxnId("j"), "gitquorum", A, 0, packs=(pack(joined),), replaces=tuple(pack(it).name for it in replaced))
+    return Pending.of(Submitted(ChangeKind.PACK, request, 2.0))
+
+
+def test_k1_a_change_of_packs_replaces_some_and_moves_no_ref() -> None:
+    before = pushed("a", "b", "c")
+    joined = form(before, [joining("j", "a", "b")]).change
+    assert joined is not None
+    after = before.applied(joined)
+    assert (after.refs, after.head, after.value) == (before.refs, before.head, joined.value)
+    assert after.needs(0).packs == (pack("c"), pack("j"))
+    assert after.needs(before.position.version).packs == (pack("j"),)
+
+
+def test_k1_a_pack_that_is_not_listed_cannot_be_replaced() -> None:
+    batch = form(pushed("a"), [joining("j", "a", "b")])
+    assert batch.change is None
+    assert [reason for _, reason in batch.rejected] == [f"{pack('b').name} is no pack of this repository any more"]
+
+
+def test_k1_a_push_replaces_no_pack() -> None:
+    with pytest.raises(ValueError, match="nothing else, replaces packs"):
+        Change(REGISTER.repository, REGISTER.position, ChangeKind.UPDATE, (joining("j", "a").submitted.request,))
+
+
+def test_k6_a_voter_that_computes_another_value_says_no() -> None:
+    effects = voter_desk().ask(prepare(replace(change("t1"), value=WRONG.value_after(change("t1")))))
+    (vote,) = replies(effects)
+    assert isinstance(vote, Vote)
+    assert (vote.kind, vote.reason) == (VoteKind.NO, "its refs or packs differ")
+    assert [alarm.set_aside for alarm in only(Alarm, effects)] == [False], "the coordinator may be the one that is wrong"
+
+
+@pytest.mark.parametrize(("register", "alarms"), [(REGISTER, 0), (WRONG, 1)])
+def test_k6_a_replica_with_another_value_than_a_quorum_is_set_aside(register: Register, alarms: int) -> None:
+    replica = Replica(*machines(B, RECORD, register, TIMING, now=0.0), register)
+    assert len(only(KeepAside, replica.handle(Decided(change("t1"), None), 0.0))) == alarms

@@ -1,0 +1,62 @@
+"""Tables in two layers against plain dictionaries. With ``UPDATES=1000000`` in the environment it takes longer."""
+
+import cProfile
+import os
+import random
+from collections import Counter
+from dataclasses import replace
+
+import pytest
+
+from node.protocol.batch import Pending, form
+from node.protocol.ids import RefName
+from node.protocol.refs import Ref, RefTable
+from node.protocol.table import SMALL_MAX
+from tests.kit.machine_values import REGISTER, submitted
+from tests.scenarios.values import oid
+
+
+def name(number: int) -> RefName:
+    return RefName(f"refs/heads/{number % 7}/{number % 1009}/{number}")
+
+
+@pytest.mark.parametrize("names", [50, 3 * SMALL_MAX // 2, 6 * SMALL_MAX])
+def test_a_table_equals_a_dictionary_after_random_updates(names: int) -> None:
+    chance, table, plain = random.Random(names), RefTable(), dict[RefName, Ref]()
+    values = [None, Ref(oid("a")), Ref(oid("b"), oid("c"))]
+    kept = [(table, {})]
+    for step in range(1, int(os.environ.get("UPDATES", "20000")) // 4 + 1):
+        changes = {name(chance.randrange(names)): chance.choice(values) for _ in range(4)}
+        table = table.changed(changes)
+        for ref, value in changes.items():
+            plain.pop(ref, None)
+            plain |= {ref: value} if value else {}
+            assert (table.get(ref), ref in table) == (value, value is not None)
+        assert len(table) == len(plain)
+        if step % 1000 == 0:
+            kept = [*kept[-9:], (table, dict(plain))]
+    for table, plain in kept:  # later changes have left them alone
+        assert dict(table.items()) == {ref: table[ref] for ref in table} == plain
+        assert table.sum == RefTable(plain).sum
+        assert table.folders == Counter(ref.rsplit("/", up)[0] for ref in plain for up in (1, 2))
+
+
+def test_the_sum_tells_name_value_and_peeled() -> None:
+    a, b = oid("a"), oid("b")
+    one, two = name(1), name(2)
+    tables = [{}, {one: Ref(a)}, {two: Ref(a)}, {one: Ref(b)}, {one: Ref(a, b)}, {one: Ref(a), two: Ref(b)}]
+    assert len({RefTable(table).sum for table in (*tables, {one: Ref(b), two: Ref(a)})}) == 7
+
+
+def test_a_new_branch_costs_as_much_among_many_refs_as_among_few() -> None:
+    def calls(refs: int) -> int:
+        main = {REGISTER.head: Ref(oid("a"))}
+        register = replace(REGISTER, refs=RefTable(main | {name(number): Ref(oid("a")) for number in range(refs)}))
+        with cProfile.Profile() as profile:
+            change = form(register, [Pending.of(submitted("t1", branch="3/new/one"))]).change
+            assert change is not None
+            assert register.refuses(change) is None
+            assert register.applied(change).value == change.value
+        return sum(entry.callcount for entry in profile.getstats())
+
+    assert calls(20_000) <= 1.2 * calls(100)
