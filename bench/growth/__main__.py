@@ -1,0 +1,116 @@
+"""Measures the curves on a cluster of three, keeps the results in ``docs/growth.json``, and draws them into ``docs/growth.md``.
+
+    .venv/bin/python -m bench.growth [--only idle] [--sizes 1000,100000] [--json]
+    .venv/bin/python -m bench.growth --draw
+
+For "as it was", copy this folder into a checkout of the old commit, and run there:
+
+    PYTHONPATH=$PWD python -m bench.growth --as was --docs THIS_CHECKOUT/docs
+"""
+
+import argparse
+import json
+import re
+import subprocess
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from bench.growth import idle, missed, pushes, refs
+from bench.growth.curve import Curve, Points, say
+from bench.growth.picture import svg
+from bench.lab import lab, machine, tell
+
+ROOT = Path(__file__).parents[2]
+CURVES = {"pushes": pushes.CURVE, "idle": idle.CURVE, "refs": refs.CURVE, "missed": missed.CURVE}
+
+Runs = dict[str, dict[str, Any]]
+"""Of one curve, by "was" and "is": the commit, the machine and the points."""
+
+
+def main() -> int:
+    options = _options()
+    file, names = options.docs / "growth.json", options.only or list(CURVES)
+    for name in () if options.draw else names:
+        run = _measure(name, options.sizes or CURVES[name].sizes)
+        kept = _read(file)
+        kept.setdefault(name, {})[options.label] = run
+        file.write_text(json.dumps(kept, indent=1, sort_keys=True) + "\n")
+    results = {name: runs for name, runs in _read(file).items() if name in names}
+    for name, runs in results.items():
+        _draw(options.docs, name, runs)
+    tell(dict(results), options.json, "\n\n".join(table(CURVES[name], runs) for name, runs in results.items()))
+    return 0
+
+
+def _measure(name: str, sizes: Sequence[int]) -> dict[str, Any]:
+    began, points = time.monotonic(), {}
+    say(f"{name}: {', '.join(f'{size:,}' for size in sizes)}")
+    with lab() as cluster:
+        for size, point in zip(sizes, CURVES[name].measure(cluster, sizes), strict=True):
+            points[str(size)] = {key: round(value, 3) for key, value in point.items()}
+            say(f"  {size:,} after {time.monotonic() - began:.0f} s: {points[str(size)]}")
+        seen = machine()
+    commit = subprocess.run(["git", "rev-parse", "--short", "HEAD"], cwd=ROOT, capture_output=True, text=True, check=True)
+    return {"commit": commit.stdout.strip(), "points": points, **seen}
+
+
+def _read(file: Path) -> dict[str, Runs]:
+    return dict(json.loads(file.read_text())) if file.exists() else {}
+
+
+def points_of(runs: Runs, label: str) -> Points:
+    return dict(sorted((int(size), point) for size, point in runs.get(label, {}).get("points", {}).items()))
+
+
+def table(curve: Curve, runs: Runs) -> str:
+    def rows() -> Iterator[Sequence[str]]:
+        yield "", curve.axis, *(figure.title for figure in curve.figures)
+        for label in ("was", "is"):
+            for size, point in points_of(runs, label).items():
+                yield label, f"{size:,}", *(_number(point[figure.key]) for figure in curve.figures)
+
+    head, *body = (f"| {' | '.join(row)} |" for row in rows())
+    where = (
+        f"As it {label}: commit `{run['commit']}`, {run['cores']} cores, load {run['load_average'][0]}."
+        for label, run in sorted(runs.items(), reverse=True)
+    )
+    return "\n".join([head, "|---" * (len(curve.figures) + 2) + "|", *body, "", " ".join(where)])
+
+
+def _number(value: float) -> str:
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+
+
+def _draw(docs: Path, name: str, runs: Runs) -> None:
+    curve, page = CURVES[name], docs / "growth.md"
+    (docs / f"images/growth-{name}.svg").write_text(svg(curve, points_of(runs, "was"), points_of(runs, "is")))
+    shown = f"![{curve.axis}: as it was, as it is, and the goal](images/growth-{name}.svg)\n\n{table(curve, runs)}\n"
+    between = re.compile(f"(?<=<!-- generated: {name} -->\n).*?(?=<!-- end: {name} -->)", re.DOTALL)
+    text, found = between.subn(lambda _: shown, page.read_text())
+    if not found:
+        raise SystemExit(f"{page} lacks the lines <!-- generated: {name} --> and <!-- end: {name} -->; add them, then --draw")
+    page.write_text(text)
+
+
+def _sizes(text: str) -> list[int]:
+    sizes = sorted({int(each) for each in text.split(",")})
+    if sizes[0] < 1:
+        raise argparse.ArgumentTypeError("sizes begin at 1")
+    return sizes
+
+
+def _options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description="What grows with pushes, repositories and refs.")
+    parser.add_argument("--only", action="append", choices=CURVES, help="this curve; may be repeated (default: all)")
+    parser.add_argument("--sizes", type=_sizes, help="such as 100,1000,100000, instead of each curve's own")
+    parser.add_argument("--as", dest="label", choices=("was", "is"), default="is", help="which results are replaced")
+    parser.add_argument("--docs", type=Path, default=ROOT / "docs", help="the folder of results, pictures and growth.md")
+    parser.add_argument("--draw", action="store_true", help="measure nothing; draw the results that are kept")
+    parser.add_argument("--json", action="store_true", help="print JSON instead of tables")
+    return parser.parse_args()
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

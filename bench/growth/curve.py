@@ -1,0 +1,82 @@
+"""What a curve is, and what all curves do to a cluster."""
+
+import os
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+from secrets import token_hex
+from statistics import median
+
+from bench.lab import Lab
+from node.command.drill.load import Lane
+from node.command.drill.push import Fate, Pushed
+
+Point = Mapping[str, float]
+"""What was measured at one size, by the figure's key."""
+Points = Mapping[int, Point]
+
+LANES = 8
+TIMED_PUSHES = 100
+PUSH_TIMEOUT_S = 60.0
+
+
+@dataclass(frozen=True)
+class Figure:
+    """One column of a table, and one chart if it has a goal."""
+
+    key: str
+    title: str
+    goal: Callable[[Points, int], float | None] | None = None
+    """At a size, from the points as they are."""
+
+
+@dataclass(frozen=True)
+class Curve:
+    """``measure`` gets a new cluster and rising sizes, and yields a point for each."""
+
+    axis: str
+    sizes: Sequence[int]
+    figures: Sequence[Figure]
+    measure: Callable[[Lab, Sequence[int]], Iterator[Point]]
+
+
+def level(key: str, times: float = 1.0, since: int = 0) -> Callable[[Points, int], float | None]:
+    """The goal that a figure stays at so many times its first value."""
+    return lambda points, size: times * points[min(each for each in points if each >= since)][key] if size >= since else None
+
+
+def fill(cluster: Lab, repository: str, count: int) -> None:
+    """So many pushes of one commit each through node 1, from several clients at once."""
+    shares = [count // LANES + (lane < count % LANES) for lane in range(LANES)]
+    with ThreadPoolExecutor(LANES) as pool:
+        list(pool.map(lambda share: _pushes(cluster, repository, share), shares))
+
+
+def push_ms(cluster: Lab, repository: str) -> float:
+    """The median of small pushes, one after another."""
+    return 1000 * median(each.took_s for each in _pushes(cluster, repository, TIMED_PUSHES))
+
+
+def _pushes(cluster: Lab, repository: str, count: int) -> list[Pushed]:
+    with closing(cluster.client(1, repository, PUSH_TIMEOUT_S)) as client:
+        lane = Lane([client], f"lane-{token_hex(4)}")
+        for _ in range(count):
+            pushed = lane.once()
+            assert pushed.fate is Fate.ACKNOWLEDGED, pushed
+    return lane.pushed
+
+
+def on_disk(folder: Path) -> tuple[int, int]:
+    """(files and folders, the bytes that they take)"""
+    count = size = 0
+    for here, _, files in os.walk(folder):
+        for path in (here, *(f"{here}/{name}" for name in files)):
+            count, size = count + 1, size + 512 * os.lstat(path).st_blocks
+    return count, size
+
+
+def say(text: str) -> None:
+    sys.stderr.write(f"{text}\n")

@@ -1,0 +1,96 @@
+"""More and more idle repositories: what a start of node 1 takes, and what each repository takes on its disk.
+
+The repositories are written into the stopped nodes (``idlers.py``). Only node 1 gets their folders. A first start lets the
+nodes read each other's journals; a cluster that grew by pushes has done that long ago. Then node 1 is stopped and started, and
+killed and started. A start ends when the node takes writes. Processor time, bytes and memory are counted until it is quiet.
+"""
+
+import asyncio
+import time
+from collections.abc import Iterator, Sequence
+
+import psutil
+
+from bench.growth.curve import Curve, Figure, Point, level, on_disk, say
+from bench.growth.idlers import Idlers, name_of
+from bench.lab import Lab, wait
+from node.command.local import processes
+from node.command.local.up import why_not_ready
+from node.config import Config
+
+TIMEOUT_S = 1800.0
+QUIET_S, QUIET_SHARE = 6.0, 0.1
+"""A node is quiet when it has used less than this share of a core for so long. That is longer than a bookmark waits."""
+
+
+def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
+    configs = [Config.from_file(node.config) for node in cluster.nodes]
+    idlers, made = Idlers(configs[0].voters), 0
+    for size in sizes:
+        processes.stop(cluster.nodes, TIMEOUT_S)
+        for config in configs:
+            say(f"  {config.me} gets {size - made:,} repositories")
+            asyncio.run(idlers.add(config.data_dir, config.me, config.cluster, range(made, size), folders=config is configs[0]))
+        made = size
+        for node in cluster.nodes:
+            processes.start(node)
+        cluster.wait_well(TIMEOUT_S)
+        _wait_quiet([_process(cluster, number) for number in (1, 2, 3)])
+        processes.stop(cluster.nodes[:1], TIMEOUT_S)
+        journal_kb = on_disk(configs[0].data_dir / ".journal")[1] / 1000 / size
+        clean = _start(cluster)
+        assert cluster.local(1, f"/repos/{name_of(size - 1)}").get("version") == 2, "node-1 does not have the last one"
+        cluster.kill(1)
+        files, _ = on_disk(configs[0].data_dir / f"{name_of(0)}.git")
+        yield {**clean, "killed_s": _ready_s(cluster), "journal_kb": journal_kb, "files": files}
+
+
+def _start(cluster: Lab) -> Point:
+    start_s, process = _ready_s(cluster), _process(cluster, 1)
+    _wait_quiet([process])
+    return {
+        "start_s": start_s,
+        "processor_s": _processor_s([process]),
+        "read_mb": process.io_counters().read_chars / 1e6,
+        "memory_mb": process.memory_info().rss / 1e6,
+    }
+
+
+def _ready_s(cluster: Lab) -> float:
+    started_at = cluster.start(1)
+    return wait(lambda: why_not_ready(cluster.node(1)) is None, TIMEOUT_S, "node-1 takes writes") - started_at
+
+
+def _process(cluster: Lab, number: int) -> psutil.Process:
+    process = processes.running(cluster.node(number))
+    assert process is not None, f"node-{number} has ended"
+    return process
+
+
+def _wait_quiet(nodes: Sequence[psutil.Process]) -> None:
+    def quiet() -> bool:
+        before = _processor_s(nodes)
+        time.sleep(QUIET_S)
+        return _processor_s(nodes) - before < QUIET_SHARE * QUIET_S
+
+    wait(quiet, TIMEOUT_S, "the nodes are quiet")
+
+
+def _processor_s(nodes: Sequence[psutil.Process]) -> float:
+    return float(sum(sum(node.cpu_times()[:2]) for node in nodes))
+
+
+CURVE = Curve(
+    "idle repositories",
+    (1000, 3000, 10_000),
+    (
+        Figure("start_s", "a start, s", level("start_s")),
+        Figure("killed_s", "after kill -9, s"),
+        Figure("processor_s", "processor, s"),
+        Figure("read_mb", "read, MB"),
+        Figure("memory_mb", "memory, MB", level("memory_mb")),
+        Figure("journal_kb", "journal, kB each", lambda points, size: 1.5),
+        Figure("files", "files and folders, each", lambda points, size: 10),
+    ),
+    measure,
+)

@@ -1,0 +1,43 @@
+"""More and more tags in one repository: the time of a small push on the wire, without the list of refs before it."""
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from http.client import HTTPConnection
+
+from api.git.pkt import FLUSH_PKT, pkt
+from bench.growth.curve import PUSH_TIMEOUT_S, Curve, Figure, Point, level, push_ms
+from bench.lab import Lab
+from node.command.drill.load import Lane
+from node.command.drill.push import CAPABILITIES, ZERO, Fate, meaning
+from node.ports.objects import EMPTY_PACK
+
+TAGS_AT_ONCE = 2000
+REST_S = 3.0
+"""The nodes write the new refs to disk meanwhile."""
+
+
+def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
+    repository, made = cluster.create("bench/refs"), 0
+    with closing(cluster.client(1, repository)) as client:
+        tip = Lane([client], "main").once().new
+    for size in sizes:
+        for first in range(made, size, TAGS_AT_ONCE):
+            _tag(cluster, repository, tip, range(first, min(first + TAGS_AT_ONCE, size)))
+        made = size
+        time.sleep(REST_S)
+        yield {"push_ms": push_ms(cluster, repository)}
+
+
+def _tag(cluster: Lab, repository: str, tip: str, numbers: range) -> None:
+    lines = [f"{ZERO} {tip} refs/tags/v{number}" for number in numbers]
+    lines[0] += f"\0{CAPABILITIES} atomic"
+    body = b"".join(pkt(line.encode()) for line in lines) + FLUSH_PKT + EMPTY_PACK
+    with closing(HTTPConnection("127.0.0.1", cluster.node(1).port, timeout=PUSH_TIMEOUT_S)) as connection:
+        headers = {"Content-Type": "application/x-git-receive-pack-request"}
+        connection.request("POST", f"/{repository}.git/git-receive-pack", body, headers)
+        answer = connection.getresponse().read()
+    assert meaning(answer)[0] is Fate.ACKNOWLEDGED, answer[:300]
+
+
+CURVE = Curve("refs", (100, 1000, 10_000, 100_000), (Figure("push_ms", "a push, ms", level("push_ms", 1.2)),), measure)
