@@ -8,14 +8,14 @@ Value = TypeVar("Value")
 
 
 class Latest(OrderedDict[Key, Value]):
-    """The ``size_max`` entries that were set last."""
+    """The ``size_max`` entries that were set last. Threads may set entries at once, each under keys of its own."""
 
     def __init__(self, size_max: int) -> None:
         super().__init__()
         self._size_max = size_max
 
     def __setitem__(self, key: Key, value: Value) -> None:
+        self.pop(key, None)
         super().__setitem__(key, value)
-        self.move_to_end(key)
         if len(self) > self._size_max:
             self.popitem(last=False)

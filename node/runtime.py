@@ -110,7 +110,7 @@ class Runtime:
         context.voice.speakers.append(self)
         self.healing = Healing(context, registry, examiner, self.care)
         self.anti_entropy = AntiEntropy(context, registry, self.membership, self._tasks)
-        self._follower = Follower(peers, registry, clock, self._tasks)
+        self._follower = Follower(peers, registry, journal.followed, clock, self._tasks)
         self._access = access = Access(context, registry, self.healing)
         self.hooks = sender = Sender(context, registry, access, access.changed, hooks)
         hook_key = sender.delivery.key_fingerprint

@@ -21,6 +21,7 @@ class MemoryCare:
     def __init__(self, journal: "MemoryJournal") -> None:
         self._journal = journal
         self.repaired: list[DamagedPart] = []
+        self.untouched = False
         self.torn = ""
         """What SQLite reports about the file, until the file is written anew."""
 

@@ -9,7 +9,6 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
-from collections.abc import Set as AbstractSet
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from hashlib import sha256
@@ -25,7 +24,7 @@ from node.ports.lives import Origin, Origins
 from node.ports.objects import EMPTY_PACK, NEW_GROUND, Export, Finding, Ground, Spend, Suspicion
 from node.ports.transport import Answers, Letter, Mailbox
 from node.protocol.change import Change, ChangeKind, PackRef, RefUpdate
-from node.protocol.ids import Digest, NodeId, Oid, RefName, TxnId
+from node.protocol.ids import Digest, NodeId, Oid, RefName, RepoId, TxnId
 from node.protocol.messages import (
     INLINE_PACK_BYTES_MAX,
     DirectReply,
@@ -494,13 +493,28 @@ class FakeObjects:
         self.check("sync")
         return ""
 
-    async def sweep(
-        self, packs_in_use: set[str] | None, existing: set[str], doubtful: AbstractSet[str] = frozenset(), *, keep: bool = False
-    ) -> Mapping[str, int]:
+    async def sweep(self, packs_in_use: set[str] | None) -> Mapping[str, int]:
         gone = self.staged.keys() - packs_in_use if packs_in_use is not None else set()
         for sha in list(gone):
             del self.staged[sha]
         return {"stages": len(gone)}
+
+    async def tidy(self, name: str, *, at_start: bool) -> Mapping[str, int]:
+        return {}
+
+    async def folders(self) -> AsyncGenerator[str, None]:
+        for name in list(self.repositories):
+            yield name
+
+    async def namesakes(self, key: RepoId) -> Sequence[str]:
+        return [name for name in self.repositories if name.lower() == key]
+
+    async def trash(self, name: str) -> None:
+        del self.repositories[name]
+
+    async def keep_aside(self, name: str) -> str:
+        self.rescued[name] = self.repositories.pop(name)
+        return name
 
     async def close(self) -> None:
         return None

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from node.fakes.care import MemoryCare
+from node.fakes.comparing import MemoryFollowed, MemoryTree
 from node.fakes.lives import MemoryLives
 from node.ports.errors import DamagedPart, DiskRefused, JournalDamaged, StorageError
 from node.ports.journal import Changed, Committed, Identity, Loaded, TransactionRecord
@@ -68,6 +69,7 @@ class MemoryJournal:
         self.damaged: dict[tuple[RepoId | None, DamagedPart, int], JournalDamaged] = {}
         """``damages`` returns what a test puts in here."""
         self._care = MemoryCare(self)
+        self.followed, self.tree = MemoryFollowed(self), MemoryTree(self)
         self._transactions_max = transactions_max
         self._rows: dict[RepoId, _Row] = {}
         self._sequence = 0
@@ -288,7 +290,8 @@ class MemoryJournal:
         return self._packs.get(pack.sha256)
 
     async def packs_in_use(self) -> set[str]:
-        return {pack.sha256 for _, change in self._naming() for pack in change.packs}
+        needed = (change for name, change in self._naming() if change.base.version >= self._rows[name].synced)
+        return {pack.sha256 for change in needed for pack in change.packs}
 
     async def transaction(self, txn: TxnId) -> TransactionRecord | None:
         return self._deferred.transaction(txn) or self._transactions.get(txn)

@@ -15,6 +15,11 @@ class JournalCare(Protocol):
     """How the scrub and repairs access the journal's rows. Reads look at the disk, not at what is in memory. Writes are durable
     when the call returns, and never touch an acceptor record."""
 
+    @property
+    def untouched(self) -> bool:
+        """Whether this process found the file as a clean stop had left it."""
+        ...
+
     async def keys(self, after: str, limit: int) -> Sequence[RepoId]:
         """Every repository in the journal, in order, also deleted ones and those with only a promise."""
         ...

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
 from node.ports.care import JournalCare
+from node.ports.comparing import Followed, Tree
 from node.ports.errors import JournalDamaged
 from node.ports.lives import Lives
 from node.protocol.acceptor import AcceptorRecord, Op, WriteVerdict
@@ -130,6 +131,12 @@ class Journal(Protocol):
     def care(self) -> JournalCare: ...
 
     @property
+    def followed(self) -> Followed: ...
+
+    @property
+    def tree(self) -> Tree: ...
+
+    @property
     def damages(self) -> Sequence[JournalDamaged]:
         """Damaged rows that a read has found, and that are not repaired yet; bounded."""
         ...
@@ -217,7 +224,7 @@ class Journal(Protocol):
         ...
 
     async def packs_in_use(self) -> set[str]:
-        """sha256 of every pack named by an accepted record, or by a committed change that is not yet synced (O4)."""
+        """sha256 of every pack named by an accepted or committed change above the synced version (O4)."""
         ...
 
     async def transaction(self, txn: TxnId) -> TransactionRecord | None: ...

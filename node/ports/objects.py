@@ -1,14 +1,13 @@
 """Objects: quarantines of pushes, the stage of packs, and the bare repositories that git reads."""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
 from typing import IO, Literal, NamedTuple, Protocol
 
 from node.protocol.change import Change, PackRef, RefUpdate
-from node.protocol.ids import Digest, Oid, RefName, TxnId
+from node.protocol.ids import Digest, Oid, RefName, RepoId, TxnId
 from node.protocol.messages import InlinePack
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
@@ -213,13 +212,30 @@ class ObjectStore(Protocol):
         new files."""
         ...
 
-    async def sweep(
-        self, packs_in_use: set[str] | None, existing: set[str], doubtful: AbstractSet[str] = frozenset(), *, keep: bool = False
-    ) -> Mapping[str, int]:
-        """At start, under the data directory's lock: remove stale ``*.lock`` and ``tmp_*``, orphaned quarantines, staged packs
-        that are not in use (``None``: unknown, all are kept), trash of deleted repositories, and repositories that do not exist
-        in the journal, except those whose key is ``doubtful``. With ``keep``, such repositories are put out of service instead.
-        Returns the number of each."""
+    async def sweep(self, packs_in_use: set[str] | None) -> Mapping[str, int]:
+        """At start, under the data directory's lock: remove orphaned quarantines, staged packs that are not in use (``None``:
+        unknown, all are kept), and trash of deleted repositories. Returns the number of each."""
+        ...
+
+    async def tidy(self, name: str, *, at_start: bool) -> Mapping[str, int]:
+        """Remove stale ``*.lock`` and ``tmp_*`` from a repository; after the start, only those that are older than this
+        process. Returns the number of each."""
+        ...
+
+    def folders(self) -> AsyncGenerator[str, None]:
+        """The names of all repositories on disk, in no order."""
+        ...
+
+    async def namesakes(self, key: RepoId) -> Sequence[str]:
+        """The names on disk that are ``key`` with any capitals."""
+        ...
+
+    async def trash(self, name: str) -> None:
+        """Take a deleted repository away; ``sweep`` removes it."""
+        ...
+
+    async def keep_aside(self, name: str) -> str:
+        """Put a folder that the journal does not know out of service. Returns its new place."""
         ...
 
     async def close(self) -> None:

@@ -13,9 +13,12 @@ only: like the whole protocol, it does not protect from a voter that lies.
 Reference: Merkle trees for anti-entropy in Dynamo (DeCandia et al., SOSP 2007, 4.7).
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import reduce
 from hashlib import sha256
+from operator import xor
+from typing import NamedTuple, Protocol
 
 from node.protocol.ids import Position, RepoId
 
@@ -54,45 +57,89 @@ class Difference:
     theirs: Position | None
 
 
+class Sum(NamedTuple):
+    """Of a subtree: the number of its leaves, and the XOR of their hashes."""
+
+    leaves: int = 0
+    total: int = 0
+
+    def __str__(self) -> str:
+        return f"{self.leaves:x}:{self.total:064x}" if self.leaves else ""
+
+
+class Cells(Protocol):
+    """Where a tree keeps its sums and leaves."""
+
+    def sum(self, prefix: str) -> Sum: ...
+
+    def set_sum(self, prefix: str, value: Sum) -> None: ...
+
+    def below(self, prefix: str) -> Mapping[RepoId, Position]: ...
+
+    def set_leaf(self, path: str, repository: RepoId, position: Position) -> None: ...
+
+
+class MemoryCells:
+    """``Cells`` in dictionaries."""
+
+    def __init__(self) -> None:
+        self._sums: dict[str, Sum] = {}
+        self._buckets: dict[str, dict[RepoId, Position]] = {}
+
+    def sum(self, prefix: str) -> Sum:
+        return self._sums.get(prefix, Sum())
+
+    def set_sum(self, prefix: str, value: Sum) -> None:
+        self._sums[prefix] = value
+
+    def below(self, prefix: str) -> Mapping[RepoId, Position]:
+        if len(prefix) == DEPTH or prefix not in self._sums:
+            return self._buckets.get(prefix, {})
+        return {name: at for digit in DIGITS for name, at in self.below(prefix + digit).items()}
+
+    def set_leaf(self, path: str, repository: RepoId, position: Position) -> None:
+        self._buckets.setdefault(path, {})[repository] = position
+
+
 class HashTree:
     """One node's positions, for repositories with at least one committed change."""
 
-    def __init__(self, leaves: Iterable[Leaf] = ()) -> None:
-        self._hashes: dict[str, tuple[int, int]] = {}
-        """By prefix: (number of leaves, XOR of their hashes). Prefixes without leaves are not in it."""
-        self._buckets: dict[str, dict[RepoId, Position]] = {}
+    def __init__(self, leaves: Iterable[Leaf] = (), cells: Cells | None = None) -> None:
+        self._cells = cells or MemoryCells()
         for leaf in leaves:
             self.put(leaf.repository, leaf.position)
 
     def __len__(self) -> int:
-        return self._hashes.get("", (0, 0))[0]
+        return self._cells.sum("").leaves
 
     def put(self, repository: RepoId, position: Position) -> None:
         """``repository`` is now at ``position``."""
-        path = _path(repository)
-        bucket = self._buckets.setdefault(path, {})
-        before = bucket.get(repository)
+        path, before = _path(repository), self.get(repository)
         if before == position:
             return
-        bucket[repository] = position
+        self._cells.set_leaf(path, repository, position)
         change = _hash(repository, position) ^ (_hash(repository, before) if before is not None else 0)
         for depth in range(DEPTH + 1):
-            count, total = self._hashes.get(path[:depth], (0, 0))
-            self._hashes[path[:depth]] = (count + (before is None), total ^ change)
+            count, total = self._cells.sum(path[:depth])
+            self._cells.set_sum(path[:depth], Sum(count + (before is None), total ^ change))
 
     def get(self, repository: RepoId) -> Position | None:
-        return self._buckets.get(_path(repository), {}).get(repository)
+        return self._cells.below(_path(repository)).get(repository)
 
     def hash(self, prefix: str = "") -> str:
         """Hash of a subtree, by default of the root; empty if it has no leaves."""
-        found = self._hashes.get(prefix)
-        return f"{found[0]:x}:{found[1]:064x}" if found else ""
+        return str(self._cells.sum(prefix))
 
     def subtree(self, prefix: str) -> Subtree:
-        """The answer to a question about ``prefix``."""
-        if len(prefix) >= DEPTH or self._hashes.get(prefix, (0, 0))[0] <= LEAVES_MAX:
-            return Subtree(prefix, tuple(Leaf(name, at) for name, at in sorted(self._below(prefix).items())))
-        return Subtree(prefix, hashes=tuple(self.hash(prefix + digit) for digit in DIGITS))
+        """The answer to a question about ``prefix``. Raises ``ValueError`` if damage keeps its parts from adding up."""
+        whole = self._cells.sum(prefix)
+        if len(prefix) >= DEPTH or whole.leaves <= LEAVES_MAX:
+            leaves = sorted(self._cells.below(prefix).items())
+            _check(whole, [Sum(1, _hash(name, at)) for name, at in leaves])
+            return Subtree(prefix, tuple(Leaf(name, at) for name, at in leaves))
+        parts = [self._cells.sum(prefix + digit) for digit in DIGITS]
+        _check(whole, parts)
+        return Subtree(prefix, hashes=tuple(map(str, parts)))
 
     def compare(self, theirs: Subtree) -> tuple[list[str], list[Difference]]:
         """Compare an answer with this tree: (prefixes to ask for next, differences found)."""
@@ -100,19 +147,9 @@ class HashTree:
             pairs = zip(DIGITS, theirs.hashes, strict=True)
             return [theirs.prefix + digit for digit, hash_ in pairs if hash_ != self.hash(theirs.prefix + digit)], []
         other = {leaf.repository: leaf.position for leaf in theirs.leaves}
-        own = self._below(theirs.prefix)
+        own = self._cells.below(theirs.prefix)
         names = sorted(own.keys() | other.keys())
         return [], [Difference(n, own.get(n), other.get(n)) for n in names if own.get(n) != other.get(n)]
-
-    def _below(self, prefix: str) -> Mapping[RepoId, Position]:
-        if len(prefix) == DEPTH:
-            return self._buckets.get(prefix, {})
-        if prefix not in self._hashes:
-            return {}
-        found: dict[RepoId, Position] = {}
-        for digit in DIGITS:
-            found.update(self._below(prefix + digit))
-        return found
 
     def __repr__(self) -> str:
         return f"<HashTree {len(self)} repositories {self.hash()[-8:]}>"
@@ -123,6 +160,11 @@ def check_prefix(prefix: str) -> str:
     if len(prefix) > DEPTH or set(prefix) - set(DIGITS):
         raise ValueError(f"{prefix!r} is no subtree of the tree")
     return prefix
+
+
+def _check(whole: Sum, parts: Sequence[Sum]) -> None:
+    if whole != (sum(part.leaves for part in parts), reduce(xor, (part.total for part in parts), 0)):
+        raise ValueError("the parts of a subtree do not add up")
 
 
 def _path(repository: RepoId) -> str:

@@ -4,6 +4,9 @@ The journal is the truth; the refs on disk are its materialised view. Changes th
 ended are written again. So are torn packs of a change in doubt (F4). The code is the same after a SIGKILL and
 after a power cut.
 
+Only repositories that are unsynced or in doubt were being written, so the start looks at no others. The scrub does
+(``upkeep/leftovers.py``). The exception is a node that has lost its journal: it looks at every folder.
+
 A change whose objects are nowhere on this disk does not prevent the start. A node that crashed while it learned history from
 before a deletion has such changes, and does not need their objects. The repository stays unapplied, and serves no linearizable
 read, until its packs are downloaded, or until a deletion that it learns of makes them unnecessary (``applier.py``).
@@ -12,39 +15,51 @@ Nor does a damaged row of the journal, or a folder where a file should be. The s
 Until then that repository is set aside, durably, and nothing that may belong to it is swept.
 """
 
+from collections import Counter
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 
 import structlog
 
 from node.config import Config
 from node.ports.errors import JournalDamaged, WrongKind
-from node.ports.journal import Journal
+from node.ports.journal import Journal, Loaded
 from node.ports.objects import ObjectStore
 from node.protocol.ids import RepoId
 from node.protocol.lives import MemberState
+from node.protocol.names import RepositoryName
+from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
 from node.replica.materialise import ObjectsMissing, place
 
 log = structlog.get_logger()
 
-PAGE = 256
-
 
 async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
     """Runs under the data directory's lock, before anything is served. Raises ``StorageError``."""
-    existing, doubtful = await _existing(config, journal)
-    # After the loss of a journal, files that no row names may be all that is left, if an operator accepts a loss (R4).
+    unsynced, in_doubt = await journal.unsynced(), await journal.in_doubt()
     lost = journal.lives.member_record.state is MemberState.REJOINING
-    swept = await store.sweep(await _packs_in_use(journal), existing, doubtful, keep=lost)
-    unsynced = await journal.unsynced()
+    swept = await _sweep_all(config, journal, store) if lost else Counter[str]()
+    for repository in dict.fromkeys((*dict(unsynced), *in_doubt)):
+        with suppress(JournalDamaged, WrongKind):  # met again below, and reported there
+            swept.update(await _sweep_one(store, await journal.load(repository, config.voters)))
+    swept.update(await store.sweep(await _packs_in_use(journal)))
     for repository, synced in unsynced:
         async with _aside_if_damaged(journal, repository):
             await replay_one(config, journal, store, repository, synced)
-    for repository in await journal.in_doubt():
+    for repository in in_doubt:
         async with _aside_if_damaged(journal, repository):
             await _mend_early_packs(config, journal, store, repository)
-    log.info("replayed", repositories=len(existing), unsynced=len(unsynced), swept=dict(swept))
+    log.info("replayed", unsynced=len(unsynced), swept=dict(swept))
+
+
+def orphaned(name: str, register: Register) -> bool:
+    """Whether the folder ``name`` is not that of ``register``: it was never created, deleted, or has other capitals now."""
+    return not register.exists or register.name != name
+
+
+async def keep_aside(store: ObjectStore, name: str) -> None:
+    log.warning("repository kept aside", repository=name, kept=await store.keep_aside(name))
 
 
 @asynccontextmanager
@@ -73,28 +88,35 @@ async def set_aside(journal: Journal, repository: RepoId, error: Exception) -> N
         await journal.set_aside(repository, SetAside(Cause.DAMAGED, str(error)))
 
 
-async def _existing(config: Config, journal: Journal) -> tuple[set[str], set[RepoId]]:
-    """Names of all existing repositories, and keys of those whose existence is unknown, because their rows are damaged."""
-    existing: set[str] = set()
-    known: set[RepoId] = set()
-    doubtful: set[RepoId] = set()
-    after = ""
-    while page := await journal.repositories(after, PAGE):
-        existing.update(register.name for register in page)
-        known.update(register.repository for register in page)
-        after = page[-1].repository
-    after = ""
-    while keys := await journal.care.keys(after, PAGE):
-        for repository in (key for key in keys if key not in known):
+async def _sweep_one(store: ObjectStore, loaded: Loaded) -> Counter[str]:
+    """A deletion that was not synced may have left a folder under other capitals, which replay would not find."""
+    register, swept = loaded.register, Counter[str]()
+    if register.deleted_at_version > loaded.synced:
+        for name in await store.namesakes(register.repository):
+            if orphaned(name, register):
+                await store.trash(name)
+                swept["repositories"] += 1
+    if register.exists:
+        swept.update(await store.tidy(register.name, at_start=True))
+    return swept
+
+
+async def _sweep_all(config: Config, journal: Journal, store: ObjectStore) -> Counter[str]:
+    """After the loss of a journal, files that no row names may be all that is left, if an operator accepts a loss (R4)."""
+    swept = Counter[str]()
+    async with aclosing(store.folders()) as names:
+        async for name in names:
             try:
-                # A page of damaged rows looks like the end of the list: there may be intact ones after it.
-                if (register := (await journal.load(repository, config.voters)).register).exists:
-                    existing.add(register.name)
+                register = (await journal.load(RepositoryName.parse(name).key, config.voters)).register
             except JournalDamaged as error:
-                log.error("existence unknown, the journal is damaged", repository=repository, error=str(error))
-                doubtful.add(repository)
-        after = keys[-1]
-    return existing, doubtful
+                log.error("existence unknown, the journal is damaged", repository=name, error=str(error))
+                continue
+            if orphaned(name, register):
+                await keep_aside(store, name)
+                swept["repositories"] += 1
+            else:
+                swept.update(await store.tidy(name, at_start=True))
+    return swept
 
 
 async def _packs_in_use(journal: Journal) -> set[str] | None:

@@ -161,7 +161,7 @@ class PeerService:
             mine.life,
             mine.seen,
             mine.member_record,
-            root=await self._anti_entropy.root() if self._registry.open else "",
+            root=self._anti_entropy.root() if self._registry.open else "",
             granted=mine.granted,
             at_ms=self._clock.wall_ms(),
             version=VERSION,

@@ -1,8 +1,8 @@
 """Anti-entropy (R3): two nodes compare everything they store, at a cost that does not grow with idle repositories.
 
-The node keeps a tree of hashes over all positions (``protocol.hash_tree``) in memory and updates it from the journal. Each
-heartbeat carries the root: if the roots are equal, the comparison is done. If they differ for no known reason, the node asks
-for the differing subtrees only, at most once per ``anti_entropy_interval_s`` and peer.
+The node keeps a tree of hashes over all positions (``protocol.hash_tree``) in its journal, and updates it once a second. Each
+heartbeat carries the last root, and waits for none. If the roots are equal, the comparison is done. If they differ, the node
+asks for the differing subtrees only, at most once per ``anti_entropy_interval_s`` and peer.
 
 If the peer's committed version is higher, the node catches up. "Different" is never "newer": if two digests exist at one
 version, each node asks all voters. A node that has a majority against it is divergent: it raises an alarm, is set aside and
@@ -11,14 +11,15 @@ rejoins. The others raise an alarm. ``follower.py`` finds recent changes faster;
 
 import asyncio
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from contextlib import suppress
+from typing import TypeVar
 
 import structlog
 
 from node.membership.membership import Membership
-from node.ports.errors import NodeError, TransportError
-from node.protocol.hash_tree import PREFIXES_MAX, Difference, HashTree, Subtree
+from node.ports.errors import NodeError, StorageError, TransportError
+from node.protocol.hash_tree import PREFIXES_MAX, Difference
 from node.protocol.ids import NodeId, Position, RepoId
 from node.protocol.messages import History, Pong, Query, TreeHashes, TreePage
 from node.protocol.set_aside import Cause
@@ -27,10 +28,14 @@ from node.replica.host import ReplicaHost
 from node.replica.registry import Registry
 from node.tasks import Tasks
 
-REFRESH_PAGE = 1000
+REFRESH_S = 1.0
+REFRESH_PAGE = 128
+"""Repositories in one transaction of the journal; a push may have to wait for it."""
 ASK_TIMEOUT_S = 5.0
 QUESTIONS_MAX = 1000
 """Per comparison; the next comparison finds the rest."""
+
+T = TypeVar("T")
 
 log = structlog.get_logger()
 
@@ -40,57 +45,75 @@ class AntiEntropy:
 
     def __init__(self, context: Context, registry: Registry, membership: Membership, tasks: Tasks) -> None:
         self._me = context.config.me
-        self._journal = journal = context.journal
+        self._journal = context.journal
         self._peers = context.peers
         self._clock = context.clock
         self._interval_s = context.config.anti_entropy_interval_s
         self._registry = registry
         self._membership = membership
         self._tasks = tasks
-        self._tree = HashTree()
-        self._sequence = 0
-        self._incarnation = journal.identity.incarnation
+        self._root = ""
+        self._root_of = (0, 0)
+        """The journal's incarnation and sequence that the root stands for."""
+        self._refresh_at = float("-inf")
         self._refreshing = asyncio.Lock()
         self._compared_at: dict[NodeId, float] = {}
         self.questions = 0
         """Questions to peers since the start. Roots are not counted: they travel in heartbeats."""
 
-    async def root(self) -> str:
-        """The hash of everything that is committed on this node now."""
-        await self._refresh()
-        return self._tree.hash()
+    def root(self) -> str:
+        """The hash of everything that was committed on this node a moment ago, at once. Empty until the tree is ready."""
+        if self._root_of != self._journal_at and self._clock.now() >= self._refresh_at:
+            self._refresh_at = float("inf")
+            self._tasks.spawn(self._refresh_behind())
+        return self._root if self._root_of[0] == self._journal.identity.incarnation else ""
 
     async def page(self, prefixes: Sequence[str]) -> TreePage:
-        """The answer to a peer's question."""
+        """The answer to a peer's question. Raises ``StorageError``."""
         await self._refresh()
-        return TreePage(tuple(self._tree.subtree(prefix) for prefix in prefixes))
+        return TreePage(tuple(await self._asked(self._journal.tree.subtrees(prefixes))))
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
         """Handles an answered heartbeat: compares if the roots differ and the last comparison is long enough ago."""
-        if not pong.root:
+        if not pong.root or not self._registry.open:
             return
         now = self._clock.now()
         if now - self._compared_at.setdefault(peer, now) >= self._interval_s:
             self._compared_at[peer] = now
             self._tasks.spawn(self._compare(peer, pong.root))
 
-    async def _refresh(self) -> None:
-        """Adds what has changed since the last refresh. After a rejoin it starts again from nothing."""
+    @property
+    def _journal_at(self) -> tuple[int, int]:
+        return self._journal.identity.incarnation, self._journal.sequence
+
+    async def _refresh_behind(self) -> None:
+        try:
+            await self._refresh()
+        except NodeError as error:
+            log.debug("the hash tree is updated later", error=str(error))
+        finally:
+            self._refresh_at = self._clock.now() + REFRESH_S
+
+    async def _refresh(self) -> str:
+        """Adds what has changed since the last refresh. Returns the root."""
         async with self._refreshing:
-            if self._journal.identity.incarnation != self._incarnation:
-                self._incarnation = self._journal.identity.incarnation
-                self._tree, self._sequence = HashTree(), 0
-            while self._journal.sequence > self._sequence:
-                reached, page = await self._journal.summaries(self._sequence, REFRESH_PAGE)
-                for summary in page:
-                    self._tree.put(summary.repository, summary.position)
-                if reached <= self._sequence:
-                    return
-                self._sequence = reached
+            if (at := self._journal_at) != self._root_of:
+                while (root := await self._journal.tree.grow(REFRESH_PAGE)) is None:
+                    self._registry.check()
+                self._root, self._root_of = root, at
+            return self._root
+
+    async def _asked(self, question: Awaitable[T]) -> T:
+        """A tree that cannot answer may be damaged. The next refresh makes it again then."""
+        try:
+            return await question
+        except StorageError:
+            self._root_of = (0, 0)
+            raise
 
     async def _compare(self, peer: NodeId, root: str) -> None:
         try:
-            if await self.root() == root:
+            if await self._refresh() == root:
                 return
             found = await self._differences(peer)
         except NodeError as error:
@@ -109,14 +132,10 @@ class AntiEntropy:
             prefixes, frontier = tuple(frontier[:PREFIXES_MAX]), frontier[PREFIXES_MAX:]
             self.questions += 1
             page = await self._peers.ask(peer, TreeHashes(prefixes), timeout_s=ASK_TIMEOUT_S)
-            for subtree in page.subtrees:
-                deeper, certain = self._compared(subtree)
+            for deeper, certain in await self._asked(self._journal.tree.compare(page.subtrees)):
                 frontier += deeper
                 found += certain
         return found
-
-    def _compared(self, subtree: Subtree) -> tuple[list[str], list[Difference]]:
-        return self._tree.compare(subtree)
 
     async def _settle(self, peer: NodeId, difference: Difference) -> None:
         mine, theirs = difference.mine, difference.theirs

@@ -3,16 +3,20 @@
 The node asks only for what has changed since the last look, so idle repositories cost nothing. This is how a node that was away
 learns what it missed, without any command. ``anti_entropy.py`` compares everything (R3).
 
+The journal keeps a bookmark for each peer, so a start goes on from there. Only repositories that are behind are loaded.
+
 A rejoin (R4) drops rows of the peer's journal and gives their numbers to others. Its followers treat it as a new journal.
 """
 
 import asyncio
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 import structlog
 
 from node.latest import Latest
 from node.peers.peers import Peers
+from node.ports.comparing import Bookmark, Followed
 from node.ports.errors import NodeError, NotAMember
 from node.ports.surroundings import Clock
 from node.protocol.ids import NodeId, RepoId
@@ -29,6 +33,9 @@ PAGE_TIMEOUT_S = 30.0
 
 LATE_MAX = 1024
 
+KEEP_EVERY_S = 5.0
+"""A bookmark is written at most so often. What came after it is read again by the next process."""
+
 log = structlog.get_logger()
 
 
@@ -37,6 +44,9 @@ class _Seen:
     life: tuple[str, int] = ("", 0)
     """The journal's id and its incarnation."""
     sequence: int = 0
+    kept: int | None = None
+    """The sequence of its bookmark; ``None`` until that is read."""
+    keep_at: float = 0.0
     following: bool = False
     ahead: tuple[int, float] | None = None
     """(a sequence of the peer that this node has not read up to, since when it knows that)"""
@@ -47,7 +57,8 @@ class _Seen:
 class Follower:
     """Follows every peer's journal from the last position that was read."""
 
-    def __init__(self, peers: Peers, registry: Registry, clock: Clock, tasks: Tasks) -> None:
+    def __init__(self, peers: Peers, registry: Registry, followed: Followed, clock: Clock, tasks: Tasks) -> None:
+        self._followed = followed
         self._clock = clock
         self._peers = peers
         self._registry = registry
@@ -60,9 +71,7 @@ class Follower:
     def behind_s(self) -> float:
         """For how long this node has known that it may lack a change. What a silent peer has, the others have too."""
         now, silent = self._clock.now(), self._peers.silent
-        for repository, (version, _) in list(self._late.items()):
-            if (replica := self._registry.peek(repository)) is None or replica.applied >= version:
-                del self._late[repository]
+        self._forget_caught_up()
         unread = [seen.ahead for peer, seen in self._seen.items() if seen.ahead and peer not in silent]
         return now - min((since for _, since in (*unread, *self._late.values())), default=now)
 
@@ -76,9 +85,29 @@ class Follower:
         if (pong.sequence > seen.sequence or seen.missed) and not seen.following:
             seen.following = True
             self._tasks.spawn(self._follow(peer, seen))
+        if seen.kept is not None and seen.sequence > seen.kept and self._clock.now() >= seen.keep_at:
+            seen.keep_at = self._clock.now() + KEEP_EVERY_S
+            self._forget_caught_up()
+            if not seen.missed and not self._late:
+                self._tasks.spawn(self._keep(peer, seen, Bookmark(*seen.life, seen.sequence)))
+
+    def _forget_caught_up(self) -> None:
+        for repository, (version, _) in list(self._late.items()):
+            if (replica := self._registry.peek(repository)) is None or replica.applied >= version:
+                del self._late[repository]
+
+    async def _keep(self, peer: NodeId, seen: _Seen, bookmark: Bookmark) -> None:
+        try:
+            await self._followed.keep(peer, bookmark)
+            seen.kept = bookmark.sequence
+        except NodeError as error:
+            log.debug("the bookmark is kept later", peer=peer, error=str(error))
 
     async def _follow(self, peer: NodeId, seen: _Seen) -> None:
         try:
+            if seen.kept is None:
+                bookmark = await self._followed.bookmark(peer)
+                seen.kept = seen.sequence = bookmark.sequence if bookmark[:2] == seen.life else 0
             await asyncio.sleep(GRACE_S)
             await asyncio.gather(*(self._catch_up(peer, seen, summary) for summary in tuple(seen.missed.values())))
             while True:
@@ -86,7 +115,7 @@ class Follower:
                 if page.journal != seen.life[0] or page.sequence <= seen.sequence:
                     seen.ahead = None
                     return
-                await asyncio.gather(*(self._catch_up(peer, seen, each) for each in page.summaries if not self._has(each)))
+                await asyncio.gather(*(self._catch_up(peer, seen, each) for each in await self._lacking(page.summaries)))
                 seen.sequence = page.sequence
                 if seen.ahead and seen.ahead[0] <= seen.sequence:
                     seen.ahead = None
@@ -95,9 +124,15 @@ class Follower:
         finally:
             seen.following = False
 
-    def _has(self, summary: Summary) -> bool:
-        replica = self._registry.peek(summary.repository)
-        return replica is not None and replica.applied >= summary.position.version
+    async def _lacking(self, summaries: Sequence[Summary]) -> list[Summary]:
+        """A replica in memory knows better than the journal."""
+        behind, unknown = [], []
+        for summary in summaries:
+            if (replica := self._registry.peek(summary.repository)) is None:
+                unknown.append(summary)
+            elif replica.applied < summary.position.version:
+                behind.append(summary)
+        return [*behind, *(await self._followed.lacking(unknown) if unknown else ())]
 
     async def _catch_up(self, peer: NodeId, seen: _Seen, summary: Summary) -> None:
         """Returns when the repository has caught up, or after a timeout while catch-up continues: after a long absence,

@@ -1,6 +1,7 @@
 """The scrub (R3): checks everything that this node stores from time to time, at a bounded rate, and repairs what is damaged.
 
-A pass checks all repositories in order of their keys (``audit.py``). Then SQLite checks the journal's file as a whole. Damage
+A pass checks all repositories in order of their keys (``audit.py``). Then SQLite checks the journal's file as a whole, and
+``leftovers.py`` all folders. The file is checked in the first pass, then once a week, and whenever somebody asks. Damage
 that is met elsewhere (a vote reads a damaged row) is handled within a second, beside a running pass. Failed repairs are tried
 again with growing pauses. An operator can start a pass, or the check of one repository, at any time.
 """
@@ -23,6 +24,7 @@ from node.protocol.set_aside import Cause
 from node.replica.context import Context
 from node.replica.registry import Registry
 from node.upkeep.audit import Examiner, NotLooked, TooMuchForGit
+from node.upkeep.leftovers import look_at_folders
 from node.upkeep.repair import Repair
 
 LOOK_S = 1.0
@@ -31,6 +33,9 @@ LOOK_S = 1.0
 RETRY_S = 10.0
 RETRY_S_MAX = 600.0
 """Pause before a failed check or repair is tried again; it doubles each time."""
+
+FILE_INTERVAL_S = 7 * 86_400.0
+"""Between two checks of the journal's whole file that nobody asked for. Each pass verifies all rows by their checksums."""
 
 KEYS_PAGE = 256
 REPORTS_MAX = 100
@@ -58,6 +63,7 @@ class Scrub:
         self._opened = False
         """The node has begun to speak for its repositories since the list of replicas that are set aside was last read."""
         self._all_wanted = False
+        self._file_due_at = float("-inf")
         self._begun = asyncio.Event()
         self._wake = asyncio.Event()
         self._locks: WeakValueDictionary[RepoId, asyncio.Lock] = WeakValueDictionary()
@@ -88,7 +94,7 @@ class Scrub:
 
     def begin(self, repository: RepoId | None) -> int:
         if repository is None:
-            self._all_wanted = True
+            self._all_wanted, self._file_due_at = True, float("-inf")
         else:
             self._wanted.add(repository)
         self._begun.set()
@@ -175,9 +181,10 @@ class Scrub:
         wake.clear()
 
     async def _resume(self) -> None:
-        """A damaged index should be found soon."""
+        """After an unclean end, a damaged index should be found soon."""
         try:
-            await self._file()
+            if not self._context.journal.care.untouched:
+                await self._file()
         except StorageError as error:
             log.error("scrub interrupted", error=str(error))
 
@@ -235,7 +242,8 @@ class Scrub:
             self._state = replace(self._state, running=False, repository="")
 
     async def _everything(self) -> None:
-        after = ""
+        after, found = "", self._state.found
+        file_due = self._context.clock.now() >= self._file_due_at
         try:
             while page := await self._context.journal.care.keys(after, KEYS_PAGE):
                 for repository in page:
@@ -243,10 +251,16 @@ class Scrub:
                 after = page[-1]
         except JournalDamaged as error:
             log.error("scrub interrupted", error=str(error))  # not before the whole file has been checked
-        await self._file()
+            file_due = True
+        if file_due or self._nameless or self._state.skipped or self._state.found > found:
+            await self._file()
+            if not self._all_wanted:
+                self._file_due_at = self._context.clock.now() + FILE_INTERVAL_S
         for damage in self._context.journal.damages:
             if damage.repository is None:
                 self._context.journal.repaired(damage)  # the pass has found the cause by now, and its repository
+        if self._registry.open:
+            await look_at_folders(self._context, self._registry)
         self.looked_at_ms = self._context.clock.wall_ms()
         self._state = replace(self._state, ended_at_ms=self.looked_at_ms)
         log.info("scrubbed", repositories=self._state.repositories, bytes=self._examiner.pace.bytes)

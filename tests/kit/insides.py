@@ -13,6 +13,7 @@ from node.fakes.journal import MemoryJournal
 from node.peers.breaker import Breakers
 from node.peers.peers import Peers
 from node.protocol.ids import RepoId, TxnId
+from node.replica.context import Context
 from node.replica.host import ReplicaHost
 from node.replica.registry import Registry
 from node.runtime import Runtime
@@ -25,6 +26,10 @@ from node.upkeep.repair import Repair
 T = TypeVar("T")
 
 # ---------------------------------------------------------------- a node
+
+
+def context(runtime: Runtime) -> Context:
+    return runtime._context
 
 
 def registry(runtime: Runtime) -> Registry:
@@ -124,6 +129,11 @@ def warm_processes(store: DiskObjects) -> MutableMapping[IndexPack, asyncio.Time
 def held_packs(store: DiskObjects) -> set[str]:
     """Packs in the stage that a change needs, or needed a moment ago."""
     return set(store._stage._holders) | set(store._stage._condemned)
+
+
+def remembered_repositories(store: DiskObjects) -> dict[str, int]:
+    """The size of each dictionary that is kept by repository."""
+    return {name: len(value) for name, value in vars(store._repositories).items() if isinstance(value, dict)}
 
 
 def forget_small_packs(store: DiskObjects) -> None:

@@ -38,6 +38,7 @@ FAST = {"GITQUORUM_SCRUB_BYTES_PER_S": "1000000000"}
 KINDS = {"journal": 5, "pack": 3, "idx": 3, "loose ref": 3, "packed-refs": 3, "HEAD": 1, "config": 1, "multi-pack-index": 1}
 """How often each kind of file is chosen, against the others."""
 
+FORGETTABLE = ("transactions", "seen", "followed", "tree", "tree_sums", "tree_leaves")
 DROPPED_BY_MARKS = ("inline_packs", "pack_uses")
 
 LOOKED_S = 60.0
@@ -322,7 +323,8 @@ NOTES = {"synced", "value_sum", "boot", "nonce", "since_ms"}
 def rows(path: Path) -> Any:
     """Every row that must not be lost, as SQLite reads it from a copy, or what SQLite says instead; its own check included.
 
-    Left out is what may be forgotten at any crash (marks, records of transactions, lives that were seen).
+    Left out is what may be forgotten at any crash (marks, records of transactions, lives that were seen), and what
+    is made again (bookmarks, the hash tree).
     """
     with tempfile.TemporaryDirectory(prefix="r3-rows-") as folder:
         for suffix in ("", "-wal"):
@@ -334,7 +336,7 @@ def rows(path: Path) -> Any:
                 check = db.execute("PRAGMA integrity_check").fetchall()
                 schema = db.execute("SELECT name, sql FROM sqlite_schema ORDER BY name").fetchall()
                 tables = [name.decode() for name, sql in schema if sql and sql.startswith(b"CREATE TABLE")]
-                return check, schema, {name: _table(db, name) for name in tables if name not in ("transactions", "seen")}
+                return check, schema, {name: _table(db, name) for name in tables if name not in FORGETTABLE}
         except (sqlite3.Error, UnicodeDecodeError) as error:
             return str(error)
 

@@ -24,6 +24,7 @@ from contextlib import contextmanager
 from functools import lru_cache
 from pathlib import Path
 
+from node.latest import Latest
 from node.ports.errors import DiskRefused, RepositoryAbsent, WrongKind
 from node.ports.objects import INDEX_OVER_PACKS, Suspicion
 from node.protocol.change import Change, ChangeKind, PackRef
@@ -47,6 +48,9 @@ HOME = ".git-home"
 
 LOOSE_REFS_MAX = 256
 """New loose refs before all refs are packed again."""
+
+REMEMBERED_MAX = 4096
+"""Repositories of which counts and names are kept in memory. One that is forgotten is as after a start."""
 
 _LOCKS = 64
 
@@ -87,13 +91,13 @@ class Repositories:
         self._locks = [threading.RLock() for _ in range(_LOCKS)]
         self._syncs = [threading.Lock() for _ in range(_LOCKS)]
         self._touched: dict[str, Touched] = {}
-        self._loose: dict[str, int] = {}
-        self._spelling: dict[RepoId, str] = {}
-        self._packs: dict[str, int] = {}
+        self._loose = Latest[str, int](REMEMBERED_MAX)
+        self._spelling = Latest[RepoId, str](REMEMBERED_MAX)
+        self._packs = Latest[str, int](REMEMBERED_MAX)
         self._early: dict[str, set[Digest]] = {}
         """Packs that ``place_small`` has written, and ``apply`` need not write again."""
         self._imprints = Imprints()
-        self.newest_pack: dict[str, str] = {}
+        self.newest_pack = Latest[str, str](REMEMBERED_MAX)
         """By repository: the ``pack_base`` of the last pack that was applied."""
 
     def path(self, name: str) -> Path:
@@ -122,18 +126,21 @@ class Repositories:
 
     def spelled(self, key: RepoId) -> str | None:
         """The name on disk of the register ``key`` (which is in lower case), if the repository exists."""
-        known = self._spelling.get(key)
-        if known is None or self.find(known) is None:
-            owner, _, repo = str(key).partition("/")
-            found = (
-                f"{folder.name}/{repository.name.removesuffix('.git')}"
-                for folder in _namesakes(self._data_dir, owner)
-                for repository in _namesakes(folder, f"{repo}.git")
-            )
-            known = next(found, None)
-            if known is not None:
-                self._spelling[key] = known
-        return known
+        known = self._spelling.get(key, key)
+        if self.find(known) is not None:
+            return known
+        if (found := next(iter(self.namesakes(key)), None)) is not None:
+            self._spelling[key] = found
+        return found
+
+    def namesakes(self, key: RepoId) -> list[str]:
+        """The names on disk that are ``key`` with any capitals. Lists all owners, and all repositories of this one."""
+        owner, _, repo = str(key).partition("/")
+        return [
+            f"{folder}/{repository.removesuffix('.git')}"
+            for folder in _namesakes(self._data_dir, owner)
+            for repository in _namesakes(self._data_dir / folder, f"{repo}.git")
+        ]
 
     # ------------------------------------------------------------ applying
 
@@ -157,8 +164,8 @@ class Repositories:
             requests = (request for change in changes for request in change.requests)
             changed = {update.ref: after.refs.get(update.ref) for request in requests for update in request.updates}
             files = RefFiles(folder, touched)
-            self._loose[after.name] = self._loose.get(after.name, 0) + files.update(changed, after.refs)
-            if self._loose[after.name] > LOOSE_REFS_MAX:
+            loose = self._loose[after.name] = self._loose.get(after.name, 0) + files.update(changed, after.refs)
+            if loose > LOOSE_REFS_MAX:
                 files.replace(after.refs)
                 self._loose[after.name] = 0
             files.point_head(after.head)
@@ -324,6 +331,13 @@ class Repositories:
         with self._writing(name):
             self._remove(name)
 
+    @contextmanager
+    def alone(self, name: str) -> Iterator[Path | None]:
+        """The repository's folder, if it exists. This class writes nothing into it meanwhile."""
+        with self._lock(name):
+            self._spelling.setdefault(RepositoryName.parse(name).key, name)
+            yield self.find(name)
+
     def _to_trash(self, folder: Path) -> None:
         trash = self._data_dir / TRASH
         trash.mkdir(exist_ok=True)
@@ -426,6 +440,8 @@ class Repositories:
                 touched = self._touched_of(name)
                 written, touched.written = touched.written, set()
                 self._imprints.wrote(name, self.path(name), written)
+                if not touched.paths:
+                    del self._touched[name]
 
     def _lock(self, name: str) -> threading.RLock:
         return self._locks[_stripe(name)]
@@ -453,9 +469,10 @@ def _fsync_each(paths: Sequence[str]) -> None:
         fsync(path)
 
 
-def _namesakes(folder: Path, lower: str) -> list[Path]:
+def _namesakes(folder: Path, lower: str) -> list[str]:
     """Folders in ``folder`` of that name, in any capitalisation."""
-    return [path for path in folder.iterdir() if path.name.lower() == lower and path.is_dir() and not path.is_symlink()]
+    with os.scandir(folder) as entries:
+        return [entry.name for entry in entries if entry.name.lower() == lower and entry.is_dir(follow_symlinks=False)]
 
 
 def _whole(folder: Path) -> bool:

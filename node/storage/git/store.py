@@ -13,9 +13,9 @@ import os
 import shutil
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
-from collections.abc import Set as AbstractSet
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import IO
 
@@ -23,7 +23,7 @@ from node.counts import Histogram, Load
 from node.ports.errors import DiskFailed, DiskRefused, StorageError
 from node.ports.objects import NEW_GROUND, Export, Finding, Ground, Spend, Suspicion
 from node.protocol.change import Change, ChangeKind, PackRef
-from node.protocol.ids import Oid, TxnId
+from node.protocol.ids import Oid, RepoId, TxnId
 from node.protocol.messages import InlinePack
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
@@ -36,13 +36,14 @@ from node.storage.git.quarantine import Intake, IntakeTurns, ReceivedObjects
 from node.storage.git.repositories import HOME, QUARANTINE, STAGE, TRASH, Repositories, Sources
 from node.storage.git.spool import DiskSpool
 from node.storage.git.stage import DiskStage
-from node.storage.git.sweep import staged, sweep
+from node.storage.git.sweep import on_disk, staged, sweep, tidy
 from node.storage.git.upload_pack import export, safe_protocol, upload_pack
 from node.storage.threads import Threads
 
 READ_BYTES = 256 * 1024
 THREADS_SPARE = 8
 FREE_S = 1.0
+FOLDERS_PAGE = 256
 
 
 class DiskObjects:
@@ -56,6 +57,7 @@ class DiskObjects:
         own = (QUARANTINE, STAGE, TRASH, *(f"{HOME}/{part}" for part in HOME_PARTS))
         self._own = [f"{self._data_dir}/{name}" for name in own]
         self._closed = False
+        self._opened_at_ns = time.time_ns() - 10**8  # file systems have coarser clocks
         self._free, self._free_at = shutil.disk_usage(self._data_dir).free, time.monotonic()
         self._threads = Threads(limits.pushes_max + limits.fetches_max + THREADS_SPARE)
         self._git = Git(self._data_dir / HOME, limits, self._threads)
@@ -183,15 +185,29 @@ class DiskObjects:
                 return await self._threads.finish(self._repositories.index_packs, self._git, name)
         return ""
 
-    async def sweep(
-        self, packs_in_use: set[str] | None, existing: set[str], doubtful: AbstractSet[str] = frozenset(), *, keep: bool = False
-    ) -> Mapping[str, int]:
-        """``existing``: names as their creators wrote them (``Register.name``)."""
+    async def sweep(self, packs_in_use: set[str] | None) -> Mapping[str, int]:
         if packs_in_use is None:
             packs_in_use = await self._threads.run(staged, self._data_dir)
         self._stage.keep_always(packs_in_use)
-        work = partial(sweep, self._data_dir, self._repositories, packs_in_use, existing, doubtful, keep=keep)
-        return await self._threads.finish(work)
+        return await self._threads.finish(sweep, self._data_dir, self._repositories, packs_in_use)
+
+    async def tidy(self, name: str, *, at_start: bool) -> Mapping[str, int]:
+        return await self._threads.finish(tidy, self._repositories, name, None if at_start else self._opened_at_ns)
+
+    async def folders(self) -> AsyncGenerator[str, None]:
+        with closing(on_disk(self._data_dir)) as names:
+            while page := await self._threads.finish(lambda: list(islice(names, FOLDERS_PAGE))):
+                for name in page:
+                    yield name
+
+    async def namesakes(self, key: RepoId) -> Sequence[str]:
+        return await self._threads.run(self._repositories.namesakes, key)
+
+    async def trash(self, name: str) -> None:
+        await self._threads.finish(self._repositories.trash, name)
+
+    async def keep_aside(self, name: str) -> str:
+        return await self._threads.finish(self._repositories.keep_aside, name)
 
     async def size_bytes(self, name: str) -> int:
         return await self._threads.run(self._repositories.size_bytes, name)
@@ -255,6 +271,7 @@ class DiskObjects:
 
     async def repair_index(self, name: str) -> None:
         with suppress(StorageError):  # without the index the repository is only slower
+            await self.tidy(name, at_start=False)  # git stops at a lock that a crash has left
             await self._threads.finish(partial(self._repositories.index_packs, self._git, name, anew=True))
 
     async def restore_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:

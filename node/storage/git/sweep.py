@@ -1,58 +1,40 @@
-"""Removes what a crash left behind: at start, under the data directory's lock, before anything else runs.
+"""Removes what a crash left behind. ``sweep`` runs at start, under the data directory's lock, before anything else.
 
-The sweep keeps everything that the journal names (O4), and everything that the journal cannot name because a row is damaged. In
-repositories it removes only files whose names say that they are unfinished: ``*.lock`` (git and this program make them; no ref
-may have such a name) and ``tmp_*``. If the journal was lost, repositories that it does not name are no leftovers: they are put
-out of service, and kept.
+It keeps everything that the journal names (O4). In repositories only files go whose names say that they are unfinished:
+``*.lock`` (git and this program make them; no ref may have such a name) and ``tmp_*``. The caller says in which repositories to
+look: the start in those that were being written, the scrub in all.
 """
 
 import os
 from collections import Counter
-from collections.abc import Iterator, Mapping
-from collections.abc import Set as AbstractSet
+from collections.abc import Generator, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
-
-import structlog
 
 from node.protocol.names import BadRepositoryName, RepositoryName
 from node.storage.git.index_pack import remove
 from node.storage.git.repositories import QUARANTINE, STAGE, Repositories
 
-log = structlog.get_logger()
 
-
-def sweep(
-    data_dir: Path,
-    repositories: Repositories,
-    packs_in_use: set[str],
-    existing: set[str],
-    doubtful: AbstractSet[str] = frozenset(),
-    *,
-    keep: bool = False,
-) -> Mapping[str, int]:
-    """``existing``: the names of all repositories that exist according to the journal. ``doubtful``: the keys of those for
-    which the journal cannot tell. Returns how many of each kind were removed."""
-    counts = Counter(locks=0, temporaries=0, quarantines=0, stages=0, repositories=0, trash=0)
-    for folder in _children(data_dir / QUARANTINE):
+def sweep(data_dir: Path, repositories: Repositories, packs_in_use: set[str]) -> Mapping[str, int]:
+    """This program's own folders. Returns how many of each kind were removed."""
+    quarantines = _children(data_dir / QUARANTINE)
+    for folder in quarantines:
         remove(folder)
-        counts["quarantines"] += 1
-    counts["stages"] = _stages(data_dir / STAGE, packs_in_use)
-    for name in list(_on_disk(data_dir)):
-        if _orphaned(name, existing) and name.lower() not in doubtful:
-            _put_away(repositories, name, keep=keep)
-            counts["repositories"] += 1
-        else:
-            counts.update(_unfinished(repositories.need(name)))
-    counts["trash"] = repositories.empty_trash()
-    return dict(counts)
+    stages = _stages(data_dir / STAGE, packs_in_use)
+    return {"quarantines": len(quarantines), "stages": stages, "trash": repositories.empty_trash()}
 
 
-def _put_away(repositories: Repositories, name: str, *, keep: bool) -> None:
-    if keep:
-        kept = repositories.keep_aside(name)
-        log.warning("repository kept aside", repository=name, kept=kept)
-    else:
-        repositories.trash(name)
+def tidy(repositories: Repositories, name: str, before_ns: int | None) -> Mapping[str, int]:
+    """Removes a repository's unfinished files: those last written before ``before_ns``, or all."""
+    counts: Counter[str] = Counter()
+    with repositories.alone(name) as folder:
+        for path in list(_unfinished(folder)) if folder else ():
+            with suppress(FileNotFoundError):  # git has finished it
+                if before_ns is None or path.lstat().st_mtime_ns < before_ns:
+                    path.unlink()
+                    counts["locks" if path.name.endswith(".lock") else "temporaries"] += 1
+    return counts
 
 
 def staged(data_dir: Path) -> set[str]:
@@ -70,47 +52,24 @@ def _stages(folder: Path, packs_in_use: set[str]) -> int:
     return len(gone)
 
 
-def _on_disk(data_dir: Path) -> Iterator[str]:
+def on_disk(data_dir: Path) -> Generator[str, None, None]:
     """Names of the repositories on disk. Anything else in the data directory does not belong to this program."""
     for owner in _children(data_dir):
         if owner.name.startswith(".") or owner.is_symlink() or not owner.is_dir():
             continue
-        for folder in _children(owner):
-            if folder.suffix != ".git" or folder.is_symlink() or not folder.is_dir():
-                continue
-            try:
-                yield str(RepositoryName.parse(f"{owner.name}/{folder.stem}"))
-            except BadRepositoryName:
-                continue
+        with os.scandir(owner) as entries:
+            for entry in entries:
+                if entry.name.endswith(".git") and entry.is_dir(follow_symlinks=False):
+                    with suppress(BadRepositoryName):
+                        yield str(RepositoryName.parse(f"{owner.name}/{entry.name.removesuffix('.git')}"))
 
 
-def _orphaned(name: str, existing: set[str]) -> bool:
-    """Whether the repository was deleted but a crash prevented its removal, or was created again since with other capitals.
-
-    If the caller passes registers' keys (lower case) instead of names, nothing is lost: then capitals are ignored.
-    """
-    if name in existing:
-        return False
-    namesakes = {other for other in existing if other.lower() == name.lower()}
-    return not namesakes or any((other != other.lower()) for other in namesakes)
-
-
-def _unfinished(folder: Path) -> Counter[str]:
-    counts: Counter[str] = Counter()
-    for path in _files(folder, depth=1):
-        if path.name.endswith(".lock"):
-            path.unlink()
-            counts["locks"] += 1
+def _unfinished(folder: Path) -> Iterator[Path]:
+    yield from (path for path in _files(folder, depth=1) if path.name.endswith(".lock"))
     for here, _, files in os.walk(folder / "refs"):
-        for name in files:
-            if name.endswith(".lock"):
-                Path(here, name).unlink()
-                counts["locks"] += 1
-    for path in _files(folder / "objects", depth=2):
-        if path.name.startswith("tmp_") or path.name.endswith(".lock"):
-            path.unlink()
-            counts["locks" if path.name.endswith(".lock") else "temporaries"] += 1
-    return counts
+        yield from (Path(here, name) for name in files if name.endswith(".lock"))
+    objects = _files(folder / "objects", depth=2)
+    yield from (path for path in objects if path.name.startswith("tmp_") or path.name.endswith(".lock"))
 
 
 def _files(folder: Path, depth: int) -> Iterator[Path]:

@@ -24,7 +24,8 @@ Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
 class SqliteCare:
     """See ``ports.JournalCare``."""
 
-    def __init__(self, path: Path, submit: Submit, alone: Submit) -> None:
+    def __init__(self, path: Path, submit: Submit, alone: Submit, *, untouched: bool) -> None:
+        self.untouched = untouched
         self._path = path
         self._submit = submit
         self._alone = alone

@@ -8,7 +8,8 @@ This file is the entrance. It turns the port's questions and writes into work fo
     deferred.py      notes that wait for another fsync           lives.py     incarnations, this node's and others'
     lost.py          a journal that cannot be trusted at start   rebuild.py   a damaged file, written anew
     place.py         whether its files still exist               beneath.py   and contain what was written
-    whole.py         whether they belong together, at start
+    whole.py         whether they belong together, at start      followed.py  how far peers' journals were read
+    seal.py          whether a start has to check all of them    tree.py      the hash tree over all positions
     lock.py          one process per data directory
 
 ``write`` and ``set_aside`` are durable when they return. Marks and records of transactions are visible to this process at once
@@ -34,6 +35,7 @@ from node.protocol.acceptor import AcceptorRecord, CommitOp, Op, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import PackRef
 from node.protocol.ids import NodeId, RepoId, TxnId
+from node.protocol.lives import MemberState
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
@@ -43,11 +45,14 @@ from node.storage.journal.beneath import Beneath
 from node.storage.journal.care import SqliteCare
 from node.storage.journal.codec import to_text
 from node.storage.journal.deferred import Deferred, Notes
+from node.storage.journal.followed import SqliteFollowed
 from node.storage.journal.group_commit import LINGER_S, WAITING_MAX, GroupCommit
 from node.storage.journal.lives import SqliteLives
 from node.storage.journal.lost import open_or_lose
 from node.storage.journal.place import Place
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
+from node.storage.journal.seal import is_sealed, seal
+from node.storage.journal.tree import SqliteTree
 from node.storage.journal.whole import abandon, after_close
 from node.storage.journal.writes import ACCEPTED_MAX, OpWrite, Remembered, keep_notes, set_aside, trim_transactions
 from node.storage.lock import DataDirectoryLock
@@ -70,6 +75,7 @@ class SqliteJournal:
         connection: sqlite3.Connection,
         lock: DataDirectoryLock,
         *,
+        untouched: bool,
         waiting_max: int,
         linger_s: float,
         transactions_max: int,
@@ -104,7 +110,9 @@ class SqliteJournal:
         )
         self.lives.begin(self._writer.submit, self._ask_history)
 
-        self._care = SqliteCare(data_dir / FOLDER_NAME / FILE_NAME, self._writer.submit, self._alone)
+        self._care = SqliteCare(self._file, self._writer.submit, self._alone, untouched=untouched)
+        self.followed = SqliteFollowed(self._writer.submit, self._ask)
+        self.tree = SqliteTree(self._writer.submit, self._ask)
 
     @classmethod
     def open(
@@ -129,13 +137,15 @@ class SqliteJournal:
         """
         lock = DataDirectoryLock.take(data_dir)
         try:
-            connection, identity = open_or_lose(data_dir, node, cluster, lost)
+            untouched = is_sealed(data_dir / FOLDER_NAME / FILE_NAME)
+            connection, identity = open_or_lose(data_dir, node, cluster, lost, untouched)
             try:
                 return cls(
                     data_dir,
                     identity,
                     connection,
                     lock,
+                    untouched=untouched,
                     waiting_max=waiting_max,
                     linger_s=linger_s,
                     transactions_max=transactions_max,
@@ -324,6 +334,8 @@ class SqliteJournal:
             self._reads.close()
             self._writer.close()
             after_close(self._file)
+            if not (self.failed or self._damages or self.lives.member_record.state is MemberState.REJOINING):
+                seal(self._file)
         self._lock.release()
 
     def _keep(self, db: sqlite3.Connection, notes: Notes) -> None:

@@ -32,9 +32,9 @@ _TABLES = ("registers", "accepted", "refs", "packs", "history", "history_txns", 
 log = structlog.get_logger()
 
 
-def open_or_lose(data_dir: Path, node: NodeId, cluster: str, lost: str = "") -> tuple[sqlite3.Connection, Identity]:
+def open_or_lose(data_dir: Path, node: NodeId, cluster: str, lost: str, untouched: bool) -> tuple[sqlite3.Connection, Identity]:
     """Like ``open_database``, but damage does not raise. ``lost``: why this process knows that writes are missing; or empty."""
-    connection, identity = _open_or_lose(data_dir, node, cluster)
+    connection, identity = _open_or_lose(data_dir, node, cluster, untouched)
     if lost:
         try:
             lose(connection, lost)
@@ -44,11 +44,11 @@ def open_or_lose(data_dir: Path, node: NodeId, cluster: str, lost: str = "") -> 
     return connection, identity
 
 
-def _open_or_lose(data_dir: Path, node: NodeId, cluster: str) -> tuple[sqlite3.Connection, Identity]:
+def _open_or_lose(data_dir: Path, node: NodeId, cluster: str, untouched: bool) -> tuple[sqlite3.Connection, Identity]:
     try:
         check_header(data_dir / FOLDER_NAME / FILE_NAME)
         check_whole(data_dir, data_dir / FOLDER_NAME / FILE_NAME)
-        connection, identity = open_database(data_dir, node, cluster)
+        connection, identity = open_database(data_dir, node, cluster, untouched)
         if lives.is_torn(connection):
             reason = lives.read_member_record(connection).reason
             abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)
@@ -60,7 +60,7 @@ def _open_or_lose(data_dir: Path, node: NodeId, cluster: str) -> tuple[sqlite3.C
         lose(connection, str(error))
         return connection, identity
     try:
-        if damaged := damaged_records(connection):
+        if not untouched and (damaged := damaged_records(connection)):
             log.error("acceptor record lost", found=damaged)
             lose(connection, f"acceptor records are not what was written: {', '.join(damaged[:3])}")
     except sqlite3.Error as error:

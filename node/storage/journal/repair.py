@@ -107,7 +107,7 @@ def repair_index(db: sqlite3.Connection, repository: RepoId) -> None:
             if request.key is not None:
                 db.execute("INSERT OR IGNORE INTO history_keys VALUES (?, ?, ?)", (repository, request.key, version))
     doubtful = read_accepted(accepted).change if accepted is not None else None
-    if doubtful is not None:
+    if doubtful is not None and doubtful.base.version >= synced:
         uses |= {(pack.sha256, repository, "accepted", doubtful.base.version + 1) for pack in doubtful.packs}
     db.executemany("INSERT OR REPLACE INTO pack_uses VALUES (?, ?, ?, ?, ?)", [(*use, use_sum(*use)) for use in uses])
 

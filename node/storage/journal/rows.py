@@ -132,6 +132,8 @@ def read_record_row(db: sqlite3.Connection, repository: RepoId) -> tuple[tuple[R
     """Like ``read_row``, but verifies only the acceptor record: ((row, its value's sum), accepted text)."""
     found = db.execute(_READ, (repository,)).fetchone()
     if found is None:
+        if db.execute(_TRACES, (repository, repository)).fetchone():
+            raise JournalDamaged(repository, DamagedPart.RECORD, "the acceptor record is missing")
         return None, None
     *columns, record_sum, value_sum, accepted, kept_sum = found
     row = RegisterRow(*columns)
@@ -181,3 +183,5 @@ _WRITE = f"""
     INSERT INTO registers ({_COLUMNS}, sum, value_sum) VALUES ({", ".join("?" * (len(RegisterRow._fields) + 2))})
     ON CONFLICT (repository) DO UPDATE SET
     {", ".join(f"{column} = excluded.{column}" for column in (*RegisterRow._fields[1:], "sum", "value_sum"))}"""
+_TRACES = "SELECT 1 FROM accepted WHERE repository = ? UNION ALL SELECT 1 FROM history WHERE repository = ? LIMIT 1"
+"""A row whose key is damaged is not found. Its rows in other tables are."""

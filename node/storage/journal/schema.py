@@ -55,6 +55,7 @@ CREATE TABLE registers (
 CREATE INDEX registers_by_sequence ON registers (sequence);
 CREATE INDEX registers_in_doubt ON registers (repository) WHERE in_doubt = 1;
 CREATE INDEX registers_unsynced ON registers (repository) WHERE version > synced;
+CREATE INDEX registers_aside ON registers (aside) WHERE aside != '';
 
 -- apart from registers, so that a mark on a repository does not rewrite the thousands of ref updates of a first push
 CREATE TABLE accepted (repository TEXT PRIMARY KEY, accepted TEXT NOT NULL, sum INTEGER NOT NULL) STRICT;
@@ -86,7 +87,7 @@ CREATE TABLE history_keys (
 CREATE TABLE inline_packs (
     sha256 TEXT PRIMARY KEY, pack BLOB NOT NULL, pack_index BLOB NOT NULL, sum INTEGER NOT NULL
 ) STRICT;
--- who names a pack: the accepted change of a repository, or a committed one that is not yet synced; leading to version
+-- who names a pack: an accepted or a committed change, which leads to a version that is not yet synced
 CREATE TABLE pack_uses (
     sha256 TEXT NOT NULL, repository TEXT NOT NULL, role TEXT NOT NULL CHECK (role IN ('accepted', 'committed')),
     version INTEGER NOT NULL, sum INTEGER NOT NULL, PRIMARY KEY (sha256, repository, role, version)
@@ -98,11 +99,24 @@ CREATE TABLE transactions (
     sum INTEGER NOT NULL
 ) STRICT;
 CREATE INDEX transactions_by_age ON transactions (settled DESC, submitted_at_ms);
+
+-- what can be made again: how far each peer's journal was read, and the hash tree with the sequence that it has reached
+CREATE TABLE followed (
+    node TEXT PRIMARY KEY, journal TEXT NOT NULL, incarnation INTEGER NOT NULL, sequence INTEGER NOT NULL, sum INTEGER NOT NULL
+) STRICT, WITHOUT ROWID;
+CREATE TABLE tree (
+    one INTEGER PRIMARY KEY, incarnation INTEGER NOT NULL, sequence INTEGER NOT NULL, sum INTEGER NOT NULL
+) STRICT;
+CREATE TABLE tree_sums (prefix TEXT PRIMARY KEY, leaves INTEGER NOT NULL, total BLOB NOT NULL) STRICT, WITHOUT ROWID;
+CREATE TABLE tree_leaves (
+    path TEXT NOT NULL, repository TEXT NOT NULL, version INTEGER NOT NULL, digest TEXT NOT NULL, PRIMARY KEY (path, repository)
+) STRICT, WITHOUT ROWID;
 """
 
 
-def open_database(data_dir: Path, node: NodeId, cluster: str) -> tuple[sqlite3.Connection, Identity]:
-    """Returns the writer's connection after all checks; creates the journal if there is none. The caller holds the lock.
+def open_database(data_dir: Path, node: NodeId, cluster: str, untouched: bool = False) -> tuple[sqlite3.Connection, Identity]:
+    """Returns the writer's connection after all checks; creates the journal if there is none. The caller holds the lock. The
+    pages of an ``untouched`` file (``seal.py``) are not checked.
 
     Raises:
         JournalRefused: it belongs to another node or cluster, has an unknown format, or is damaged.
@@ -122,7 +136,7 @@ def open_database(data_dir: Path, node: NodeId, cluster: str) -> tuple[sqlite3.C
         raise _no_text() from error
     try:
         whole.check_pair(connection, stamp)
-        identity = _open(connection, node, cluster)
+        identity = _open(connection, node, cluster, untouched)
         lives.count_start(connection)
         for directory in (folder, data_dir, data_dir.parent):
             sync_directory(directory)
@@ -185,14 +199,14 @@ def sync_directory(path: Path) -> None:
         os.close(descriptor)
 
 
-def _open(connection: sqlite3.Connection, node: NodeId, cluster: str) -> Identity:
+def _open(connection: sqlite3.Connection, node: NodeId, cluster: str, untouched: bool) -> Identity:
     (mode,) = connection.execute("PRAGMA journal_mode = WAL").fetchone()
     tables = {name for (name,) in connection.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")}
     if mode != "wal" and tables:
         raise JournalDamaged(None, DamagedPart.DATABASE, f"it has the journal mode {mode!r}")
     if mode != "wal":
         raise JournalRefused(f"the journal's file system cannot do write-ahead logging (journal mode {mode!r})")
-    (verdict,) = connection.execute("PRAGMA quick_check(1)").fetchone()
+    (verdict,) = ("ok",) if untouched else connection.execute("PRAGMA quick_check(1)").fetchone()
     if verdict != "ok":
         raise JournalDamaged(None, DamagedPart.DATABASE, str(verdict))
     if not tables:

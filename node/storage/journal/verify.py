@@ -56,7 +56,8 @@ def keys(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]:
 
 def aside(db: sqlite3.Connection, cause: Cause | None) -> list[RepoId]:
     causes = [each.name for each in Cause if cause in (None, each)]
-    rows = db.execute(f"SELECT repository FROM registers WHERE aside IN ({', '.join('?' * len(causes))})", causes)
+    marks = ", ".join("?" * len(causes))
+    rows = db.execute(f"SELECT repository FROM registers WHERE aside != '' AND aside IN ({marks}) ORDER BY +repository", causes)
     return [RepoId(repository) for (repository,) in rows]
 
 
@@ -189,6 +190,7 @@ def _is_found(db: sqlite3.Connection, repository: RepoId, change: Change) -> boo
 def _packs(db: sqlite3.Connection, row: RegisterRow, accepted: Change | None) -> Iterator[JournalDamaged]:
     """Checks which versions need which packs, and the packs that are stored in the journal."""
     repository = RepoId(row.repository)
+    accepted = accepted if accepted and accepted.base.version >= row.synced else None
     wanted = {(pack.sha256, "accepted", accepted.base.version + 1) for pack in accepted.packs} if accepted else set()
     uses = db.execute("SELECT sha256, repository, role, version, sum FROM pack_uses WHERE repository = ?", (repository,))
     held = set()

@@ -184,7 +184,7 @@ def _store_accepted(
     let_go = _packs_of(before)
     if let_go:
         db.execute("DELETE FROM pack_uses WHERE repository = ? AND role = 'accepted'", (repository,))
-    if after.accepted.change is not None:
+    if after.accepted.change is not None and after.accepted.base.version >= row.synced:
         _store_packs(db, after.accepted.change, "accepted", packs)
     _drop_unused(db, let_go)
     return row._replace(accepted_sum=total)
@@ -238,7 +238,7 @@ _USES_SYNCED = """
     SELECT DISTINCT sha256 FROM pack_uses JOIN registers USING (repository)
     WHERE repository = ? AND pack_uses.version <= synced"""
 _DROP_SYNCED_USES = """
-    DELETE FROM pack_uses WHERE repository = ? AND role = 'committed'
+    DELETE FROM pack_uses WHERE repository = ?
     AND version <= (SELECT synced FROM registers WHERE repository = ?)"""
 _DROP_PACK = """
     DELETE FROM inline_packs WHERE sha256 = ? AND NOT EXISTS (

@@ -12,9 +12,11 @@ from node.ports.errors import DamagedPart
 from node.protocol.lives import MemberState
 from node.storage.git.repositories import RESCUED
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
+from node.upkeep.leftovers import look_at_folders
 from tests.crash.scripts import all_scripts
 from tests.crash.subject import Subject
 from tests.crash.values import MAIN, NAME, A, packed
+from tests.kit.insides import context, registry
 from tests.kit.storage import git
 
 
@@ -49,6 +51,7 @@ async def test_a_repository_whose_row_is_damaged_is_not_removed_from_the_disk(tm
     node = subject(tmp_path, "second")
     await node.start()
     try:
+        await look_at_folders(context(node.runtime), registry(node.runtime))
         assert folder.is_dir(), "what is on the disk may be all there is"
         assert git("-C", folder, "for-each-ref") == before
         assert any(found.part is DamagedPart.VALUE for found in node.journal.damages)

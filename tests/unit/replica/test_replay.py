@@ -21,6 +21,7 @@ from tests.kit.runtime import A, Cluster
 from tests.kit.storage import (
     MAIN,
     NAME,
+    created,
     creation,
     deletion,
     history,
@@ -167,20 +168,50 @@ async def test_damage_in_one_repository_keeps_no_node_from_starting(
         assert OTHER.key not in {repository for repository, *_ in await journal.unsynced()}, synced
 
 
-async def test_a_page_of_damaged_rows_is_not_the_end_of_all_repositories(
-    journal: SqliteJournal, store: DiskObjects, monkeypatch: pytest.MonkeyPatch
+async def test_after_a_lost_journal_only_folders_that_no_row_may_name_are_kept_aside(
+    journal: SqliteJournal, store: DiskObjects, tmp_path: Path
 ) -> None:
-    """[what came after it was taken for a leftover, and removed]"""
-    monkeypatch.setattr("node.replica.replay.PAGE", 2)
+    """[what came after damaged rows was taken for a leftover, and removed]"""
     names = [RepositoryName("alice", f"p{number}") for number in range(3)]
     for name in names:
         value = await pushed(journal, store, name)
         await store.sync(str(name))
         await journal.mark_synced(name.key, value.position.version)
+    await created(store, OTHER)
     await damaged(journal, "UPDATE registers SET value_sum = value_sum + 1 WHERE repository IN ('alice/p0', 'alice/p1')")
+    await journal.mark_rejoining("a test says so", 1)
     await replay(CONFIG, journal, store)
     for name in names:
         assert refs_by_git(store.path(str(name))), name
+    assert not store.path(str(OTHER)).exists()
+    assert len(list((tmp_path / "data/.rescued").iterdir())) == 1
+
+
+async def test_the_start_removes_locks_where_the_journal_says_something_was_written(
+    journal: SqliteJournal, store: DiskObjects
+) -> None:
+    await pushed(journal, store, NAME)
+    await journal.mark_synced(OTHER.key, (await pushed(journal, store, OTHER)).position.version)
+    await journal.flush()
+    locks = [store.path(str(name)) / "objects/pack/multi-pack-index.lock" for name in (NAME, OTHER)]
+    for lock in locks:
+        lock.touch()
+    await replay(CONFIG, journal, store)
+    assert [lock.exists() for lock in locks] == [False, True]
+
+
+async def test_a_deleted_folder_goes_although_its_name_is_back_with_other_capitals(
+    journal: SqliteJournal, store: DiskObjects
+) -> None:
+    old, new = RepositoryName("alice", "Project"), RepositoryName("alice", "pROJECT")
+    value = await pushed(journal, store, old)
+    await journal.mark_synced(old.key, value.position.version)
+    for make in (deletion, lambda value: creation(value, new)):
+        change = make(value)
+        await journal.write(CommitOp(old.key, change), at_ms=1)
+        value = value.applied(change)
+    await replay(CONFIG, journal, store)
+    assert await store.namesakes(old.key) == [str(new)]
 
 
 async def test_a_deletion_is_not_applied_again_where_packs_of_what_came_after_it_are(

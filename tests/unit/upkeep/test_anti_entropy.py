@@ -1,11 +1,13 @@
 """Anti-entropy over simulated time: what nobody told is found, a divergent replica is set aside, idle costs nothing."""
 
+import asyncio
+
 from node.protocol.acceptor import CommitOp
 from node.protocol.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.ids import ZERO_OID, RefName, TxnId
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
-from tests.kit.insides import followed
+from tests.kit.insides import context, followed
 from tests.kit.runtime import NAME, A, B, C, Cluster, NodeId, oid, simulated
 
 OFTEN = {"anti_entropy_interval_s": 5.0}
@@ -65,3 +67,26 @@ async def test_of_two_digests_at_one_version_the_lonely_one_is_set_aside_and_rel
         assert rescued.refs[RefName("refs/heads/other")] == oid(9), "what it had is kept"
         assert cluster[C].journal.identity.incarnation == 2
         assert (await cluster.push(C, 3, 2)).kind is OutcomeKind.COMMITTED
+
+
+@simulated
+async def test_heartbeats_are_answered_at_once_while_the_tree_is_made() -> None:
+    async with Cluster(**OFTEN) as cluster:
+        await cluster.create()
+        await cluster.settle(3)
+        box, made = cluster[C], asyncio.Event()
+        await box.crash()
+        grow = box.journal.tree.grow
+
+        async def slowly(limit: int) -> str | None:
+            await made.wait()
+            return await grow(limit)
+
+        box.journal.tree.grow = slowly  # type: ignore[method-assign]
+        await box.start()
+        await cluster.settle(20)
+        assert C not in context(cluster[A].runtime).peers.suspected
+        assert box.runtime.anti_entropy.root() == ""
+        made.set()
+        await cluster.settle(3)
+        assert box.runtime.anti_entropy.root() == cluster[A].runtime.anti_entropy.root() != ""

@@ -2,9 +2,12 @@
 
 import asyncio
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
+from node.fakes.journal import MemoryJournal
+from node.ports.comparing import Bookmark
 from node.ports.errors import DamagedPart, JournalDamaged
 from node.ports.journal import Loaded
 from node.protocol.ids import RepoId
@@ -15,6 +18,7 @@ from node.protocol.quorum import VoterSet
 from node.system import SystemClock
 from node.tasks import Tasks
 from node.upkeep.follower import Follower
+from tests.kit.insides import registry
 from tests.kit.runtime import NAME, A, B, Cluster, simulated
 
 
@@ -39,7 +43,7 @@ class Peer:
 async def test_a_peer_that_has_rejoined_is_followed_from_the_beginning() -> None:
     """[its journal dropped rows and gave their numbers to other changes: nothing seemed to have grown]"""
     peer, nobody_is_loaded = Peer(), None
-    follower = Follower(peer, nobody_is_loaded, SystemClock(), Tasks())  # type: ignore[arg-type]
+    follower = Follower(peer, nobody_is_loaded, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
     follower.on_pong(A, peer.pong(1))
     await asyncio.sleep(10)
@@ -55,7 +59,7 @@ async def test_a_peer_that_has_rejoined_is_followed_from_the_beginning() -> None
 @simulated
 async def test_an_answer_of_the_old_life_is_not_taken_for_one_of_the_new_one() -> None:
     peer, nobody_is_loaded = Peer(), None
-    follower = Follower(peer, nobody_is_loaded, SystemClock(), Tasks())  # type: ignore[arg-type]
+    follower = Follower(peer, nobody_is_loaded, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
     follower.on_pong(A, peer.pong(1))
     await asyncio.sleep(0.5)
@@ -95,8 +99,33 @@ def test_a_repository_that_cannot_be_read_keeps_no_other_from_being_followed(
             await cluster.settle(30)
             behind = [name for name in names[1:] if (await box.replica(name)).register.position.version < 2]
             assert not behind
+            assert box.journal.followed.bookmarks.get(A, Bookmark()).sequence <= len(names), "no bookmark passes it"
             box.journal.load = load  # type: ignore[method-assign]
             await cluster.settle(5)
             assert (await box.replica()).register.position.version == 2, "tried again when it can be read"
 
     run()
+
+
+@simulated
+async def test_a_start_goes_on_from_the_bookmark_and_loads_only_what_is_behind() -> None:
+    async with Cluster(anti_entropy_interval_s=3600.0) as cluster:
+        names = [RepositoryName("zoe", f"p{number}") for number in range(10)]
+        for name in names:
+            await cluster.create(A, name)
+        await cluster.settle(15)
+        box = cluster[B]
+        assert box.journal.followed.bookmarks[A].sequence == cluster[A].journal.sequence == 10
+        for pushes, forgotten in enumerate((False, True)):
+            await box.journal.flush()
+            await box.crash()
+            assert (await cluster.push(A, pushes + 1, pushes, name=names[0])).kind is OutcomeKind.COMMITTED
+            if forgotten:
+                box.journal.followed.bookmarks.clear()
+            with patch.object(box.journal.followed, "lacking", wraps=box.journal.followed.lacking) as lacking:
+                await box.start()
+                await cluster.settle(15)
+            compared = {summary.repository for call in lacking.call_args_list for summary in call.args[0]}
+            assert len(compared - {names[0].key}) == (9 if forgotten else 0)
+            assert [name for name in names if registry(box.runtime).peek(name.key)] == names[:1]
+            assert len(await cluster.positions(names[0])) == 1

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -599,3 +600,19 @@ async def test_a_repair_ends_where_its_node_begins_to_rejoin_and_is_taken_up_whe
         assert [report.problem for report in scrub(cluster, B).reports] == ["broken off, this node rejoins", ""]
         assert (await box.replica()).aside is None
         assert box.service.state().problem == ""
+
+
+@simulated
+async def test_the_whole_file_is_checked_in_the_first_pass_then_weekly_and_when_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.upkeep.scrub.FILE_INTERVAL_S", 100.0)
+    cluster = Cluster(scrub_interval_s=10.0)
+    care = cluster[A].journal.care
+    care.untouched = True
+    with patch.object(care, "verify_database", wraps=care.verify_database) as checks:
+        async with cluster:
+            await cluster.settle(60)
+            assert (checks.call_count, scrub(cluster, A).run > 4) == (1, True)
+            await cluster.settle(70)
+            assert checks.call_count == 2
+            await look(cluster, A)
+            assert checks.call_count == 3

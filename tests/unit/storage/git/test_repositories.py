@@ -240,7 +240,7 @@ async def test_a_crash_after_any_step_of_apply_is_healed_by_applying_again(
                 await objects.apply((change,), after, received.inline)
             monkeypatch.setattr(os, "replace", real)
             assert "error" not in git("-C", folder, "fsck", "--strict")
-            await objects.sweep(set(), {FOLDER})
+            await objects.tidy(FOLDER, at_start=True)
             await objects.apply((change,), after, received.inline)
             agree(objects, after)
 

@@ -10,6 +10,7 @@ from node.ports.objects import ObjectStore
 from node.protocol.names import RepositoryName
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
+from tests.kit.insides import remembered_repositories
 from tests.kit.storage import MAIN, NAME, created, git, history, pack_of, pushed
 
 
@@ -35,32 +36,35 @@ async def test_leftovers_are_removed_counted_and_the_repository_is_untouched(obj
     for name in (f"{used}.pack", f"{used}.idx", f"{used}.pack.part", f"{unused}.pack", f"{unused}.idx", f"{unused}.idx.part"):
         (data / ".stage" / name).write_text("x")
     (data / ".trash" / "alice--old.git-1" / "objects").mkdir(parents=True)
-    counts = await objects.sweep({used}, {str(NAME)})
-    assert counts == {"locks": 3, "temporaries": 2, "quarantines": 2, "stages": 1, "repositories": 0, "trash": 1}
+    assert await objects.sweep({used}) == {"quarantines": 2, "stages": 1, "trash": 1}
+    assert await objects.tidy(str(NAME), at_start=False) == {}, "this process may be writing them"
+    assert await objects.tidy(str(NAME), at_start=True) == {"locks": 3, "temporaries": 2}
     assert sorted(path for path in folder.rglob("*")) == before
     assert len(list((data / ".stage").iterdir())) == 3
     assert list((data / ".quarantine").iterdir()) == list((data / ".trash").iterdir()) == []
     assert "error" not in git("-C", folder, "fsck", "--strict")
-    assert sum((await objects.sweep({used}, {str(NAME)})).values()) == 0
+    assert sum((await objects.sweep({used})).values()) == 0
 
 
-async def test_a_repository_that_the_journal_does_not_know_goes(objects: DiskObjects) -> None:
-    await created(objects)
-    await created(objects, RepositoryName("alice", "gone"))
-    counts = await objects.sweep(set(), {str(NAME)})
-    assert (counts["repositories"], counts["trash"]) == (1, 1)
-    assert objects.path(str(NAME)).exists()
-    assert not objects.path("alice/gone").exists()
+async def test_namesakes_are_found_whatever_their_capitals(objects: DiskObjects) -> None:
+    for name in ("alice/Project", "Alice/pROJECT", "alice/other"):
+        await created(objects, RepositoryName.parse(name))
+    assert sorted(await objects.namesakes(NAME.key)) == ["Alice/pROJECT", "alice/Project"]
 
 
-async def test_only_the_spelling_that_exists_is_kept(objects: DiskObjects) -> None:
-    await created(objects, RepositoryName("alice", "Project"))
-    await created(objects, RepositoryName("alice", "pROJECT"))
-    await objects.sweep(set(), {"alice/Project"})
-    assert objects.path("alice/Project").exists()
-    assert not objects.path("alice/pROJECT").exists()
-    await objects.sweep(set(), {"alice/project"})
-    assert objects.path("alice/Project").exists()
+async def test_what_is_remembered_of_repositories_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.storage.git.repositories.REMEMBERED_MAX", 2)
+    objects, things = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0)), history()
+    try:
+        for name in (RepositoryName("alice", f"P{number}") for number in range(5)):
+            value = await created(objects, name)
+            await pushed(objects, value, pack_of(*things), {MAIN: things[-1].oid}, name.name)
+            await objects.sync(str(name))
+            await objects.mend_small(str(name), ())
+        sizes = remembered_repositories(objects)
+        assert max(sizes.values()) == 2, sizes
+    finally:
+        await objects.close()
 
 
 async def test_what_is_not_ours_is_left_alone(objects: DiskObjects, tmp_path: Path) -> None:
@@ -68,7 +72,8 @@ async def test_what_is_not_ours_is_left_alone(objects: DiskObjects, tmp_path: Pa
     (data / "journal.db").write_text("truth")
     (data / "keys" / "private").mkdir(parents=True)
     (data / "notes" / "bad name.git").mkdir(parents=True)
-    await objects.sweep(set(), set())
+    await objects.sweep(set())
+    assert [name async for name in objects.folders()] == []
     assert (data / "journal.db").read_text() == "truth"
     assert (data / "keys" / "private").is_dir()
     assert (data / "notes" / "bad name.git").is_dir()

@@ -339,7 +339,7 @@ async def test_small_packs_stay_until_their_change_is_committed_and_synced(bench
     await bench.journal.mark_synced(REPO, 2)
     await bench.restart()
     assert await bench.journal.inline_pack(ref) is None
-    assert await bench.journal.packs_in_use() == {ref.sha256}, "the accepted record still names it (O4)"
+    assert await bench.journal.packs_in_use() == set(), "the accepted record still names it, but the repository has it (O4)"
 
 
 async def test_small_packs_go_when_the_change_that_named_them_is_replaced(bench: Bench) -> None:

@@ -1,0 +1,98 @@
+"""A start costs the same with many idle repositories as with few. What it does not look at, the scrub finds."""
+
+import asyncio
+import os
+import sqlite3
+from collections import Counter
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from shutil import copytree
+from typing import Any
+
+import pytest
+
+from bench.growth.idlers import Idlers, name_of
+from node.storage.git.repositories import RESCUED
+from tests.crash.subject import Subject
+from tests.crash.values import A, config
+from tests.kit.runtime import until
+
+
+async def idle(data_dir: Path, count: int) -> None:
+    async with running(data_dir):
+        settings = config(data_dir, (A,))
+    await Idlers(settings.voters).add(data_dir, A, settings.cluster, range(count))
+
+
+@asynccontextmanager
+async def running(data_dir: Path) -> AsyncIterator[Subject]:
+    """It has started, and has the root that a heartbeat asks for."""
+    node = Subject(data_dir, (A,), lambda kind, **facts: None, None, [], "idle")
+    await node.start()
+    try:
+        await until(lambda: not node.journal.sequence or bool(node.runtime.anti_entropy.root()), every_s=0.01)
+        yield node
+    finally:
+        await node.stop()
+
+
+async def work_of_a_start(data_dir: Path, patch: pytest.MonkeyPatch) -> Counter[str]:
+    """Steps of SQLite's machine, and calls that take the path of a repository or of its owner."""
+    steps, paths, connect = list[None](), list[object](), sqlite3.connect
+
+    def connected(*arguments: Any, **options: Any) -> sqlite3.Connection:
+        db: sqlite3.Connection = connect(*arguments, **options)
+        db.set_progress_handler(lambda: steps.append(None), 1)
+        return db
+
+    def counted(call: Callable[..., Any]) -> Callable[..., Any]:
+        def counting(*arguments: Any, **options: Any) -> Any:
+            paths.extend(path for path in arguments[:1] if "/team-" in str(path))
+            return call(*arguments, **options)
+
+        return counting
+
+    with patch.context() as patched:
+        patched.setattr(sqlite3, "connect", connected)
+        for name in ("open", "stat", "lstat", "listdir", "scandir"):
+            patched.setattr(os, name, counted(getattr(os, name)))
+        async with running(data_dir):
+            await asyncio.sleep(0.3)  # what it has begun in the background
+    return Counter(steps=len(steps), paths=len(paths))
+
+
+async def test_a_start_reads_as_much_with_many_idle_repositories_as_with_few(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    work = {}
+    for count in (5, 300):
+        await idle(tmp_path / str(count), count)
+        async with running(tmp_path / str(count)):
+            pass  # the hash tree is made once
+        work[count] = await work_of_a_start(tmp_path / str(count), monkeypatch)
+    assert work[300]["paths"] == work[5]["paths"] == 0
+    assert abs(work[300]["steps"] - work[5]["steps"]) < 300 - 5, "less than one for each; a timer may add a few"
+    os.utime(tmp_path / "300/.journal/journal.sqlite", ns=(1, 1))
+    touched = await work_of_a_start(tmp_path / "300", monkeypatch)
+    assert touched["steps"] > 10 * work[300]["steps"], "a journal that something else has written is checked"
+
+
+async def test_the_scrub_removes_old_locks_and_keeps_unknown_folders_aside(tmp_path: Path) -> None:
+    data_dir = tmp_path / "data"
+    await idle(data_dir, 2)
+    first, second = (data_dir / f"{name_of(number)}.git" for number in range(2))
+    old, young = first / "objects/pack/multi-pack-index.lock", second / "objects/pack/tmp_pack_x"
+    old.touch()
+    os.utime(old, (1, 1))
+    strangers = [first.with_name("unknown.git"), first.with_name(first.name.capitalize())]
+    for stranger in strangers:
+        copytree(second, stranger)
+    async with running(data_dir) as node:
+        assert all(path.exists() for path in (old, *strangers)), "the start has not looked"
+        young.touch()
+        node.runtime.care.begin(None)
+        await until(lambda: node.runtime.care.state().ended_at_ms > 0, every_s=0.01)
+        assert node.runtime.care.state().found == 0
+    assert [path.exists() for path in (old, *strangers, young, first, second)] == [False] * 3 + [True] * 3
+    assert len(list((data_dir / RESCUED).iterdir())) == 2

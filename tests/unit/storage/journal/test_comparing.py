@@ -1,0 +1,122 @@
+"""The hash tree and the bookmarks in the journal, and the seal that lets a start skip its checks."""
+
+import asyncio
+import sqlite3
+from collections.abc import AsyncIterator
+from contextlib import closing, suppress
+from pathlib import Path
+
+import pytest
+
+from node.ports.comparing import Bookmark
+from node.ports.errors import DamagedPart, JournalDamaged, StorageError
+from node.protocol.hash_tree import HashTree, Leaf
+from node.protocol.ids import Digest, Position, RepoId
+from node.protocol.messages import Summary
+from node.storage.journal.journal import SqliteJournal
+from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
+from node.storage.journal.seal import seal
+from tests.kit.insides import damage
+from tests.kit.journal_values import ME, MEMBERS, commit, create, point, update
+
+CREATIONS = [create(f"t-{number}", repository=RepoId(f"o/r{number}")) for number in range(60)]
+FIRST = CREATIONS[0]
+MODEL = [Leaf(change.repository, change.position) for change in CREATIONS]
+
+
+def opened(data_dir: Path) -> SqliteJournal:
+    return SqliteJournal.open(data_dir, node=ME, cluster="test")
+
+
+@pytest.fixture
+async def journal(tmp_path: Path) -> AsyncIterator[SqliteJournal]:
+    journal = opened(tmp_path)
+    await asyncio.gather(*(journal.write(commit(change), at_ms=1) for change in CREATIONS))
+    yield journal
+    await journal.close()
+
+
+async def grown(journal: SqliteJournal) -> str:
+    while (root := await journal.tree.grow(16)) is None:
+        pass
+    return root
+
+
+async def test_the_stored_tree_answers_like_one_in_memory_after_changes_and_a_start(
+    journal: SqliteJournal, tmp_path: Path
+) -> None:
+    model = HashTree(MODEL)
+    assert await grown(journal) == model.hash()
+    pushed = update(FIRST, "t-push", point())
+    await journal.write(commit(pushed), at_ms=1)
+    await journal.close()
+    model.put(pushed.repository, pushed.position)
+    again, prefixes = opened(tmp_path), ["", *"0123456789abcdef", "00", "ffff"]
+    try:
+        assert await again.tree.grow(2) == model.hash(), "only the change is read"
+        assert await again.tree.subtrees(prefixes) == [model.subtree(prefix) for prefix in prefixes]
+        theirs = [HashTree(MODEL).subtree(prefix) for prefix in prefixes]
+        assert await again.tree.compare(theirs) == [model.compare(subtree) for subtree in theirs]
+    finally:
+        await again.close()
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "UPDATE tree_leaves SET version = 9 WHERE repository = 'o/r7'",
+        "DELETE FROM tree_leaves WHERE repository = 'o/r7'",
+        "UPDATE tree_sums SET total = x'01' WHERE prefix = ''",
+        "UPDATE tree_sums SET leaves = leaves + 1 WHERE length(prefix) = 1",
+    ],
+)
+async def test_a_damaged_tree_is_noticed_by_a_question_and_made_again(journal: SqliteJournal, sql: str) -> None:
+    root, prefixes = await grown(journal), ["", *"0123456789abcdef"]
+    await damage(journal, sql)
+    with pytest.raises(StorageError, match="hash tree is damaged"):
+        await journal.tree.subtrees(prefixes)
+    assert await grown(journal) == root
+    assert await journal.tree.subtrees(prefixes) == [HashTree(MODEL).subtree(prefix) for prefix in prefixes]
+
+
+async def test_the_tree_forgets_what_a_rejoin_has_dropped(journal: SqliteJournal) -> None:
+    await grown(journal)
+    await journal.lives.forget(FIRST.repository)
+    await journal.lives.clear_rejoining(2, (), (), 1)
+    assert await grown(journal) == HashTree(MODEL[1:]).hash()
+
+
+async def test_a_damaged_bookmark_counts_as_none(journal: SqliteJournal) -> None:
+    await journal.followed.keep(ME, Bookmark("theirs", 1, 7))
+    assert await journal.followed.bookmark(ME) == ("theirs", 1, 7)
+    await damage(journal, "UPDATE followed SET sequence = 71")
+    assert await journal.followed.bookmark(ME) == Bookmark()
+
+
+async def test_lacking_are_positions_that_are_higher_different_or_unknown(journal: SqliteJournal) -> None:
+    other = Digest("f" * 64)
+    lacked = [Summary(FIRST.repository, Position(version, other)) for version in (1, 2)]
+    lacked.append(Summary(RepoId("o/new"), FIRST.position))
+    had = [Summary(FIRST.repository, FIRST.position), Summary(FIRST.repository, Position(0, other))]
+    assert await journal.followed.lacking([*had, *lacked]) == lacked
+
+
+@pytest.mark.parametrize("rot", ["promised_round = 7", "repository = 'o/s0'"])
+async def test_a_record_that_rots_in_a_sealed_file_is_never_believed(journal: SqliteJournal, tmp_path: Path, rot: str) -> None:
+    """R4: a row under another key must not pass for a promise that was never given."""
+    await journal.close()
+    file = tmp_path / FOLDER_NAME / FILE_NAME
+    with closing(sqlite3.connect(file)) as db, db:
+        db.execute(f"UPDATE registers SET {rot} WHERE repository = 'o/r0'")
+    seal(file)
+    again = opened(tmp_path)
+    try:
+        assert again.care.untouched
+        with suppress(JournalDamaged):
+            await again.load(FIRST.repository, MEMBERS)
+        assert [found.part for found in again.damages] == [DamagedPart.RECORD]
+    finally:
+        await again.close()
+    last = opened(tmp_path)
+    await last.close()
+    assert not last.care.untouched, "a journal with known damage is not sealed"
