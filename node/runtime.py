@@ -45,6 +45,7 @@ from node.telemetry.traces import Traces
 from node.tls import ServerCertificate
 from node.upkeep.anti_entropy import AntiEntropy
 from node.upkeep.audit import Examiner
+from node.upkeep.backfill import Backfill
 from node.upkeep.follower import Follower
 from node.upkeep.healing import Healing
 from node.upkeep.repair import Repair
@@ -111,6 +112,7 @@ class Runtime:
         self.healing = Healing(context, registry, examiner, self.care)
         self.anti_entropy = AntiEntropy(context, registry, self.membership, self._tasks)
         self._follower = Follower(peers, registry, journal.followed, clock, self._tasks)
+        self._backfill = Backfill(context, registry)
         self._access = access = Access(context, registry, self.healing)
         self.hooks = sender = Sender(context, registry, access, access.changed, hooks)
         hook_key = sender.delivery.key_fingerprint
@@ -161,6 +163,7 @@ class Runtime:
         spawn(lasting("the look at signs of damage", self.healing.run))
         spawn(lasting("the scrub", self.care.run))
         spawn(lasting("the repairs", self.care.run_repairs))
+        spawn(lasting("the download of skipped history", self._backfill.run))
         spawn(lasting("the webhooks", self.hooks.run))
         if self._context.config.otlp_url:
             spawn(lasting("the traces", self.traces.run))

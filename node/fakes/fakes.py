@@ -23,7 +23,7 @@ from node.ports.errors import DiskRefused, NoAnswer, NodeError, PackRefused, Pee
 from node.ports.lives import Origin, Origins
 from node.ports.objects import EMPTY_PACK, NEW_GROUND, Export, Finding, Ground, Spend, Suspicion
 from node.ports.transport import Answers, Letter, Mailbox
-from node.protocol.change import Change, ChangeKind, PackRef, RefUpdate
+from node.protocol.change import Change, ChangeKind, Needs, PackRef, RefUpdate
 from node.protocol.ids import Digest, NodeId, Oid, RefName, RepoId, TxnId
 from node.protocol.messages import (
     INLINE_PACK_BYTES_MAX,
@@ -389,7 +389,7 @@ class FakeObjects:
     def path(self, name: str) -> Path:
         return Path("/nowhere") / f"{name}.git"
 
-    async def missing(self, change: Change) -> tuple[PackRef, ...]:
+    async def missing(self, change: Change | Needs) -> tuple[PackRef, ...]:
         await asyncio.sleep(0)
         self.check("missing")
         here = self._of(change)
@@ -450,7 +450,7 @@ class FakeObjects:
             raise PackRefused("checksum mismatch")
         self.staged[pack.sha256] = InlinePack(pack.sha256, content, index)
 
-    async def discard(self, change: Change) -> None:
+    async def discard(self, change: Change | Needs) -> None:
         self.check("discard")
         self._release(change)
 
@@ -461,17 +461,34 @@ class FakeObjects:
             self.repositories.pop(after.name, None)
             self._release(changes[0])
             return
+        self._show(self._add(after, [pack for change in changes for pack in change.packs], packs), after)
+        for change in changes:
+            self._release(change)
+
+    async def lay(self, register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
+        await asyncio.sleep(0)
+        self.check("apply")
+        self._add(register, needs.packs, packs)
+        self._release(needs)
+
+    async def clear(self, register: Register) -> None:
+        self.check("apply")
+        listed = {each.pack.sha256 for each in register.packs.values()}
+        for name in [name for name in self.repositories if name.lower() == register.repository]:
+            old = self.repositories.pop(name)
+            if name == register.name and (kept := {key: pack for key, pack in old.packs.items() if key in listed}):
+                self.repositories[name], old.packs = old, kept
+
+    def _add(self, after: Register, wanted: Sequence[PackRef], packs: Sequence[InlinePack]) -> FakeRepository:
         repository = self.repositories.setdefault(after.name, FakeRepository(after.head))
         along = {inline.sha256: inline for inline in packs}
-        for pack in (pack for change in changes for pack in change.packs):
+        for pack in wanted:
             found = along.get(pack.sha256) or self.small.get(pack.sha256) or self.staged.get(pack.sha256)
             found = found or repository.packs.get(pack.sha256)
             if found is None:
                 raise DiskRefused(f"objects are missing: {pack.name} is neither staged nor in the repository")
             repository.packs[pack.sha256] = found
-        self._show(repository, after)
-        for change in changes:
-            self._release(change)
+        return repository
 
     async def place_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         self.check("apply")
@@ -611,11 +628,11 @@ class FakeObjects:
     def free_bytes(self) -> int:
         return self.free
 
-    def _of(self, change: Change) -> dict[str, InlinePack]:
+    def _of(self, change: Change | Needs) -> dict[str, InlinePack]:
         names = (name for name in self.repositories if name.lower() == change.repository)
         return next((self.repositories[name].packs for name in names), {})
 
-    def _release(self, change: Change) -> None:
+    def _release(self, change: Change | Needs) -> None:
         for pack in change.packs:
             holders = self.held.get(pack.sha256, set())
             holders.discard(change.position.digest)

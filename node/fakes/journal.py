@@ -9,16 +9,17 @@ import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import takewhile
 
 from node.fakes.care import MemoryCare
 from node.fakes.comparing import MemoryFollowed, MemoryTree
 from node.fakes.lives import MemoryLives
-from node.ports.errors import DamagedPart, DiskRefused, JournalDamaged, StorageError
+from node.ports.errors import DamagedPart, DiskRefused, HistorySkipped, JournalDamaged, StorageError
 from node.ports.journal import Changed, Committed, Identity, Loaded, TransactionRecord
-from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, RejoinOp, WriteVerdict
+from node.protocol.acceptor import AcceptorRecord, CommitOp, Op, PromiseOp, SnapshotOp, WriteVerdict
 from node.protocol.certificate import Certificate
-from node.protocol.change import Change, PackRef
-from node.protocol.ids import ORIGIN, NodeId, Position, RepoId, TxnId
+from node.protocol.change import PackRef
+from node.protocol.ids import NodeId, Position, RepoId, TxnId
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
 from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
@@ -39,7 +40,10 @@ class _Row:
 
     record: AcceptorRecord = field(default_factory=AcceptorRecord)
     register: Register | None = None
-    history: list[HistoryEntry] = field(default_factory=list)
+    history: dict[int, HistoryEntry] = field(default_factory=dict)
+    skipped: range = range(0)
+    uses: frozenset[tuple[str, int]] = frozenset()
+    """(sha256, version) of the packs of committed changes that are not synced."""
     sequence: int = 0
     synced: int = 0
     aside: SetAside | None = None
@@ -114,7 +118,7 @@ class MemoryJournal:
             transactions_max=self._transactions_max,
             journal=self._identity.journal,
         )
-        other._rows = {name: replace(row, history=list(row.history)) for name, row in self._rows.items()}
+        other._rows = {name: replace(row, history=dict(row.history)) for name, row in self._rows.items()}
         other._sequence = self._sequence
         other._packs, other._transactions = dict(self._packs), dict(self._transactions)
         other.damaged = dict(self.damaged)
@@ -168,22 +172,19 @@ class MemoryJournal:
     ) -> tuple[WriteVerdict, AcceptorRecord]:
         row = self._rows.get(op.repository) or _Row()
         after, verdict = op.on(row.record)
-        if isinstance(op, CommitOp) and verdict is WriteVerdict.REPEATED:
+        if isinstance(op, CommitOp | SnapshotOp) and verdict is WriteVerdict.REPEATED:
             verdict = self._known(row, op.change.position, certificate)
         if verdict is not WriteVerdict.DONE:
             self._written(counts=bool(len(self._deferred)))
             return verdict, row.record
         check_step(row.record, after)
         self.lives.count()
-        if isinstance(op, CommitOp):
-            self._commit(row, op.change, HistoryEntry(op.change, certificate, at_ms))
+        if isinstance(op, CommitOp | SnapshotOp):
+            self._commit(row, op, HistoryEntry(op.change, certificate, at_ms))
         row.record = after
         self._rows[op.repository] = row
-        change = op.change if isinstance(op, AcceptOp | CommitOp) else None
-        if isinstance(op, RejoinOp) and op.accepted is not None:
-            change = op.accepted.change
-        named = {pack.sha256 for pack in change.packs} if change else set()
-        self._packs.update({pack.sha256: pack for pack in packs if pack.sha256 in named})
+        if not isinstance(op, PromiseOp):
+            self._packs.update({pack.sha256: pack for pack in packs})
         self._written()
         return verdict, after
 
@@ -243,16 +244,33 @@ class MemoryJournal:
     async def history(self, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
         self._read_history(repository)
         row = self._rows.get(repository) or _Row()
-        return tuple(row.history[since : since + limit])
+        if since + 1 in row.skipped and since + 1 not in row.history:
+            raise HistorySkipped(repository, since + 1)
+        versions = takewhile(row.history.__contains__, range(since + 1, since + 1 + limit))
+        return tuple(row.history[version] for version in versions)
+
+    async def skipped(self, repository: RepoId) -> range:
+        return (self._rows.get(repository) or _Row()).skipped
+
+    async def with_skipped(self, after: str, limit: int) -> Sequence[RepoId]:
+        return [name for name, row in sorted(self._rows.items()) if row.skipped and name > after][:limit]
+
+    async def fill_history(self, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
+        await self._turn()
+        row, first = self._rows.get(repository) or _Row(), entries[0].change.position.version
+        if first in row.skipped and row.history[row.skipped.stop].change.base == entries[-1].change.position:
+            row.history = {entry.change.position.version: entry for entry in entries} | row.history
+            row.skipped = range(row.skipped.start, first) or range(0)
+        self._written()
 
     async def find(self, txn: TxnId) -> tuple[RepoId, HistoryEntry] | None:
         self._read_history()
-        entries = ((name, entry) for name, row in self._rows.items() for entry in row.history)
+        entries = ((name, entry) for name, row in self._rows.items() for entry in row.history.values())
         return next(((name, entry) for name, entry in entries if txn in entry.change.txns), None)
 
     async def find_key(self, repository: RepoId, key: str) -> HistoryEntry | None:
         self._read_history(repository)
-        history = self._rows[repository].history if repository in self._rows else []
+        history = (entry for _, entry in sorted((self._rows.get(repository) or _Row()).history.items()))
         return next((entry for entry in history if any(r.key == key for r in entry.change.requests)), None)
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
@@ -263,7 +281,7 @@ class MemoryJournal:
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
         self._read_history()
         found = [
-            Changed(row.sequence, key, row.register.name, row.history[-1].committed_at_ms)
+            Changed(row.sequence, key, row.register.name, row.history[row.record.committed.version].committed_at_ms)
             for key, row in self._rows.items()
             if row.register and row.register.exists and (before is None or row.sequence < before)
         ]
@@ -275,7 +293,7 @@ class MemoryJournal:
         found = [
             Committed(key, row.register.name or key, entry.change.position.version, entry.committed_at_ms)
             for key, row in self._rows.items()
-            for entry in row.history
+            for entry in row.history.values()
             if row.register
         ]
         return sorted(found, key=lambda each: (each.at_ms, each.version), reverse=True)[:limit]
@@ -290,8 +308,7 @@ class MemoryJournal:
         return self._packs.get(pack.sha256)
 
     async def packs_in_use(self) -> set[str]:
-        needed = (change for name, change in self._naming() if change.base.version >= self._rows[name].synced)
-        return {pack.sha256 for change in needed for pack in change.packs}
+        return {sha256 for row in self._rows.values() for sha256, version in _uses(row) if version > row.synced}
 
     async def transaction(self, txn: TxnId) -> TransactionRecord | None:
         return self._deferred.transaction(txn) or self._transactions.get(txn)
@@ -316,19 +333,22 @@ class MemoryJournal:
             raise self.failure
 
     def _known(self, row: _Row, position: Position, certificate: Certificate | None) -> WriteVerdict:
-        if row.history[position.version - 1].change.position != position:
+        if position.version in row.history and row.history[position.version].change.position != position:
             return WriteVerdict.DIVERGENT
         if certificate is not None:
             self._keep_certificate(certificate)
         return WriteVerdict.REPEATED
 
-    def _commit(self, row: _Row, change: Change, entry: HistoryEntry) -> None:
-        certificate = entry.certificate
+    def _commit(self, row: _Row, op: CommitOp | SnapshotOp, entry: HistoryEntry) -> None:
+        change, certificate, since = op.change, entry.certificate, row.record.committed.version
         if certificate and (certificate.repository, certificate.position) != (change.repository, change.position):
             raise StorageError("a certificate of another change came with a commit; nothing was written")
         before = row.register or Register(change.repository, change.voters or VoterSet((self._identity.node,)))
-        row.register = before.applied(change)
-        row.history.append(entry)
+        row.register = op.register if isinstance(op, SnapshotOp) else before.applied(change)
+        row.history[change.position.version] = entry
+        row.uses |= {(each.pack.sha256, each.version) for each in row.register.packs.values() if each.version > since}
+        if since < change.base.version:
+            row.skipped = range(row.skipped.start or since + 1, change.position.version)
         self._sequence += 1
         row.sequence = self._sequence
 
@@ -337,26 +357,14 @@ class MemoryJournal:
         self.commits += counts
         self._keep(self._deferred.take())
         self._deferred.written()
-        synced = {name: row.synced for name, row in self._rows.items()}
-        kept = {
-            pack.sha256
-            for repository, change in self._naming()
-            for pack in change.packs
-            if change.base.version + 1 > synced[repository]
-        }
+        kept = {sha256 for row in self._rows.values() for sha256, version in _uses(row) if version > row.synced}
         self._packs = {sha256: pack for sha256, pack in self._packs.items() if sha256 in kept}
-
-    def _naming(self) -> Iterator[tuple[RepoId, Change]]:
-        """The changes whose packs are in use: accepted ones, and committed ones that are not synced yet."""
-        for name, row in self._rows.items():
-            if row.record.accepted and row.record.accepted.change:
-                yield name, row.record.accepted.change
-            yield from ((name, entry.change) for entry in row.history[row.synced :])
 
     def _keep(self, notes: Notes) -> None:
         for repository, version in notes.synced.items():
             if row := self._rows.get(repository):
                 row.synced = max(row.synced, min(version, row.record.committed.version))
+                row.uses = frozenset(use for use in row.uses if use[1] > row.synced)
         for certificate in notes.certificates.values():
             self._keep_certificate(certificate)
         self._transactions.update(notes.transactions)
@@ -364,11 +372,10 @@ class MemoryJournal:
 
     def _keep_certificate(self, certificate: Certificate) -> None:
         row, position = self._rows.get(certificate.repository), certificate.position
-        if row is None or not ORIGIN.version < position.version <= len(row.history):
+        if row is None or (entry := row.history.get(position.version)) is None:
             return
-        entry = row.history[position.version - 1]
         if entry.certificate is None and entry.change.position == position:
-            row.history[position.version - 1] = replace(entry, certificate=certificate)
+            row.history[position.version] = replace(entry, certificate=certificate)
 
     def _trim(self) -> None:
         surplus = len(self._transactions) - self._transactions_max
@@ -379,6 +386,12 @@ class MemoryJournal:
 
     def __repr__(self) -> str:
         return f"<MemoryJournal {self.identity.node} sequence {self._sequence}>"
+
+
+def _uses(row: _Row) -> frozenset[tuple[str, int]]:
+    """The packs in use: those of the accepted change, and of committed ones that are not synced yet."""
+    change = row.record.accepted.change if row.record.accepted else None
+    return row.uses | {(pack.sha256, change.position.version) for pack in change.packs} if change else row.uses
 
 
 def _settled(record: TransactionRecord) -> bool:

@@ -12,17 +12,18 @@ import structlog
 
 from node.ports.errors import DiskFailed, JournalDamaged, NodeError, StorageError, WrongKind
 from node.ports.journal import Loaded
-from node.protocol.acceptor import CommitOp, RejoinOp, WriteVerdict
+from node.protocol.acceptor import CommitOp, RejoinOp, SnapshotOp, WriteVerdict
 from node.protocol.catch_up import HistoryRefused, Step
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.messages import InlinePack
 from node.protocol.register import Register
 from node.protocol.rejoin import Restore
 from node.protocol.set_aside import Cause, SetAside
-from node.replica.catch_up import CatchUpFailed, staged_history
+from node.replica.catch_up import CatchUpFailed, TakeSnapshot, staged_history
 from node.replica.context import Context
 from node.replica.packs import Packs
 from node.replica.replay import replay_one, set_aside
+from node.replica.snapshots import staged_snapshot
 
 log = structlog.get_logger()
 
@@ -81,10 +82,13 @@ class Restoring:
         while (version := self._register.position.version) < committed.version:
             holders = tuple(dict.fromkeys(self._peers))
             history = staged_history(context, self._packs, self._register, holders, {committed}, lossy=self._lossy)
-            async with aclosing(history) as parts:
-                async for part in parts:
-                    self._deleted_at_version = max(self._deleted_at_version, part.deleted_at_version)
-                    await self._learn(part.steps)
+            try:
+                async with aclosing(history) as parts:
+                    async for part in parts:
+                        self._deleted_at_version = max(self._deleted_at_version, part.deleted_at_version)
+                        await self._learn(part.steps)
+            except TakeSnapshot:
+                await self._skip(holders)
             if self._register.position.version == version:
                 raise CatchUpFailed(f"no history after version {version}")
             if self._register.position.version >= self._deleted_at_version:
@@ -96,8 +100,9 @@ class Restoring:
         """Apply what was learned. Returns the version up to which all is on stable storage. A file of the wrong kind, or
         objects that no node has, do not keep the node out: once it is a member, the scrub repairs and the replica downloads."""
         context = self._context
+        partial = self._register.position.version < self._wanted.committed.version
         try:
-            done = await replay_one(context.config, context.journal, context.store, self._repository, synced)
+            done = await replay_one(context.config, context.journal, context.store, self._repository, synced, partial=partial)
         except WrongKind as error:
             log.error("not replayed, the repository is damaged", repository=self._repository, error=str(error))
             await set_aside(context.journal, self._repository, error)
@@ -120,6 +125,21 @@ class Restoring:
             if verdict not in (WriteVerdict.DONE, WriteVerdict.REPEATED):
                 raise StorageError(f"version {step.change.position.version} was not taken: {verdict.value}")
             self._register = self._register.applied(step.change)
+
+    async def _skip(self, holders: tuple[NodeId, ...]) -> None:
+        """K9."""
+        context, here = self._context, self._register
+        snapshot = await staged_snapshot(context, self._packs, here, holders, {self._wanted.committed}, lossy=self._lossy)
+        entry, register = snapshot.entry, snapshot.register
+        verdict, _ = await context.journal.write(
+            SnapshotOp(self._repository, entry.change, register),
+            at_ms=context.clock.wall_ms(),
+            certificate=entry.certificate,
+            packs=context.store.inline(register.needs(here.position.version).packs),
+        )
+        if verdict not in (WriteVerdict.DONE, WriteVerdict.REPEATED):
+            raise StorageError(f"the snapshot of version {register.position.version} was not taken: {verdict.value}")
+        self._register = register
 
     async def _take_over(self) -> str:
         """Take over ``promised`` and ``accepted``, with their ballots. No vote is sent for them."""

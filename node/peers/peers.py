@@ -43,6 +43,8 @@ from node.protocol.messages import (
     Ping,
     Pong,
     Query,
+    SnapshotPage,
+    SnapshotWanted,
     Stage,
     Staged,
     Status,
@@ -55,7 +57,7 @@ from node.protocol.messages import (
 )
 from node.tasks import Lasting
 
-GUARDED = (Query, History, Summaries, Stage, Transaction, Download)
+GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, Transaction, Download)
 QUICK = (Ping, Query, Transaction)
 """A healthy peer answers these at once. For other kinds, a late answer says nothing about the peer."""
 
@@ -170,6 +172,8 @@ class Peers:
     async def ask(self, to: NodeId, message: Transaction, *, timeout_s: float) -> TransactionReport: ...
     @overload
     async def ask(self, to: NodeId, message: HookMarks, *, timeout_s: float) -> HookMarkPage: ...
+    @overload
+    async def ask(self, to: NodeId, message: SnapshotWanted, *, timeout_s: float) -> SnapshotPage: ...
     @overload
     async def ask(self, to: NodeId, message: Stage, *, timeout_s: float) -> Staged: ...
     @overload

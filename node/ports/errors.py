@@ -180,6 +180,13 @@ class ReadUnavailable(ReadRefused):
     is set aside, and serves no reads."""
 
 
+class HistorySkipped(ReadUnavailable):
+    """K10: this node took a snapshot, and does not have that part of history yet."""
+
+    def __init__(self, repository: RepoId, version: int) -> None:
+        super().__init__(f"this node is still downloading version {version} of {repository}; try again, or ask another node")
+
+
 class VersionNotReached(ReadUnavailable):
     """The reader needs a version that this node does not have, and cannot get in time."""
 

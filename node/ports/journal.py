@@ -192,7 +192,20 @@ class Journal(Protocol):
         ...
 
     async def history(self, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
-        """Committed changes of versions ``since + 1 …``, oldest first. Fewer than ``limit`` if they are large."""
+        """Committed changes of versions ``since + 1 …``, oldest first. Fewer than ``limit`` if they are large, or if
+        one was skipped. Raises ``HistorySkipped`` if that is the first."""
+        ...
+
+    async def skipped(self, repository: RepoId) -> range:
+        """K10: the versions that history may lack after snapshots."""
+        ...
+
+    async def with_skipped(self, after: str, limit: int) -> Sequence[RepoId]:
+        """Repositories after ``after`` that have such versions, sorted."""
+        ...
+
+    async def fill_history(self, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
+        """Store the last of the skipped changes, which the caller has proved. Nothing happens if they are the last no more."""
         ...
 
     async def find(self, txn: TxnId) -> tuple[RepoId, HistoryEntry] | None:

@@ -6,7 +6,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO, Literal, NamedTuple, Protocol
 
-from node.protocol.change import Change, PackRef, RefUpdate
+from node.protocol.change import Change, Needs, PackRef, RefUpdate
 from node.protocol.ids import Digest, Oid, RefName, RepoId, TxnId
 from node.protocol.messages import InlinePack
 from node.protocol.names import RepositoryName
@@ -150,7 +150,7 @@ class ObjectStore(Protocol):
         """Where ``owner/name`` is on disk."""
         ...
 
-    async def missing(self, change: Change) -> tuple[PackRef, ...]:
+    async def missing(self, change: Change | Needs) -> tuple[PackRef, ...]:
         """Packs of ``change`` that are neither staged nor in the repository. The others are kept for ``change`` from now on,
         until it is applied or discarded (O4)."""
         ...
@@ -185,13 +185,21 @@ class ObjectStore(Protocol):
         trailers of pack and index. fsync file and directory. Raises ``PackRefused`` or what ``read`` raises."""
         ...
 
-    async def discard(self, change: Change) -> None:
+    async def discard(self, change: Change | Needs) -> None:
         """Drop what is staged for a change that cannot be committed."""
         ...
 
     async def apply(self, changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]) -> None:
         """V6, for consecutive changes together: write the objects of all, then refs and HEAD as they are ``after`` the last
         one. Idempotent. ``packs`` are the small ones from the journal. A deletion must come alone."""
+        ...
+
+    async def lay(self, register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
+        """Write the objects of ``needs`` as ``apply`` does, and no ref."""
+        ...
+
+    async def clear(self, register: Register) -> None:
+        """The folder may be that of a deleted repository of this name, with any capitals: remove all packs but the listed."""
         ...
 
     async def place_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:

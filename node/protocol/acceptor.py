@@ -12,6 +12,7 @@ from enum import Enum
 
 from node.protocol.change import Change
 from node.protocol.ids import NO_BALLOT, ORIGIN, Ballot, Position, RepoId
+from node.protocol.register import Register
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,6 +143,20 @@ class CommitOp:
 
 
 @dataclass(frozen=True, slots=True)
+class SnapshotOp:
+    """K9: ``change`` is decided and leads to ``register``; raise ``committed`` to it. Promised and accepted stay."""
+
+    repository: RepoId
+    change: Change
+    register: Register
+
+    def on(self, record: AcceptorRecord) -> tuple[AcceptorRecord, WriteVerdict]:
+        if self.change.base.version <= record.committed.version:  # nothing is skipped
+            return CommitOp(self.repository, self.change).on(record)
+        return record.at(self.change.position), WriteVerdict.DONE
+
+
+@dataclass(frozen=True, slots=True)
 class RejoinOp:
     """R4: take over a repository's record from a majority, after its history. This lowers nothing and causes no vote."""
 
@@ -165,4 +180,4 @@ class RejoinOp:
         return after, WriteVerdict.REPEATED if after == record else WriteVerdict.DONE
 
 
-Op = PromiseOp | AcceptOp | CommitOp | RejoinOp
+Op = PromiseOp | AcceptOp | CommitOp | SnapshotOp | RejoinOp

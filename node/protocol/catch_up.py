@@ -2,17 +2,15 @@
 
 Objects come first, and the digest chain and the certificates are verified before a change is trusted. Only a higher committed
 version is ever taken: "different" is not "newer". ``promised`` and ``accepted`` never change, see ``acceptor.CommitOp``.
-
-Nodes keep all history at present, so a peer can always continue from this node's version. Once packs are consolidated, a
-snapshot (refs, ids, digest, objects) followed by later changes belongs here.
+A node that is far behind takes a snapshot (``snapshot.py``), and learns the history before it later, backwards.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
 from node.protocol.certificate import Certificate
 from node.protocol.change import Change
-from node.protocol.ids import Position
+from node.protocol.ids import Position, RepoId
 from node.protocol.messages import HistoryEntry, HistoryPage
 
 
@@ -67,6 +65,18 @@ def steps(
         elif position in known_committed:
             proved = len(out)
     return out[:proved]
+
+
+def leading_to(repository: RepoId, last: Position, entries: Sequence[HistoryEntry]) -> list[HistoryEntry]:
+    """K10: ``entries``, if they are a chain that ends at ``last``, which is committed. Raises ``HistoryRefused``."""
+    if not entries:
+        raise HistoryRefused(f"it does not have version {last.version}")
+    for entry in reversed(entries):
+        proof = entry.certificate or entry.change
+        if (entry.change.repository, entry.change.position, proof.position) != (repository, last, last):
+            raise HistoryRefused(f"its history does not lead to {last}")
+        last = entry.change.base
+    return list(entries)
 
 
 def _same_as_ours(here: Position, entry: HistoryEntry) -> None:

@@ -145,8 +145,10 @@ class Clients:
         the answer waits for more votes."""
         doubt = self.doubt
         self._grant_time(self._queue, now)
-        if doubt is None or event.change.base.version != doubt.change.base.version:
+        if doubt is None or event.change.base.version < doubt.change.base.version:
             return []
+        if event.change.base.version > doubt.change.base.version:
+            return self._skipped(doubt)
         if event.change.position != doubt.change.position:
             doubt.reason = doubt.reason or f"another change took its place at version {event.register.position.version}"
             self._grant_time(doubt.pendings, now)
@@ -155,6 +157,12 @@ class Clients:
         answer_at = now + self._timing.grace_s if counted else now
         self._pending_answers.append(PendingAnswer(counted or doubt.proposal, doubt.pendings, event.certificate, answer_at))
         return []
+
+    def _skipped(self, doubt: Doubt) -> list[Answer]:
+        """K9: a snapshot has skipped the version that tells the outcome. No later "no change" says anything about it."""
+        self.doubt = None
+        reason = f"this node has skipped version {doubt.change.position.version}, which tells the outcome"
+        return [self._tell(OutcomeKind.UNKNOWN, each, doubt.proposal, reason) for each in doubt.pendings if not each.answered]
 
     def _grant_time(self, pendings: list[Pending], now: float) -> None:
         """C1: a change was decided, so the quorum works, and these requests only wait for their turn: each has its whole time

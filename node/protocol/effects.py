@@ -156,6 +156,8 @@ class Apply:
     change: Change
     register: Register
     certificate: Certificate | None
+    snapshot: bool = False
+    """K9: the changes before it may have been skipped."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -54,8 +54,8 @@ class Decided:
 
 @dataclass(frozen=True, slots=True)
 class Committed:
-    """``change`` was committed, by whatever path. Sent once per version, in order. ``replica.py`` derives it from ``Decided``,
-    and from ``Written`` for history that was learned."""
+    """``change`` was committed, by whatever path. Sent once per version, in order; a snapshot skips versions (K9).
+    ``replica.py`` derives it from ``Decided``, and from ``Written`` for what was learned."""
 
     change: Change
     register: Register

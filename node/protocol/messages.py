@@ -3,8 +3,9 @@
 The envelope says who speaks, from which life, and which incarnations it knows (R4).
 
 Over the transport (AMQP, or direct HTTP): claim, prepare, abort, commit and their replies promise, refused, vote,
-acknowledged. Always by direct HTTP: stage and the questions ping, query, history, summaries, transaction, download, with
-their replies; so reads and catch-up work while the broker is down. So do enrol, acceptor-records and hook-marks.
+acknowledged. Always by direct HTTP: stage and the questions ping, query, history, snapshot, summaries, transaction,
+download, with their replies; so reads and catch-up work while the broker is down. So do enrol,
+acceptor-records and hook-marks.
 """
 
 from dataclasses import dataclass
@@ -14,11 +15,12 @@ from node.protocol.acceptor import Accepted
 from node.protocol.certificate import Certificate, Statement, StatementKind
 from node.protocol.change import Change, PackRef
 from node.protocol.hash_tree import PREFIXES_MAX, Subtree, check_prefix
-from node.protocol.ids import Ballot, Digest, NodeId, Position, RepoId, TxnId
+from node.protocol.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.incarnations import Incarnations
 from node.protocol.lives import Life, MemberRecord
 from node.protocol.names import check_repo_id, check_txn_id
 from node.protocol.quorum import VoterSet
+from node.protocol.register import Listed
 
 INLINE_PACK_BYTES_MAX = 64 * 1024
 """Above this, a pack travels by claim check: 8 MB took 77 ms by AMQP and 32 ms by HTTP; RabbitMQ 4 refuses > 16 MB."""
@@ -325,6 +327,9 @@ class History:
     repository: RepoId
     since: int
     limit: int = 64
+    with_packs: bool = True
+    to_catch_up: bool = False
+    """The asking node would take a snapshot instead."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -353,6 +358,49 @@ class HistoryPage:
     """Version of the last deletion: packs of changes up to it are gone and not needed."""
     packs: tuple[InlinePack, ...] = ()
     """Small packs of these changes, up to ``INLINE_TOTAL_BYTES_MAX``; the others are downloaded one by one."""
+    snapshot_is_shorter: bool = False
+    """Then the page has only the first change, which shows that both nodes have the same history."""
+
+
+@dataclass(frozen=True, slots=True)
+class SnapshotWanted:
+    """K9: asks for the receiver's present value, if it is beyond version ``since``. Later pages name its ``version``."""
+
+    repository: RepoId
+    since: int
+    version: int = 0
+    page: int = 0
+
+    def __post_init__(self) -> None:
+        check_repo_id(self.repository)
+        if min(self.since, self.version, self.page) < 0:
+            raise ValueError("versions and pages are not negative")
+
+
+@dataclass(frozen=True, slots=True)
+class Outline:
+    """A register without its tables, and the change that has led to it."""
+
+    entry: HistoryEntry
+    voters: VoterSet
+    exists: bool
+    name: str
+    head: RefName
+    deleted_at_version: int
+
+
+@dataclass(frozen=True, slots=True)
+class SnapshotPage:
+    """The answer. Version 0: there is none, or not this one any more. Only the first page has the outline."""
+
+    version: int
+    outline: Outline | None = None
+    refs: tuple[tuple[RefName, Oid, Oid | None], ...] = ()
+    """Name, object, and what that peels to."""
+    listed: tuple[Listed, ...] = ()
+    more: bool = False
+    packs: tuple[InlinePack, ...] = ()
+    """Small ones of ``listed`` that came after ``since``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -472,10 +520,31 @@ class HookMarkPage:
 TransportRequest = Claim | Prepare | Abort | Commit
 TransportReply = Promise | Refused | Vote
 DirectRequest = (
-    Stage | Ping | Query | History | Summaries | TreeHashes | Transaction | Download | Enrol | AcceptorRecords | HookMarks
+    Stage
+    | Ping
+    | Query
+    | History
+    | SnapshotWanted
+    | Summaries
+    | TreeHashes
+    | Transaction
+    | Download
+    | Enrol
+    | AcceptorRecords
+    | HookMarks
 )
 DirectReply = (
-    Staged | Pong | Status | HistoryPage | SummaryPage | TreePage | TransactionReport | Enrolment | AcceptorPage | HookMarkPage
+    Staged
+    | Pong
+    | Status
+    | HistoryPage
+    | SnapshotPage
+    | SummaryPage
+    | TreePage
+    | TransactionReport
+    | Enrolment
+    | AcceptorPage
+    | HookMarkPage
 )
 Message = TransportRequest | TransportReply | DirectRequest | DirectReply
 

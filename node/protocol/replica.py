@@ -16,7 +16,7 @@ import math
 from collections.abc import Callable
 from typing import Protocol
 
-from node.protocol.acceptor import AcceptorRecord, CommitOp, WriteVerdict
+from node.protocol.acceptor import AcceptorRecord, CommitOp, SnapshotOp, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import Change
 from node.protocol.coordinator import Coordinator
@@ -80,6 +80,9 @@ class Replica:
             case Written(CommitOp(change=change), WriteVerdict.DONE) if change.base == self.register.position:
                 self._commit(change, event.certificate, now)
                 self._tell_both(event, now)
+            case Written(SnapshotOp() as op, WriteVerdict.DONE) if op.change.base.version >= self.register.position.version:
+                self._skip(op, event.certificate, now)
+                self._tell_both(event, now)
             case _:
                 self._tell_both(event, now)
         while self._decisions:
@@ -110,6 +113,12 @@ class Replica:
             self._alarm(SetAside(Cause.INTERNAL_ERROR, f"its value is not that of version {change.position.version}"), now)
         self._out.append(Apply(change, self.register, certificate))
         self._tell_both(Committed(change, self.register, certificate), now)
+
+    def _skip(self, op: SnapshotOp, certificate: Certificate | None, now: float) -> None:
+        """K9."""
+        self.register = op.register
+        self._out.append(Apply(op.change, op.register, certificate, snapshot=True))
+        self._tell_both(Committed(op.change, op.register, certificate), now)
 
     def _tell_both(self, event: Event, now: float) -> None:
         for half in self._halves:

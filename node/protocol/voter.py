@@ -10,7 +10,7 @@ R4: every promise and vote has this node's incarnation. A rejoining node has no 
 (``rejoin.py``).
 """
 
-from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, PromiseOp, WriteVerdict
+from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, PromiseOp, SnapshotOp, WriteVerdict
 from node.protocol.change import Change
 from node.protocol.effects import (
     Aborted,
@@ -257,7 +257,7 @@ class Voter:
                 self._on_promise_written(event)
             case AcceptOp():
                 self._on_accept_written(event, event.op, now)
-            case CommitOp(change=change) if event.verdict is WriteVerdict.DIVERGENT:
+            case CommitOp(change=change) | SnapshotOp(change=change) if event.verdict is WriteVerdict.DIVERGENT:
                 self._alarm(f"version {change.position.version} has two digests")
 
     def _on_promise_written(self, event: Written) -> None:

@@ -8,8 +8,8 @@ The journal is the truth; the repository follows it. Only objects are placed bef
 the disk refuses a change, reads get what is placed: git can serve that.
 
 A *gap* is what was committed before this object was created and may not be on stable storage: its objects were missing when the
-node replayed, its replica was reloaded half-way, or its last sync failed. The gap is closed first, by writing new files, and by
-downloading packs if necessary. Nothing after it counts as applied until then.
+node replayed, its replica was reloaded half-way, or its last sync failed. A snapshot opens a gap too (K9). The gap is closed
+first, by writing new files, and by downloading packs if necessary. Nothing after it counts as applied until then.
 """
 
 import asyncio
@@ -17,6 +17,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from itertools import islice
+from math import inf
 from typing import Protocol
 
 import structlog
@@ -95,6 +96,8 @@ class Applier:
         self._set_aside = bool(loaded.aside)
         self._waiting: deque[tuple[Change, Register]] = deque()
         """Changes that are not placed, each with the value after it."""
+        self._skipped: list[Change] = []
+        """Those that waited when a gap opened. The stage holds their packs until it is closed."""
         self._wanted = 0
         """The version up to which they are placed now."""
         self._objects = 0
@@ -109,6 +112,7 @@ class Applier:
         """How often in a row the disk has refused."""
         self._gave_up = False
         self._loaded = loaded.register
+        """Where the gap ends."""
         self._syncing = False
         self._place_first = False
         """Whether the last sync failed: its changes are then written again, into new files, before the next one."""
@@ -140,6 +144,13 @@ class Applier:
             self._want(version)
         self._show()
         self._sync_soon()
+
+    def skip_to(self, after: Register) -> None:
+        """``after`` is in the journal. All up to it becomes a gap: the changes that wait may name packs that are gone."""
+        self._gap, self._loaded = True, after
+        self.recent.clear()
+        self._show()
+        self._want(0)
 
     @asynccontextmanager
     async def still(self) -> AsyncIterator[Register | None]:
@@ -237,6 +248,8 @@ class Applier:
         try:
             while self._due:
                 try:
+                    if self._refusals:
+                        self._skip_replaced()
                     if not self._gap:
                         await self._written()
                         if self._refusals:
@@ -296,12 +309,12 @@ class Applier:
 
     async def _refused(self, error: Exception, tries: int) -> bool:
         """Whether to give up."""
-        version, ours = self._placed + 1, not isinstance(error, NodeError | OSError)
+        version, ours = self._placed + 1, not isinstance(error, NodeError | OSError | ObjectsMissing)
         said = repr(error) if ours else str(error)
         log.error("change not applied", repository=self._repository, version=version, tries=tries, error=said, exc_info=ours)
         if self._context.journal.failed and self._unwritten:
             return True  # the next start replays
-        if isinstance(error, DiskFull | NotHere):
+        if isinstance(error, DiskFull | NotHere | ObjectsMissing):
             pass  # space, a peer or the journal is missing; nothing is wrong with the replica
         elif tries < APPLY_TRIES:
             self._context.damage_signs.tell(self.placed_register, f"version {version} cannot be applied: {said}")
@@ -329,34 +342,33 @@ class Applier:
         self.deleted_at_version = max(self.deleted_at_version, *deletions[-1:], 0)
         return bool(deletions)
 
+    def _skip_replaced(self) -> None:
+        """After a failure: a lost pack may be on no node any more, if a change that waits replaces it."""
+        written = min((version for version, commit in self._unwritten if not commit.done() or unwritten(commit)), default=inf)
+        for change, after in self._waiting:
+            if change.kind is ChangeKind.PACK and self._loaded.position.version < after.position.version < written:
+                self._gap, self._loaded = True, after
+
     async def _close_gap(self) -> None:
-        """Write the loaded value to disk, as at the start. A deletion that was committed since makes all before it unnecessary.
+        """Write the value at its end to disk, as at the start. A deletion that was committed since makes that unnecessary.
 
         Raises:
             NotHere: no reachable node has the missing objects; the caller tries again.
         """
         context, loaded = self._context, self._loaded
-        if self._look_for_deletion() or self._gone(loaded):
-            self._gap = False
-            return
-        downloaded = 0
-        while True:
+        while self._waiting and self._waiting[0][1].position.version <= loaded.position.version:
+            self._skipped.append(self._waiting.popleft()[0])
+        if not (self._look_for_deletion() or (loaded.exists and self._gone(loaded))):
             try:
                 await place(context.journal, context.store, loaded, self._placed)
-                break
             except ObjectsMissing as error:
-                if error.version <= downloaded:
-                    raise NotHere(str(error)) from error
-                await self._download(error.version)
-                downloaded = error.version
-        self._gap = False
-        self.placed_register, self._placed = loaded, loaded.position.version
-
-    async def _download(self, version: int) -> None:
-        """Download the packs of a committed change, from any node that has them."""
-        for entry in await self._context.journal.history(self._repository, version - 1, 1):
-            if problem := await self._packs.stage_change(entry.change, ()):
-                raise NotHere(problem)
+                if problem := await self._packs.stage(error.packs, ()):
+                    raise NotHere(problem) from error
+                await place(context.journal, context.store, loaded, self._placed)
+            self.placed_register, self._placed = loaded, loaded.position.version
+        self._gap = self._loaded is not loaded  # another snapshot has come meanwhile
+        while self._skipped:
+            await context.store.discard(self._skipped.pop())
 
     async def _some(self, run: list[tuple[Change, Register]]) -> None:
         context = self._context
@@ -431,6 +443,7 @@ class Applier:
 
     def _reopen(self) -> None:
         """Placed objects are lost, and nowhere on this disk: treat them as a gap again, and download them."""
-        self._gap, self._loaded, self._placed, self._place_first = True, self.placed_register, self._synced, False
+        self._loaded = self._loaded if self._gap else self.placed_register
+        self._gap, self._placed, self._place_first = True, self._synced, False
         self._show()
         self._want(0)

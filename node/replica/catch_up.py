@@ -2,7 +2,8 @@
 
 The chain and its certificates prove history (``protocol.catch_up``), so any peer that has it will do. Small packs come with the
 page; others are downloaded, a few at once. Many changes are committed together and share the journal's fsyncs. So a node that
-was down for a long time catches up faster than new pushes arrive.
+was down catches up faster than new pushes arrive. One that is far behind, or whose history names packs that are gone, takes a
+snapshot (``snapshots.py``).
 """
 
 import asyncio
@@ -20,9 +21,11 @@ from node.protocol.ids import NodeId, Position
 from node.protocol.messages import History, HistoryPage
 from node.protocol.register import Register
 from node.protocol.set_aside import SetAside
+from node.protocol.snapshot import Snapshot
 from node.replica.applier import Applier
 from node.replica.context import Context
 from node.replica.packs import Packs
+from node.replica.snapshots import NoSnapshot, staged_snapshot
 from node.tasks import Tasks
 
 log = structlog.get_logger()
@@ -63,6 +66,10 @@ class CatchUpFailed(NodeError):
     """No reachable peer could provide the history."""
 
 
+class TakeSnapshot(CatchUpFailed):
+    """A peer knows more, but its history is of no use, or the longer way."""
+
+
 @dataclass(frozen=True, slots=True)
 class Learned:
     """Proven changes, in order, whose objects are staged. The caller commits them before it asks for more."""
@@ -85,6 +92,8 @@ class Learner(Protocol):
     def peers(self) -> tuple[NodeId, ...]: ...
 
     async def learn(self, proved: Sequence[Step]) -> None: ...
+
+    async def skip_to(self, snapshot: Snapshot) -> None: ...
 
     def alarm(self, reason: str, *, set_aside: bool) -> None: ...
 
@@ -142,16 +151,24 @@ class CatchingUp:
         replica, suspected = self._replica, self._context.peers.suspected
         known = dict.fromkeys((*self._holders, *(peer for peer in replica.peers if peer not in suspected)))
         holders = tuple(sorted(known, key=lambda peer: peer in suspected))
-        history = staged_history(self._context, self._packs, replica.register, holders, self._known_committed)
         try:
-            async with aclosing(history) as parts:
-                async for part in parts:
-                    self._applier.deleted_at_version = max(self._applier.deleted_at_version, part.deleted_at_version)
-                    await replica.learn(part.steps)
+            try:
+                await self._learn(holders)
+            except TakeSnapshot as why:
+                log.info("history is not the way", repository=replica.register.repository, reason=str(why))
+                here = replica.register
+                await replica.skip_to(await staged_snapshot(self._context, self._packs, here, holders, self._known_committed))
         except HistoryRefused as error:
             replica.alarm(str(error), set_aside=error.divergent)
-        except (CatchUpFailed, TransportError, StorageError, PackRefused, Busy) as error:
+        except (CatchUpFailed, NoSnapshot, TransportError, StorageError, PackRefused, Busy) as error:
             log.info("catch-up moves to another peer", repository=replica.register.repository, error=str(error))
+
+    async def _learn(self, holders: tuple[NodeId, ...]) -> None:
+        history = staged_history(self._context, self._packs, self._replica.register, holders, self._known_committed)
+        async with aclosing(history) as parts:
+            async for part in parts:
+                self._applier.deleted_at_version = max(self._applier.deleted_at_version, part.deleted_at_version)
+                await self._replica.learn(part.steps)
 
 
 async def staged_history(
@@ -168,15 +185,21 @@ async def staged_history(
     ``lossy``: an operator accepted the loss of objects that no node has.
 
     Raises:
-        CatchUpFailed: if no holder has more.
+        CatchUpFailed: if no holder has more; ``TakeSnapshot`` if one has.
         HistoryRefused: if a holder's history does not continue this node's.
     """
     failures: list[str] = []
     refused: HistoryRefused | None = None
-    question = History(here.repository, here.position.version, HISTORY_PAGE)
+    question = History(here.repository, here.position.version, HISTORY_PAGE, to_catch_up=not lossy)
+    failed = CatchUpFailed
     async with aclosing(_pages(context, question, holders, failures)) as pages:
         async for holder, page in pages:
+            failed = TakeSnapshot
             try:
+                if page.snapshot_is_shorter:
+                    steps(here.position, page, lambda *_: None)  # only: is it the same history?
+                    failures.append(f"{holder} is {page.committed.version - question.since} versions ahead")
+                    break
                 proved = _proved(context, here, page, known_committed)
                 await packs.hold((step.change for step in proved if step.needs_objects), page.packs)
                 async with aclosing(_staged(packs, proved, page.deleted_at_version, (holder, *holders), lossy)) as parts:
@@ -192,7 +215,7 @@ async def staged_history(
                 return
     if refused is not None:
         raise refused
-    raise CatchUpFailed("; ".join(failures) or "no peer in reach")
+    raise failed("; ".join(failures) or "no peer in reach")
 
 
 async def _pages(

@@ -1,6 +1,7 @@
 """What the parts of a node share: the ports, the other nodes, and where to report."""
 
-from dataclasses import dataclass
+import asyncio
+from dataclasses import dataclass, field
 
 from node.config import Config
 from node.faults import Faults
@@ -34,3 +35,5 @@ class Context:
     faults: Faults
     damage_signs: DamageSigns
     report: Report
+    skipped: asyncio.Event = field(default_factory=asyncio.Event)
+    """Set when a snapshot has skipped history, for ``upkeep/backfill.py``."""

@@ -16,9 +16,9 @@ import structlog
 
 from node.access.records import REGISTER
 from node.faults import FaultPoint
-from node.ports.errors import DiskRefused, NodeError, NotAMember, ReadUnavailable, StorageError
+from node.ports.errors import DiskRefused, HistorySkipped, NodeError, NotAMember, ReadUnavailable, StorageError
 from node.ports.journal import Loaded
-from node.protocol.acceptor import AcceptOp, CommitOp, Op, WriteVerdict
+from node.protocol.acceptor import AcceptOp, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.catch_up import Step
 from node.protocol.certificate import Certificate
 from node.protocol.change import Change
@@ -62,6 +62,7 @@ from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
 from node.protocol.replica import Replica, machines
 from node.protocol.set_aside import Cause, SetAside
+from node.protocol.snapshot import Snapshot
 from node.replica.applier import Applier, Writing, unwritten
 from node.replica.catch_up import CatchingUp
 from node.replica.context import Context
@@ -359,8 +360,8 @@ class ReplicaHost:
                 self._stage(change, holders, packs)
             case CatchUp(version, holders, known_committed):
                 self.catch_up(version, holders, known_committed)
-            case Apply(change, register, certificate):
-                self._apply(change, register, certificate)
+            case Apply():
+                self._apply(effect)
             case CheckHistory(certificate) if certificate.position != self._certified:
                 self._tasks.spawn(self._check_history(certificate))
             case Discard(change):
@@ -483,14 +484,18 @@ class ReplicaHost:
         context.faults.hit(FaultPoint.BEFORE_DECISION)
         self._next.append(Decided(decision.change, self._letters.certificate(decision, self.register.voters.digest)))
 
-    def _apply(self, change: Change, register: Register, certificate: Certificate | None) -> None:
-        context, me = self._context, self._context.config.me
+    def _apply(self, effect: Apply) -> None:
+        context, me, change, certificate = self._context, self._context.config.me, effect.change, effect.certificate
         context.transactions.committed(change.requests)
         if certificate is not None:
             self._certified = certificate.position
             if certificate.ballot.node == me:
                 context.faults.hit(FaultPoint.BEFORE_COMMIT_SENT)
-        self._applier.add(change, register)
+        if effect.snapshot:
+            self._applier.skip_to(effect.register)
+            context.skipped.set()
+        else:
+            self._applier.add(change, effect.register)
         for request in change.requests:
             if request.node == me and request.txn not in self._answers:
                 self._tasks.spawn(self._settle_records(change, certificate))
@@ -504,7 +509,10 @@ class ReplicaHost:
     async def _check_history(self, certificate: Certificate) -> None:
         """V3: a commit at or below this node's version. The same digest is acknowledged, another one is an alarm."""
         version = certificate.position.version
-        entries = await self._context.journal.history(self.repository, version - 1, 1)
+        try:
+            entries = await self._context.journal.history(self.repository, version - 1, 1)
+        except HistorySkipped:
+            return  # K10 compares it when it comes
         if not entries:
             return
         if entries[0].change.position != certificate.position:
@@ -578,3 +586,12 @@ class ReplicaHost:
             writes.append((CommitOp(self.repository, step.change), step.certificate, packs))
         if writes:
             await asyncio.wait([self._write_with(op, certificate, packs) for op, certificate, packs in writes])
+
+    async def skip_to(self, snapshot: Snapshot) -> None:
+        """K9: commit a proved snapshot whose objects are staged."""
+        store, needs = self._context.store, snapshot.register.needs(self.register.position.version)
+        op = SnapshotOp(self.repository, snapshot.entry.change, snapshot.register)
+        writing = self._write_with(op, snapshot.entry.certificate, store.inline(needs.packs))
+        await asyncio.wait([writing])
+        if writing.exception() or writing.result()[0] is not WriteVerdict.DONE:
+            await store.discard(needs)

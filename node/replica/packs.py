@@ -7,7 +7,7 @@ checksum. A failed transfer resumes from another node.
 from collections.abc import AsyncIterator, Iterable
 
 from node.ports.errors import NodeError, PackRefused, TransportError
-from node.protocol.change import Change, PackRef
+from node.protocol.change import Change, Needs, PackRef
 from node.protocol.ids import Digest, NodeId, RepoId
 from node.protocol.messages import Download, InlinePack
 from node.replica.context import Context
@@ -41,7 +41,9 @@ class Packs:
             return str(error) or type(error).__name__
         return ""
 
-    async def stage_change(self, change: Change, holders: tuple[NodeId, ...], inline: tuple[InlinePack, ...] = ()) -> str:
+    async def stage_change(
+        self, change: Change | Needs, holders: tuple[NodeId, ...], inline: tuple[InlinePack, ...] = ()
+    ) -> str:
         """The same for all packs of ``change``. From then on the store keeps them for it (O4)."""
         known = {pack.sha256 for pack in inline}
         along = tuple(pack for pack in change.packs if pack.sha256 in known)

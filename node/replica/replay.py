@@ -128,13 +128,16 @@ async def _packs_in_use(journal: Journal) -> set[str] | None:
         return None
 
 
-async def replay_one(config: Config, journal: Journal, store: ObjectStore, repository: RepoId, synced: int) -> bool:
+async def replay_one(
+    config: Config, journal: Journal, store: ObjectStore, repository: RepoId, synced: int, *, partial: bool = False
+) -> bool:
     """Write what was committed after version ``synced`` to disk, durably. False if objects are missing."""
     register = (await journal.load(repository, config.voters)).register
     try:
-        await place(journal, store, register, synced)
+        await place(journal, store, register, synced, partial=partial)
     except ObjectsMissing as error:
-        log.error("objects are missing, not applied", repository=repository, version=error.version, packs=error.packs)
+        names = [pack.name for pack in error.packs]
+        log.error("objects are missing, not applied", repository=repository, version=error.version, packs=names)
         return False
     if register.name:  # a deletion is synced too
         await store.sync(register.name)

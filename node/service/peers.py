@@ -1,6 +1,6 @@
 """Serves this node's peers: protocol requests, questions by direct HTTP, and pack downloads."""
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from hashlib import sha256
 from typing import assert_never
@@ -10,12 +10,9 @@ import structlog
 from node.hooks.sender import Sender
 from node.membership.membership import Membership
 from node.ports.errors import NodeError, StorageError
-from node.protocol.change import PackRef
-from node.protocol.ids import ORIGIN, NodeId, RepoId
+from node.protocol.ids import NodeId
 from node.protocol.incarnations import newest
 from node.protocol.messages import (
-    INLINE_PACK_BYTES_MAX,
-    INLINE_TOTAL_BYTES_MAX,
     AcceptorPage,
     AcceptorRecords,
     DirectReply,
@@ -25,14 +22,12 @@ from node.protocol.messages import (
     Enrolment,
     HeldRecord,
     History,
-    HistoryEntry,
-    HistoryPage,
     HookMarks,
-    InlinePack,
     Ping,
     Pong,
     Prepare,
     Query,
+    SnapshotWanted,
     Stage,
     Staged,
     Summaries,
@@ -49,6 +44,7 @@ from node.replica.distribute import Distributor
 from node.replica.records import Records
 from node.replica.registry import Registry
 from node.service.disk import Disk
+from node.service.peer_history import PeerHistory
 from node.system import VERSION
 from node.tasks import Tasks
 from node.upkeep.anti_entropy import AntiEntropy
@@ -83,6 +79,7 @@ class PeerService:
         self._disk = disk
         self._registry = registry
         self._records = records
+        self._history = PeerHistory(context, registry)
         self._distributor = distributor
         self._membership = membership
         self._anti_entropy = anti_entropy
@@ -123,8 +120,10 @@ class PeerService:
                 return await self._pong(sender, message)
             case Query(repository):
                 return (await self._registry.get(repository)).status()
-            case History(repository, since, limit):
-                return await self._history_page(repository, since, limit)
+            case History():
+                return await self._history.history(message)
+            case SnapshotWanted():
+                return await self._history.snapshot(sender, message)
             case Summaries(since):
                 self._registry.check()
                 sequence, summaries = await self._journal.summaries(since, SUMMARY_PAGE)
@@ -226,33 +225,6 @@ class PeerService:
         finally:
             if (close := getattr(stream, "aclose", None)) is not None:
                 await close()
-
-    async def _history_page(self, repository: RepoId, since: int, limit: int) -> HistoryPage:
-        replica = await self._registry.get(repository)
-        register = replica.register
-        if replica.aside:  # its history may be the damaged part
-            return HistoryPage(repository, (), ORIGIN, 0)
-        entries = await self._journal.history(repository, since, limit)
-        packs = await self._riding_along(register, entries)
-        return HistoryPage(repository, entries, register.position, register.deleted_at_version, packs)
-
-    async def _riding_along(self, register: Register, entries: Iterable[HistoryEntry]) -> tuple[InlinePack, ...]:
-        """The small packs of these changes, sent inline to save two requests each. This is only an optimisation: the peer
-        downloads any pack that is left out."""
-        chosen: list[PackRef] = []
-        left = INLINE_TOTAL_BYTES_MAX
-        needed = (entry.change for entry in entries if entry.change.position.version > register.deleted_at_version)
-        for pack in (pack for change in needed for pack in change.packs):
-            size = pack.size_bytes + pack.index_size_bytes
-            if size <= min(left, INLINE_PACK_BYTES_MAX):
-                chosen.append(pack)
-                left -= size
-        try:
-            return await self._store.read_small(register.name, chosen) if chosen else ()
-        except NodeError as error:
-            log.info("small packs not included", repository=register.repository, error=str(error))
-            self._damage_signs.tell(register, str(error))
-            return ()
 
 
 async def _once(data: bytes) -> AsyncIterator[bytes]:

@@ -34,12 +34,12 @@ from node.ports.objects import Finding
 from node.ports.upkeep import RepairReport
 from node.protocol.ids import RepoId
 from node.protocol.messages import (
-    History,
     Query,
 )
 from node.protocol.set_aside import Cause, SetAside
 from node.replica.context import Context
 from node.replica.registry import Registry
+from node.replica.snapshots import NoSnapshot, snapshot_pages
 from node.upkeep.audit import Examiner
 from node.upkeep.repair_files import FileRepair
 from node.upkeep.repair_journal import JournalRepair
@@ -198,9 +198,9 @@ class Repair:
             try:
                 await self._files.run(repository, findings, actions)
             except Unrepaired:
-                if damages or not await self._deleted_elsewhere(repository):
+                if damages or not await self._gone_elsewhere(repository, findings):
                     raise
-                actions.append("its files are not needed: the other nodes have deleted it")
+                actions.append("its files are not needed: the other nodes have deleted or replaced them")
                 await self._take_back(repository, actions, known, files=False)
                 return
             damages = await self._examiner.damages(repository)
@@ -241,15 +241,16 @@ class Repair:
             await self._set_aside(repository, aside)
             raise
 
-    async def _deleted_elsewhere(self, repository: RepoId) -> bool:
-        """Whether a peer knows a deletion that this replica has missed. Then its packs are gone everywhere, and only catching
-        up ends the damage. Catching up checks the peer's word; if that was wrong, the next check finds the damage again."""
+    async def _gone_elsewhere(self, repository: RepoId, findings: Sequence[Finding]) -> bool:
+        """Whether this replica has missed a deletion, or changes that replace the damaged packs. Then only catching up
+        ends the damage. It checks the peer's word; if that was wrong, the next check finds the damage again."""
         register = (await self._context.journal.load(repository, self._context.config.voters)).register
-        version = register.position.version
+        version, damaged = register.position.version, {finding.pack for finding in findings} - {None}
         for peer in sources(self._context, register):
-            with suppress(TransportError):
-                page = await self._context.peers.ask(peer, History(repository, version, 1), timeout_s=ASK_TIMEOUT_S)
-                if page.deleted_at_version > version:
+            with suppress(TransportError, NoSnapshot):
+                pages = await snapshot_pages(self._context, register, peer)
+                listed = {each.pack for page in pages for each in page.listed}
+                if (pages[0].outline and pages[0].outline.deleted_at_version > version) or damaged - listed:
                     return True
         return False
 

@@ -12,6 +12,7 @@ from node.ports.errors import (
     JournalDamaged,
     TransportError,
 )
+from node.protocol.catch_up import HistoryRefused
 from node.protocol.change import PackRef
 from node.protocol.ids import NodeId, Position, RepoId
 from node.protocol.messages import (
@@ -24,6 +25,7 @@ from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.registry import Registry
 from node.upkeep.audit import Examiner
+from node.upkeep.backfill import fill
 from node.upkeep.repair_sources import ASK_TIMEOUT_S, HISTORY_PAGE, Unrepaired, matches, sources
 
 TRIES = 3
@@ -49,6 +51,7 @@ class JournalRepair:
             await care.repair_history(await self._entry(repository, version))
             actions.append(f"version {version} of the history downloaded")
         if parts & {DamagedPart.VALUE, DamagedPart.REFS}:
+            await self._fill(repository)
             for _ in range(TRIES):
                 if await care.repair_value(await self._value(repository)):
                     break
@@ -60,6 +63,13 @@ class JournalRepair:
             await self._repair_small(repository, actions)
         if not parts:
             actions.append("indexes made again")
+
+    async def _fill(self, repository: RepoId) -> None:
+        """The value is made from all history, also from what a snapshot has skipped."""
+        try:
+            await fill(self._context, repository)
+        except HistoryRefused as error:
+            raise Unrepaired(str(error)) from error
 
     async def _entry(self, repository: RepoId, version: int) -> HistoryEntry:
         """The committed change of that version from a peer, proved by this node's next change or acceptor record."""

@@ -170,6 +170,32 @@ class Repositories:
                 self._loose[after.name] = 0
             files.point_head(after.head)
 
+    def lay(self, register: Register, packs: Sequence[PackRef], sources: "Sources") -> None:
+        """Writes these packs anew."""
+        with self._writing(register.name):
+            folder = self._ensure(register.name, register.head)
+            for pack in packs:
+                _add_pack(folder, pack, sources, self._touched_of(register.name))
+            self._packs[register.name] = self._packs.get(register.name, 0) + len(packs)
+
+    def clear(self, register: Register) -> None:
+        """Leaves nothing of a deleted repository of this name but packs that ``register`` lists too."""
+        with self._writing(register.name):
+            if (name := self.spelled(register.repository)) is None:
+                return
+            folder, touched = self.need(name), self._touched_of(name)
+            if name != register.name or not any(holds(pack_base(folder, it.pack), it.pack) for it in register.packs.values()):
+                self._remove(name)
+                self._touched_of(register.name).entry(folder)
+                return
+            packs = folder / "objects" / "pack"
+            if any(path.stem not in register.packs for path in packs.glob("pack-*")):
+                # The index over all packs goes first, then the index of each pack.
+                for path in sorted(packs.iterdir(), key=lambda path: (path.suffix == ".pack", path.name)):
+                    if path.stem not in register.packs:
+                        path.unlink()
+                        touched.entry(path)
+
     def place_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         """F2: writes packs before ``apply`` comes to their changes. Until then ``sync`` leaves them out."""
         with self._writing(name):

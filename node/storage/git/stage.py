@@ -27,7 +27,7 @@ from pathlib import Path
 import structlog
 
 from node.ports.errors import Busy, DiskFull, PackRefused
-from node.protocol.change import Change, PackRef
+from node.protocol.change import Change, Needs, PackRef
 from node.protocol.ids import Digest
 from node.protocol.messages import InlinePack
 from node.storage.files import fsync, write_all
@@ -133,13 +133,13 @@ class DiskStage:
 
     # ------------------------------------------------------------ which change needs which pack
 
-    def hold(self, change: Change, packs: Iterable[PackRef]) -> None:
+    def hold(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
         """``change`` relies on these packs."""
         for pack in packs:
             self._holders.setdefault(pack.sha256, set()).add(change.position.digest)
             self._condemned.pop(pack.sha256, None)
 
-    def let_go(self, change: Change, packs: Iterable[PackRef]) -> None:
+    def let_go(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
         """These packs are absent, so ``change`` does not hold them."""
         for pack in packs:
             self._strike(change, pack.sha256)
@@ -160,7 +160,7 @@ class DiskStage:
         for sha256 in sha256s:
             self._holders.setdefault(Digest(sha256), set()).add("journal")
 
-    def release(self, *changes: Change) -> None:
+    def release(self, *changes: Change | Needs) -> None:
         """These changes are applied, or can never be."""
         at = time.monotonic() + CONDEMNED_S
         for change, pack in [(each, pack) for each in changes for pack in each.packs]:
@@ -169,7 +169,7 @@ class DiskStage:
                 self.small.release(pack.sha256)
         self._schedule()
 
-    def _strike(self, change: Change, sha256: Digest) -> bool:
+    def _strike(self, change: Change | Needs, sha256: Digest) -> bool:
         """Whether the pack has no holders left."""
         holders = self._holders.get(sha256, set())
         holders.discard(change.position.digest)

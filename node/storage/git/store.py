@@ -22,7 +22,7 @@ from typing import IO
 from node.counts import Histogram, Load
 from node.ports.errors import DiskFailed, DiskRefused, StorageError
 from node.ports.objects import NEW_GROUND, Export, Finding, Ground, Spend, Suspicion
-from node.protocol.change import Change, ChangeKind, PackRef
+from node.protocol.change import Change, ChangeKind, Needs, PackRef
 from node.protocol.ids import Oid, RepoId, TxnId
 from node.protocol.messages import InlinePack
 from node.protocol.names import RepositoryName
@@ -101,7 +101,7 @@ class DiskObjects:
     ) -> ReceivedObjects:
         return await Intake(self._shared, self.path(str(repository)), txn, shallow, ground).receive(head, rest, urgent=urgent)
 
-    async def missing(self, change: Change) -> tuple[PackRef, ...]:
+    async def missing(self, change: Change | Needs) -> tuple[PackRef, ...]:
         """Returns the packs that are absent. The others count as needed by ``change`` until it is applied or discarded."""
         large = [pack for pack in change.packs if self._stage.small.get(pack.sha256) is None]
         # Hold the packs before looking for them: a pack that is found must not be condemned before this returns.
@@ -116,7 +116,7 @@ class DiskObjects:
     async def holds(self, name: str, packs: Sequence[PackRef]) -> bool:
         return await self._threads.run(lambda: any(self._repositories.has_pack(name, pack) for pack in packs))
 
-    def _absent(self, change: Change, packs: Sequence[PackRef]) -> tuple[PackRef, ...]:
+    def _absent(self, change: Change | Needs, packs: Sequence[PackRef]) -> tuple[PackRef, ...]:
         # The register's key is the repository's name in lower case; its folder may be spelled with capitals.
         name = self._repositories.spelled(change.repository)
         return tuple(
@@ -154,7 +154,7 @@ class DiskObjects:
     async def stage_downloaded(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
         await self._stage.download(pack, read)
 
-    async def discard(self, change: Change) -> None:
+    async def discard(self, change: Change | Needs) -> None:
         self._stage.release(change)
 
     # ------------------------------------------------------------ repositories
@@ -167,6 +167,15 @@ class DiskObjects:
         self._stage.release(*changes)
         if changes[-1].kind is ChangeKind.DELETE:
             self._threads.submit(self._repositories.empty_trash)
+
+    async def lay(self, register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
+        sources = Sources({inline.sha256: inline for inline in (*self.inline(needs.packs), *packs)}, self._stage.folder)
+        await self._threads.finish(self._repositories.lay, register, needs.packs, sources)
+        self._stage.release(needs)
+
+    async def clear(self, register: Register) -> None:
+        await self._threads.finish(self._repositories.clear, register)
+        self._threads.submit(self._repositories.empty_trash)
 
     async def place_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         await self._threads.finish(self._repositories.place_small, name, packs)

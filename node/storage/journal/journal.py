@@ -10,7 +10,8 @@ This file is the entrance. It turns the port's questions and writes into work fo
     place.py         whether its files still exist               beneath.py   and contain what was written
     whole.py         whether they belong together, at start      followed.py  how far peers' journals were read
     seal.py          whether a start has to check all of them    tree.py      the hash tree over all positions
-    lock.py          one process per data directory
+    lock.py          one process per data directory              values.py    refs and packs, as rows
+    skipped.py       history that snapshots have skipped
 
 ``write`` and ``set_aside`` are durable when they return. Marks and records of transactions are visible to this process at once
 and durable soon (after ``LINGER_S``, or with the next write). Late certificates are visible when they are durable. A
@@ -31,7 +32,7 @@ from node.counts import Histogram
 from node.latest import Latest
 from node.ports.errors import DamagedPart, JournalDamaged, StorageError
 from node.ports.journal import Changed, Committed, Identity, Loaded, TransactionRecord
-from node.protocol.acceptor import AcceptorRecord, CommitOp, Op, WriteVerdict
+from node.protocol.acceptor import AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import PackRef
 from node.protocol.ids import NodeId, RepoId, TxnId
@@ -40,7 +41,7 @@ from node.protocol.messages import HistoryEntry, InlinePack, Summary
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.protocol.set_aside import SetAside
-from node.storage.journal import reads
+from node.storage.journal import reads, skipped
 from node.storage.journal.beneath import Beneath
 from node.storage.journal.care import SqliteCare
 from node.storage.journal.codec import to_text
@@ -218,7 +219,7 @@ class SqliteJournal:
         request = OpWrite(op, at_ms, certificate, tuple(packs))
 
         def work(db: sqlite3.Connection) -> tuple[WriteVerdict, AcceptorRecord]:
-            self._grown = self._grown or isinstance(op, CommitOp)
+            self._grown = self._grown or isinstance(op, CommitOp | SnapshotOp)
             try:
                 answer = request.perform(db, self._accepted)
             except JournalDamaged as error:
@@ -278,6 +279,16 @@ class SqliteJournal:
 
     async def history(self, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
         return await self._ask_history(lambda db: reads.history(db, repository, since, limit), repository)
+
+    async def skipped(self, repository: RepoId) -> range:
+        return await self._ask(lambda db: skipped.skipped(db, repository))
+
+    async def with_skipped(self, after: str, limit: int) -> Sequence[RepoId]:
+        return await self._ask(lambda db: skipped.with_skipped(db, after, limit))
+
+    async def fill_history(self, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
+        with self._noticed():
+            await self._writer.submit(lambda db: skipped.fill(db, repository, entries))
 
     async def find(self, txn: TxnId) -> tuple[RepoId, HistoryEntry] | None:
         return await self._ask_history(lambda db: reads.find(db, txn))

@@ -12,7 +12,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import TypeVar
 
-from node.ports.errors import DamagedPart, DiskRefused, JournalDamaged, StorageError
+from node.ports.errors import DamagedPart, DiskRefused, HistorySkipped, JournalDamaged, StorageError
 from node.ports.journal import Changed, Committed, Loaded, TransactionRecord
 from node.protocol.ids import ORIGIN, Digest, Position, RefName, RepoId, TxnId
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
@@ -33,6 +33,7 @@ from node.storage.journal.rows import (
     use_sum,
 )
 from node.storage.journal.schema import connect_reader
+from node.storage.journal.skipped import skipped
 from node.storage.journal.values import read_packs, read_refs
 
 T = TypeVar("T")
@@ -120,9 +121,15 @@ def in_doubt(db: sqlite3.Connection) -> list[RepoId]:
 
 
 def history(db: sqlite3.Connection, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
-    entries, size = [], 0
+    """The page ends before a version that was skipped. Raises ``HistorySkipped`` if it would begin with one."""
+    entries: list[HistoryEntry] = []
+    size = 0
     with closing(db.execute(_READ_HISTORY, (repository, since, limit))) as rows:
         for key, version, digest, change, certificate, *rest in rows:
+            if (wanted := since + len(entries) + 1) != version and wanted in skipped(db, repository):
+                if entries:
+                    break
+                raise HistorySkipped(repository, wanted)
             entries.append(_entry(key, version, digest, change, certificate, *rest))
             size += len(change)
             if size > HISTORY_PAGE_BYTES and certificate:

@@ -71,7 +71,8 @@ def repair_value(db: sqlite3.Connection, value: Register) -> bool:
     kept, kept_sum = found
     whole = kept.value_sum == kept_sum
     (sequence,) = db.execute("SELECT COALESCE(MAX(sequence), 0) FROM history WHERE repository = ?", (repository,)).fetchone()
-    repaired = store_value(db, kept._replace(sequence=sequence, synced=kept.synced if whole else 0), value)
+    row = kept._replace(sequence=sequence, synced=kept.synced if whole else 0).with_skipped(range(0))
+    repaired = store_value(db, row, value)
     write_row(db, repaired if whole else repaired.with_aside(harder(_believed(kept), REPAIRED)))
     return True
 

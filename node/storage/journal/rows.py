@@ -49,6 +49,8 @@ class RegisterRow(NamedTuple):
     """``Register.deleted_at_version``."""
     refs_sum: int = 0
     packs_sum: int = 0
+    skipped_start: int = 0
+    skipped_stop: int = 0
     synced: int = 0
     aside: str = ""
     """The name of the cause."""
@@ -61,6 +63,14 @@ class RegisterRow(NamedTuple):
     def with_aside(self, aside: SetAside | None) -> "RegisterRow":
         cause, detail = (aside.cause.name, aside.detail) if aside else ("", "")
         return self._replace(aside=cause, aside_detail=detail)
+
+    @property
+    def skipped(self) -> range:
+        return range(self.skipped_start, self.skipped_stop)
+
+    def with_skipped(self, versions: range) -> "RegisterRow":
+        start, stop = (versions.start, versions.stop) if versions else (0, 0)
+        return self._replace(skipped_start=start, skipped_stop=stop)
 
     @property
     def record_sum(self) -> int:

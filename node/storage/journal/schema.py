@@ -48,12 +48,14 @@ CREATE TABLE registers (
     voters TEXT, floor INTEGER NOT NULL DEFAULT 0,
     refs_sum INTEGER NOT NULL,             -- of all its refs, by XOR
     packs_sum INTEGER NOT NULL,            -- likewise
+    skipped_start INTEGER NOT NULL, skipped_stop INTEGER NOT NULL,  -- versions that history may lack, see skipped.py
     synced INTEGER NOT NULL DEFAULT 0,
     aside TEXT NOT NULL DEFAULT '', aside_detail TEXT NOT NULL DEFAULT '',  -- why it is set aside: Cause, and words
     sum INTEGER NOT NULL, value_sum INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX registers_by_sequence ON registers (sequence);
 CREATE INDEX registers_in_doubt ON registers (repository) WHERE in_doubt = 1;
+CREATE INDEX registers_skipped ON registers (repository) WHERE skipped_stop > 0;
 CREATE INDEX registers_unsynced ON registers (repository) WHERE version > synced;
 CREATE INDEX registers_aside ON registers (aside) WHERE aside != '';
 

@@ -75,7 +75,8 @@ def verify(db: sqlite3.Connection, repository: RepoId, since: int) -> tuple[list
     if found is None:
         return [], None
     row, value_sum = found
-    damages = list(_history(db, row, since)) if row.version > since else []
+    skipped = row.skipped if row.value_sum == value_sum else range(0)
+    damages = list(_history(db, row, since, skipped)) if row.version > since else []
     if since == 0:
         damages += _value(db, row, value_sum)
         change = read_accepted(accepted).change if accepted is not None else None
@@ -131,7 +132,7 @@ def _value(db: sqlite3.Connection, row: RegisterRow, value_sum: int) -> Iterator
         yield JournalDamaged(repository, Part.VALUE, "the voters cannot be read")
 
 
-def _history(db: sqlite3.Connection, register: RegisterRow, since: int) -> Iterator[JournalDamaged]:
+def _history(db: sqlite3.Connection, register: RegisterRow, since: int, skipped: range) -> Iterator[JournalDamaged]:
     """One page of the chain: checks the sums, then that each change follows the one before and leads to its own digest."""
     repository = RepoId(register.repository)
     last = min(since + HISTORY_STEP, register.version)
@@ -139,6 +140,9 @@ def _history(db: sqlite3.Connection, register: RegisterRow, since: int) -> Itera
     rows = {row[0]: row for row in db.execute(_PAGE, (repository, max(since, 0), last))}
     for version in range(since + 1, last + 1):
         row = rows.get(version)
+        if row is None and version in skipped:
+            before = None
+            continue
         change = None if row is None else _change(repository, *row[:5])
         if row is None or change is None or (before is not None and change.base != Position(version - 1, before)):
             detail = "a committed change is missing" if row is None else "a committed change is not what was written"

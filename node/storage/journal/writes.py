@@ -9,12 +9,12 @@ them.
 """
 
 import sqlite3
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from node.latest import Latest
 from node.ports.errors import JournalDamaged, StorageError
-from node.protocol.acceptor import Accepted, AcceptOp, AcceptorRecord, CommitOp, Op, RejoinOp, WriteVerdict
+from node.protocol.acceptor import Accepted, AcceptOp, AcceptorRecord, CommitOp, Op, RejoinOp, SnapshotOp, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import Change
 from node.protocol.ids import Digest, Position, RepoId
@@ -63,7 +63,7 @@ class OpWrite:
         row, accepted = read_row(db, self.op.repository)
         before = record_of(row, accepted, remembered.get(accepted or ""))
         after, verdict = self.op.on(before)
-        if isinstance(self.op, CommitOp) and verdict is WriteVerdict.REPEATED:
+        if verdict is WriteVerdict.REPEATED and isinstance(self.op, CommitOp | SnapshotOp):
             return self._known(db, self.op.change.position), before
         if verdict is not WriteVerdict.DONE:
             return verdict, before
@@ -73,6 +73,8 @@ class OpWrite:
             write_row(db, self._commit(db, self.op.change, moved))
         elif isinstance(self.op, AcceptOp | RejoinOp) and after.accepted is not before.accepted:
             write_row(db, _store_accepted(db, moved, before, after, self.packs, remembered))
+        elif isinstance(self.op, SnapshotOp):
+            write_row(db, self._skip(db, self.op, before.committed.version, moved))
         else:
             write_row(db, moved)
         return verdict, after
@@ -89,22 +91,36 @@ class OpWrite:
 
     def _commit(self, db: sqlite3.Connection, change: Change, row: RegisterRow) -> RegisterRow:
         """``row`` is at the position that ``change`` leads to. Returns it with the value of that position."""
-        certificate, version, digest = self.certificate, row.version, Digest(row.digest)
-        here = change.repository, Position(version, digest)
-        if certificate is not None and (certificate.repository, certificate.position) != here:
-            raise StorageError("a certificate of another change came with a commit; nothing was written")
-        text, proof = to_text(change), to_text(certificate) if certificate else None
-        total = history_sum(change.repository, version, digest, text, self.at_ms)
-        proof_sum = certificate_sum(change.repository, version, proof)
-        history = (change.repository, version, digest, text, proof, self.at_ms, total, proof_sum)
-        sequence = db.execute(_ADD_HISTORY, history).lastrowid
-        for request in change.requests:
-            db.execute(_ADD_TXN, (request.txn, change.repository, version))
-            if request.key is not None:
-                db.execute(_ADD_KEY, (change.repository, request.key, version))
+        sequence = add_history(db, change, self.certificate, self.at_ms)
         _store_packs(db, change, "committed", self.packs)
-        assert sequence is not None
         return values.store_change(db, row, change, sequence)
+
+    def _skip(self, db: sqlite3.Connection, op: SnapshotOp, since: int, row: RegisterRow) -> RegisterRow:
+        """K9: like ``_commit``, from version ``since``."""
+        sequence = add_history(db, op.change, self.certificate, self.at_ms)
+        newer = {each.pack.sha256: each.version for each in op.register.packs.values() if each.version > since}
+        _store_uses(db, op.repository, "committed", newer, self.packs)
+        if since + 1 < row.version:
+            row = row.with_skipped(range(row.skipped.start or since + 1, row.version))
+        return values.store_value(db, row._replace(sequence=sequence), op.register)
+
+
+def add_history(
+    db: sqlite3.Connection, change: Change, certificate: Certificate | None, at_ms: int, sequence: int | None = None
+) -> int:
+    """Returns its sequence, which is the next one unless it is given."""
+    repository, position = change.repository, change.position
+    if certificate is not None and (certificate.repository, certificate.position) != (repository, position):
+        raise StorageError("a certificate of another change came with a commit; nothing was written")
+    version, text, proof = position.version, to_text(change), to_text(certificate) if certificate else None
+    sums = history_sum(repository, version, position.digest, text, at_ms), certificate_sum(repository, version, proof)
+    sequence = db.execute(_ADD_HISTORY, (sequence, repository, version, position.digest, text, proof, at_ms, *sums)).lastrowid
+    for request in change.requests:
+        db.execute(_ADD_TXN, (request.txn, repository, version))
+        if request.key is not None:
+            db.execute(_ADD_KEY, (repository, request.key, version))
+    assert sequence is not None
+    return sequence
 
 
 def check_step(before: AcceptorRecord, after: AcceptorRecord) -> None:
@@ -196,13 +212,15 @@ def _packs_of(record: AcceptorRecord) -> set[str]:
 
 
 def _store_packs(db: sqlite3.Connection, change: Change, role: str, packs: Sequence[InlinePack]) -> None:
-    """Stores which versions need which packs, and the needed packs that came with the change."""
-    named = {pack.sha256 for pack in change.packs}
-    if not named:
-        return
-    version = change.base.version + 1
-    for sha256 in named:
-        use = (sha256, change.repository, role, version)
+    _store_uses(db, change.repository, role, {pack.sha256: change.base.version + 1 for pack in change.packs}, packs)
+
+
+def _store_uses(
+    db: sqlite3.Connection, repository: RepoId, role: str, named: Mapping[Digest, int], packs: Sequence[InlinePack]
+) -> None:
+    """Stores which version needs which pack, and those of ``packs`` that are needed."""
+    for sha256, version in named.items():
+        use = (sha256, repository, role, version)
         db.execute("INSERT OR IGNORE INTO pack_uses VALUES (?, ?, ?, ?, ?)", (*use, use_sum(*use)))
     for pack in packs:
         if pack.sha256 in named:
@@ -226,10 +244,12 @@ def _mark(db: sqlite3.Connection, repository: RepoId, synced: int) -> None:
 
 
 _ADD_HISTORY = """
-    INSERT INTO history (repository, version, digest, change, certificate, committed_at_ms, sum, certificate_sum)
-    VALUES (?, ?, ?, ?, ?, ?, ?, ?)"""
+    INSERT INTO history (sequence, repository, version, digest, change, certificate, committed_at_ms, sum, certificate_sum)
+    VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)"""
 _ADD_TXN = "INSERT OR IGNORE INTO history_txns VALUES (?, ?, ?)"
-_ADD_KEY = "INSERT OR IGNORE INTO history_keys VALUES (?, ?, ?)"
+_ADD_KEY = """
+    INSERT INTO history_keys VALUES (?, ?, ?)
+    ON CONFLICT (repository, key) DO UPDATE SET version = MIN(version, excluded.version)"""
 _HISTORY_AT = "SELECT digest, change, committed_at_ms, sum FROM history WHERE repository = ? AND version = ?"
 _ADD_CERTIFICATE = """
     UPDATE history SET certificate = ?, certificate_sum = ?

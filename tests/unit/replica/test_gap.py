@@ -9,7 +9,7 @@ import pytest
 from node.ports.errors import DamagedPart, DiskFailed, DiskFull, JournalDamaged, PackRefused, ReadUnavailable
 from node.ports.service import Consistency
 from node.protocol.acceptor import CommitOp
-from node.protocol.change import Change
+from node.protocol.change import Change, Needs
 from node.protocol.lives import MemberState
 from node.protocol.messages import InlinePack
 from node.protocol.outcome import OutcomeKind
@@ -171,21 +171,21 @@ async def test_another_object_of_this_replica_too_writes_anew_what_a_failed_sync
         await cluster.settle(3)
         box = cluster[B]
         calls: list[str] = []
-        apply, sync = box.store.apply, box.store.sync
+        lay, sync = box.store.lay, box.store.sync
 
-        async def applied(changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]) -> None:
-            calls.extend(f"apply {change.position.version}" for change in changes)
-            await apply(changes, after, packs)
+        async def laid(register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
+            calls.extend(f"write {register.packs[pack.name].version} anew" for pack in needs.packs)
+            await lay(register, needs, packs)
 
         async def synced(name: str) -> None:
             calls.append("sync failed" if box.store.failures else "sync")
             await sync(name)
 
-        box.store.apply, box.store.sync = applied, synced  # type: ignore[method-assign]
+        box.store.lay, box.store.sync = laid, synced  # type: ignore[method-assign]
         box.store.failures["sync"] = DiskFull("disk full")
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         await cluster.settle(1.5)
-        assert calls == ["apply 2", "sync failed"]
+        assert calls == ["sync failed"]
         box.runtime.membership.lose("a test says so")
         await cluster.settle(1)
         box.store.failures.clear()
@@ -193,7 +193,7 @@ async def test_another_object_of_this_replica_too_writes_anew_what_a_failed_sync
         assert not box.runtime.membership.refusal
         assert (await cluster.push(A, 2, 1, content=b"second")).kind is COMMITTED
         await cluster.settle(10)
-        assert "apply 2" in calls[2 : calls.index("sync")]
+        assert "write 2 anew" in calls[: calls.index("sync")]
 
 
 @simulated

@@ -110,9 +110,6 @@ async def test_what_is_of_the_wrong_kind_keeps_no_node_from_starting(
     await replay(CONFIG, journal, store)
     assert refs_by_git(store.path(str(OTHER))) == refs_of(other)
     loaded = await journal.load(NAME.key, CONFIG.voters)
-    if where == "refs/heads":
-        assert await store.verify_refs(value) == [], "replay needs no help with that"
-        return
     assert loaded.aside is not None
     assert loaded.aside.cause is Cause.DAMAGED, "the scrub will look at it"
     if repaired:
@@ -147,7 +144,7 @@ async def test_a_repository_whose_row_is_damaged_keeps_its_files(journal: Sqlite
         ("UPDATE registers SET head = 'refs/heads/maim' WHERE repository = 'alice/project'", DamagedPart.VALUE),
         ("UPDATE refs SET oid = replace(oid, '6', '7') WHERE repository = 'alice/project'", DamagedPart.REFS),
         ("UPDATE refs SET name = name || 'x' WHERE repository = 'alice/project'", DamagedPart.REFS),
-        ("UPDATE history SET change = '{}' WHERE repository = 'alice/project' AND version = 2", DamagedPart.HISTORY),
+        ("UPDATE packs SET version = 1 WHERE repository = 'alice/project'", DamagedPart.REFS),
         ("UPDATE inline_packs SET pack_index = x'00'", DamagedPart.PACK),
         ("UPDATE pack_uses SET version = 4", DamagedPart.INDEX),
     ],

@@ -1,0 +1,94 @@
+"""A snapshot: a node's present value, with the last change as its proof (K6). A node that is far behind takes it.
+
+The certificate proves the change, and the change names the digest of the value. So any holder will do. The value travels in
+pages.
+"""
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+from itertools import islice
+
+from node.protocol.catch_up import HistoryRefused
+from node.protocol.certificate import Certificate
+from node.protocol.ids import Position, RepoId
+from node.protocol.messages import HistoryEntry, Outline, SnapshotPage
+from node.protocol.names import check_writable_ref
+from node.protocol.quorum import VoterSet
+from node.protocol.refs import Ref, RefTable
+from node.protocol.register import Register
+from node.protocol.table import Table
+
+REFS_PER_PAGE = 5000
+PACKS_PER_PAGE = 128
+
+FAR = 256
+REFS_PER_CHANGE = 50
+"""Learning one change costs about as much as taking so many refs."""
+PACKS_MAX = 2048
+"""With more packs history is the shorter way: it brings them page by page, and a snapshot must hold them all at once."""
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """``register`` is the value that the change of ``entry`` leads to."""
+
+    register: Register
+    entry: HistoryEntry
+
+    def page(self, number: int) -> SnapshotPage:
+        value = self.register
+        refs = islice(value.refs.items(), number * REFS_PER_PAGE, (number + 1) * REFS_PER_PAGE)
+        listed = islice(value.packs.values(), number * PACKS_PER_PAGE, (number + 1) * PACKS_PER_PAGE)
+        more = len(value.refs) > (number + 1) * REFS_PER_PAGE or len(value.packs) > (number + 1) * PACKS_PER_PAGE
+        outline = Outline(self.entry, value.voters, value.exists, value.name, value.head, value.deleted_at_version)
+        rows = tuple((name, ref.oid, ref.peeled) for name, ref in refs)
+        return SnapshotPage(value.position.version, None if number else outline, rows, tuple(listed), more)
+
+
+def is_shorter(register: Register, since: int) -> bool:
+    """Whether a snapshot of ``register`` is less work than its history after version ``since``."""
+    behind = register.position.version - since
+    return behind > FAR + len(register.refs) // REFS_PER_CHANGE and len(register.packs) <= PACKS_MAX
+
+
+def proved(
+    repository: RepoId,
+    pages: Sequence[SnapshotPage],
+    flaw: Callable[[VoterSet, Certificate], str | None],
+    known_committed: Collection[Position] = (),
+) -> Snapshot:
+    """The snapshot in these pages. As in ``catch_up.steps``, a known position does for a certificate.
+
+    Raises:
+        HistoryRefused: it is not proved.
+    """
+    outline = pages[0].outline
+    if outline is None or outline.entry.change.repository != repository:
+        raise HistoryRefused(f"it is no snapshot of {repository}")
+    change, certificate = outline.entry.change, outline.entry.certificate
+    position = change.position
+    if certificate is None and position not in known_committed:
+        raise HistoryRefused(f"nothing proves version {position.version}")
+    if certificate is not None:
+        foreign = (certificate.repository, certificate.position) != (repository, position)
+        if reason := "it is of another change" if foreign else flaw(outline.voters, certificate):
+            raise HistoryRefused(f"the certificate of version {position.version} is worthless: {reason}")
+    try:
+        refs = RefTable({check_writable_ref(name): Ref(oid, peeled) for page in pages for name, oid, peeled in page.refs})
+    except ValueError as error:
+        raise HistoryRefused(f"a snapshot has a bad ref: {error}") from error
+    packs = Table({each.pack.name: each for page in pages for each in page.listed})
+    register = Register(
+        repository,
+        outline.voters,
+        position,
+        outline.exists,
+        outline.name,
+        outline.head,
+        refs,
+        outline.deleted_at_version,
+        packs,
+    )
+    if register.value != change.value:
+        raise HistoryRefused(f"the snapshot is not the value of version {position.version}")
+    return Snapshot(register, outline.entry)

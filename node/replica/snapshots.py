@@ -1,0 +1,112 @@
+"""K9: takes a snapshot from a peer, objects first, where history is the longer way or its packs are gone.
+
+Packs may be replaced meanwhile. The next try then gets the newer list, and finds on the stage what it has downloaded.
+"""
+
+import asyncio
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+
+import structlog
+
+from node.ports.errors import NodeError, PackRefused, TransportError
+from node.protocol.catch_up import HistoryRefused
+from node.protocol.certificate import Certificate
+from node.protocol.ids import NodeId, Position
+from node.protocol.messages import SnapshotPage, SnapshotWanted
+from node.protocol.quorum import VoterSet
+from node.protocol.register import Register
+from node.protocol.snapshot import Snapshot, proved
+from node.replica.context import Context
+from node.replica.packs import Packs
+
+PAGE_TIMEOUT_S = 5.0
+PAGES_MAX = 1000
+
+log = structlog.get_logger()
+
+
+class NoSnapshot(NodeError):
+    """No reachable peer could provide one."""
+
+
+async def staged_snapshot(
+    context: Context,
+    packs: Packs,
+    here: Register,
+    holders: tuple[NodeId, ...],
+    known_committed: Collection[Position],
+    *,
+    lossy: bool = False,
+) -> Snapshot:
+    """A proved snapshot beyond ``here``, whose packs are staged. ``lossy`` is as in ``catch_up.staged_history``.
+
+    Raises:
+        NoSnapshot, StorageError, Busy
+    """
+    failures: list[str] = []
+    for holder in holders:
+        try:
+            pages = await snapshot_pages(context, here, holder)
+            snapshot = await _proved(context, here, pages, known_committed)
+            await _stage(context, packs, here, snapshot, pages, (holder, *holders), lossy)
+        except (NoSnapshot, HistoryRefused, TransportError, PackRefused) as error:
+            failures.append(f"{holder}: {error}")
+        else:
+            version = snapshot.register.position.version
+            log.info("taking a snapshot", repository=here.repository, peer=holder, version=version)
+            return snapshot
+    raise NoSnapshot("; ".join(failures) or "no peer in reach")
+
+
+async def snapshot_pages(context: Context, here: Register, holder: NodeId) -> list[SnapshotPage]:
+    """As the holder gives them: nothing is proved. Raises ``NoSnapshot``, ``TransportError``."""
+    pages: list[SnapshotPage] = []
+    question = SnapshotWanted(here.repository, here.position.version)
+    while len(pages) < PAGES_MAX:
+        pages.append(page := await context.peers.ask(holder, question, timeout_s=PAGE_TIMEOUT_S))
+        if not page.version:
+            raise NoSnapshot("it has no snapshot to give")
+        if not page.more:
+            return pages
+        question = replace(question, version=page.version, page=len(pages))
+    raise NoSnapshot(f"its snapshot has more than {PAGES_MAX} pages")
+
+
+async def _proved(context: Context, here: Register, pages: Sequence[SnapshotPage], known: Collection[Position]) -> Snapshot:
+    def flaw(voters: VoterSet, certificate: Certificate) -> str | None:
+        return certificate.flaw(voters, context.signer.verify_history)
+
+    work = partial(proved, here.repository, pages, flaw, frozenset(known))
+    snapshot = await asyncio.to_thread(work) if len(pages) > 1 and pages[1].refs else work()
+    if snapshot.register.position.version <= here.position.version:
+        raise NoSnapshot("it knows no more")
+    if here.position.version and snapshot.register.voters != here.voters:
+        raise HistoryRefused("its snapshot has other voters")
+    return snapshot
+
+
+async def _stage(
+    context: Context,
+    packs: Packs,
+    here: Register,
+    snapshot: Snapshot,
+    pages: Sequence[SnapshotPage],
+    holders: tuple[NodeId, ...],
+    lossy: bool,
+) -> None:
+    needs = snapshot.register.needs(here.position.version)
+    try:
+        problem = await packs.stage_change(needs, holders, tuple(pack for page in pages for pack in page.packs))
+        if problem and not lossy:
+            raise NoSnapshot(problem)
+    except BaseException:
+        with suppress(NodeError):
+            await context.store.discard(needs)
+        raise
+    if problem:
+        log.error("rejoined without objects", repository=here.repository, version=needs.position.version, error=problem)
+        for pack in await context.store.missing(needs):  # the first that no node has must not cost the others
+            await packs.stage((pack,), holders)

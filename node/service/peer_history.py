@@ -1,0 +1,92 @@
+"""Answers a peer that is behind: with pages of history (R2), or of a snapshot (K9)."""
+
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import replace
+
+import structlog
+
+from node.latest import Latest
+from node.ports.errors import HistorySkipped, NodeError
+from node.protocol.change import PackRef
+from node.protocol.ids import ORIGIN, NodeId, RepoId
+from node.protocol.messages import (
+    INLINE_PACK_BYTES_MAX,
+    INLINE_TOTAL_BYTES_MAX,
+    History,
+    HistoryEntry,
+    HistoryPage,
+    InlinePack,
+    SnapshotPage,
+    SnapshotWanted,
+)
+from node.protocol.register import Register
+from node.protocol.snapshot import Snapshot, is_shorter
+from node.replica.context import Context
+from node.replica.registry import Registry
+
+SNAPSHOTS_MAX = 64
+"""Snapshots of several pages that are being read. They share their tables with the replicas."""
+
+log = structlog.get_logger()
+
+
+class PeerHistory:
+    """A replica that is set aside gives nothing: its history may be the damaged part."""
+
+    def __init__(self, context: Context, registry: Registry) -> None:
+        self._context = context
+        self._registry = registry
+        self._being_read = Latest[tuple[NodeId, RepoId], Snapshot](SNAPSHOTS_MAX)
+
+    async def history(self, question: History) -> HistoryPage:
+        repository = question.repository
+        replica = await self._registry.get(repository)
+        register = replica.register
+        if replica.aside:
+            return HistoryPage(repository, (), ORIGIN, 0)
+        far = question.to_catch_up and is_shorter(register, question.since)
+        entries: tuple[HistoryEntry, ...] = ()
+        with suppress(HistorySkipped):  # the peer takes a snapshot, or asks another node
+            entries = await self._context.journal.history(repository, question.since, 1 if far else question.limit)
+        needed = (entry.change for entry in entries if entry.change.position.version > register.deleted_at_version)
+        wanted = [pack for change in needed for pack in change.packs] if question.with_packs and not far else []
+        packs = await self._riding_along(register, wanted)
+        return HistoryPage(repository, entries, register.position, register.deleted_at_version, packs, far)
+
+    async def snapshot(self, sender: NodeId, question: SnapshotWanted) -> SnapshotPage:
+        key = sender, question.repository
+        snapshot = self._being_read.pop(key, None)
+        if not question.page:
+            snapshot = await self._present(question)
+        if snapshot is None or (question.page and snapshot.register.position.version != question.version):
+            return SnapshotPage(0)
+        page = snapshot.page(question.page)
+        if page.more:
+            self._being_read[key] = snapshot
+        newer = (each.pack for each in page.listed if each.version > question.since)
+        return replace(page, packs=await self._riding_along(snapshot.register, newer))
+
+    async def _present(self, question: SnapshotWanted) -> Snapshot | None:
+        replica = await self._registry.get(question.repository)
+        register = replica.register
+        if replica.aside or register.position.version <= question.since:
+            return None
+        entries = await self._context.journal.history(question.repository, register.position.version - 1, 1)
+        return Snapshot(register, entries[0]) if entries else None
+
+    async def _riding_along(self, register: Register, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
+        """The small ones, sent inline to save two requests each. The peer downloads any pack that is left out."""
+        chosen: list[PackRef] = []
+        left = INLINE_TOTAL_BYTES_MAX
+        for pack in packs:
+            size = pack.size_bytes + pack.index_size_bytes
+            if size <= min(left, INLINE_PACK_BYTES_MAX):
+                chosen.append(pack)
+                left -= size
+        try:
+            return await self._context.store.read_small(register.name, chosen) if chosen else ()
+        except NodeError as error:
+            log.info("small packs not included", repository=register.repository, error=str(error))
+            self._context.damage_signs.tell(register, str(error))
+            return ()

@@ -1,0 +1,47 @@
+"""History that snapshots have skipped (K10): which versions may be missing, and how they come back.
+
+A register's row has one range for them. A second snapshot widens it, so some rows within it may be there.
+"""
+
+import sqlite3
+from collections.abc import Sequence
+
+from node.ports.errors import JournalDamaged
+from node.protocol.ids import RepoId
+from node.protocol.messages import HistoryEntry
+from node.storage.journal.rows import read_row, write_row
+from node.storage.journal.writes import add_history
+
+
+def skipped(db: sqlite3.Connection, repository: RepoId) -> range:
+    """Empty too if the row is damaged: then the missing history counts as damage, and is repaired."""
+    try:
+        row, _ = read_row(db, repository)
+    except JournalDamaged:
+        return range(0)
+    return row.skipped if row else range(0)
+
+
+def with_skipped(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]:
+    return [RepoId(repository) for (repository,) in db.execute(_WITH_SKIPPED, (after, limit))]
+
+
+def fill(db: sqlite3.Connection, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
+    """Nothing happens unless the change above the range stands on the last of ``entries``. Their sequences are negative: they
+    are no news, for peers or for people."""
+    row, _ = read_row(db, repository)
+    first, last = entries[0].change.position.version, entries[-1].change.position
+    if row is None or last.version + 1 != row.skipped.stop or first not in row.skipped:
+        return
+    if db.execute(_BASE, (repository, row.skipped.stop)).fetchone() != (last.digest,):
+        return  # it was forgotten and learned anew meanwhile
+    (lowest,) = db.execute("SELECT MIN(COALESCE(MIN(sequence), 0), 0) FROM history").fetchone()
+    for number, entry in enumerate(reversed(entries), 1):
+        if db.execute(_HAS, (repository, entry.change.position.version)).fetchone() is None:
+            add_history(db, entry.change, entry.certificate, entry.committed_at_ms, lowest - number)
+    write_row(db, row.with_skipped(range(row.skipped.start, first)))
+
+
+_WITH_SKIPPED = "SELECT repository FROM registers WHERE skipped_stop > 0 AND repository > ? ORDER BY repository LIMIT ?"
+_HAS = "SELECT 1 FROM history WHERE repository = ? AND version = ?"
+_BASE = "SELECT json_extract(change, '$.base.digest') FROM history WHERE repository = ? AND version = ?"

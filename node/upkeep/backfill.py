@@ -1,0 +1,122 @@
+"""K10: downloads the history that snapshots have skipped, in the background, one repository at a time.
+
+It goes from the newest version down: the base of each change that is here proves the one before it.
+"""
+
+import asyncio
+from contextlib import suppress
+
+import structlog
+
+from node.ports.errors import NodeError, TransportError
+from node.protocol.catch_up import HistoryRefused, leading_to
+from node.protocol.ids import NodeId, Position, RepoId
+from node.protocol.messages import History, HistoryEntry
+from node.protocol.quorum import VoterSet
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.upkeep.repair_sources import ASK_TIMEOUT_S, HISTORY_PAGE, Unrepaired
+
+KEYS_PAGE = 256
+CHECKED_AT_ONCE = 8
+"""Certificates between two turns of the event loop."""
+PAUSE_S, PAUSE_S_MAX = 1.0, 300.0
+"""After a round in which some history could not be had. It doubles."""
+
+log = structlog.get_logger()
+
+
+class Backfill:
+    """Of one node."""
+
+    def __init__(self, context: Context, registry: Registry) -> None:
+        context.voice.speakers.append(self)
+        self._context = context
+        self._registry = registry
+
+    def enter(self) -> None:
+        self._context.skipped.set()
+
+    async def leave(self, reason: str) -> None:
+        """The next page finds that the node rejoins."""
+
+    async def run(self) -> None:
+        """Runs until it is cancelled."""
+        skipped, pause_s = self._context.skipped, 0.0
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(pause_s or None):
+                    await skipped.wait()
+            skipped.clear()
+            pause_s = 0.0 if await self._round() else min(2 * pause_s or PAUSE_S, PAUSE_S_MAX)
+
+    async def _round(self) -> bool:
+        """Whether nothing is left to try again."""
+        whole, after = True, ""
+        while self._registry.open and (page := await self._context.journal.with_skipped(after, KEYS_PAGE)):
+            for repository in page:
+                try:
+                    self._registry.check()
+                    await fill(self._context, repository)
+                except HistoryRefused as error:
+                    with suppress(NodeError):  # then the next round finds it again
+                        (await self._registry.get(repository)).alarm(str(error), set_aside=True)
+                except NodeError as error:
+                    log.warning("skipped history not learned yet", repository=repository, error=str(error))
+                    whole = False
+            after = page[-1]
+        return whole
+
+
+async def fill(context: Context, repository: RepoId) -> None:
+    """Returns when the repository's history is whole.
+
+    Raises:
+        Unrepaired: no peer in reach has the next part.
+        HistoryRefused: the snapshot does not follow from what this node had before.
+    """
+    journal = context.journal
+    while skipped := await journal.skipped(repository):
+        context.voice.check()
+        began_at = context.clock.now()
+        (above,) = await journal.history(repository, skipped.stop - 1, 1)
+        entries = await _download(context, repository, above.change.base, min(len(skipped), HISTORY_PAGE))
+        lowest = entries[0].change.base
+        if lowest.version and lowest.version not in skipped:
+            (below,) = await journal.history(repository, lowest.version - 1, 1)
+            if below.change.position != lowest:
+                raise HistoryRefused(f"a snapshot stands on {lowest}, this node had {below.change.position}", divergent=True)
+        await journal.fill_history(repository, entries)
+        await asyncio.sleep(context.clock.now() - began_at)  # pushes have half of the time, at least
+
+
+async def _download(context: Context, repository: RepoId, last: Position, count: int) -> list[HistoryEntry]:
+    """At most ``count`` changes, and at least the one that leads to ``last``."""
+    voters, failures = context.config.voters, []
+    for peer in sorted(voters.others(context.config.me), key=lambda node: node in context.peers.suspected):
+        try:
+            entries = await _from(context, peer, repository, last, count)
+            return await _certified(context, leading_to(repository, last, entries), voters)
+        except (TransportError, HistoryRefused) as error:
+            failures.append(f"{peer}: {error}")
+    raise Unrepaired(f"version {last.version} cannot be downloaded ({'; '.join(failures) or 'there is no other voter'})")
+
+
+async def _from(context: Context, peer: NodeId, repository: RepoId, last: Position, count: int) -> tuple[HistoryEntry, ...]:
+    """A page is short if its changes are large, or if the peer has skipped some too."""
+    while True:
+        question = History(repository, last.version - count, count, with_packs=False)
+        entries = (await context.peers.ask(peer, question, timeout_s=ASK_TIMEOUT_S)).entries
+        if len(entries) >= count or count == 1:
+            return entries[:count]
+        count //= 2
+
+
+async def _certified(context: Context, entries: list[HistoryEntry], voters: VoterSet) -> list[HistoryEntry]:
+    """The chain has proved the changes. Their certificates are kept for audits, so they are checked too."""
+    for number, entry in enumerate(entries, 1):
+        if entry.certificate is not None and (reason := entry.certificate.flaw(voters, context.signer.verify_history)):
+            raise HistoryRefused(f"the certificate of version {entry.change.position.version} is worthless: {reason}")
+        if number % CHECKED_AT_ONCE == 0:
+            await asyncio.sleep(0)
+    return entries

@@ -1,0 +1,242 @@
+"""K9, K10: whole nodes take snapshots, and download the history that they have skipped."""
+
+import asyncio
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from node.ports.errors import HistorySkipped
+from node.protocol import snapshot
+from node.protocol.change import ChangeKind, Request
+from node.protocol.events import Submitted
+from node.protocol.ids import NodeId, RefName
+from node.protocol.messages import Download, History, SnapshotPage, SnapshotWanted
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import OutcomeKind
+from node.protocol.set_aside import Cause, SetAside
+from node.service.peer_history import PeerHistory
+from node.service.peers import PeerService
+from node.upkeep import backfill
+from node.upkeep.repair_sources import Unrepaired
+from tests.kit.runtime import NAME, A, B, C, Cluster, simulated, until
+
+FAR = 8
+
+
+@pytest.fixture(autouse=True)
+def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in (("FAR", FAR), ("REFS_PER_PAGE", 4000), ("PACKS_PER_PAGE", 5)):
+        monkeypatch.setattr(snapshot, name, value)
+    monkeypatch.setattr(backfill, "HISTORY_PAGE", 4)
+
+
+@pytest.fixture
+def asked(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
+    """What node-3 asks its peers."""
+    questions: list[Any] = []
+
+    def noting(plain: Any) -> Any:
+        async def handler(self: PeerService, sender: NodeId, message: Any) -> Any:
+            if sender == C and isinstance(message, History | SnapshotWanted | Download):
+                questions.append(message)
+            return await plain(self, sender, message)
+
+        return handler
+
+    for name in ("on_question", "on_download"):
+        monkeypatch.setattr(PeerService, name, noting(getattr(PeerService, name)))
+    return questions
+
+
+@pytest.fixture
+def no_backfill(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def fill(*_: object) -> None:
+        raise Unrepaired("not now")
+
+    monkeypatch.setattr(backfill, "fill", fill)
+
+
+async def pushes(cluster: Cluster, first: int, last: int, name: RepositoryName = NAME) -> None:
+    for number in range(first, last + 1):
+        outcome = await cluster.push(A, number, number - 1, content=b"pack %d" % number, name=name)
+        assert outcome.kind is OutcomeKind.COMMITTED, outcome
+
+
+async def away(cluster: Cluster, missed: int) -> None:
+    """Node-3 has two pushes, and misses the next ones."""
+    await cluster.create()
+    await pushes(cluster, 1, 2)
+    await cluster.settle()
+    await cluster[C].crash()
+    await pushes(cluster, 3, 2 + missed)
+
+
+async def replace_packs(cluster: Cluster) -> None:
+    """All packs become one, and the nodes that are up lose the others."""
+    old = (await cluster[A].replica()).register.needs(0).packs
+    joined = await cluster[A].store.receive(NAME, "t", b"joined")
+    await cluster[A].store.stage_inline(zip(joined.packs, joined.inline, strict=True))
+    request = Request("join", "gitquorum", A, 0, packs=joined.packs, replaces=tuple(pack.name for pack in old))
+    outcome = await (await cluster[A].replica()).submit(Submitted(ChangeKind.PACK, request, cluster[A].clock.now() + 2))
+    assert outcome.kind is OutcomeKind.COMMITTED, outcome
+    await cluster.settle()
+    for box in (box for box in cluster.boxes.values() if box.up):
+        await box.journal.flush()
+        for pack in old:
+            for place in (box.store.repositories[str(NAME)].packs, box.store.small, box.store.staged):
+                place.pop(pack.sha256, None)
+
+
+async def level(cluster: Cluster, name: RepositoryName = NAME) -> None:
+    """Node-3 has the value of node-1, its packs on disk, and all history."""
+    await cluster.settle(30)
+    here, there = [(await cluster[node].replica(name)).register for node in (C, A)]
+    assert here == there
+    assert len(await cluster.positions(name)) == 1
+    assert {pack.sha256 for pack in here.needs(0).packs} <= cluster[C].store.repositories[str(name)].packs.keys()
+    histories = [[entry.change for entry in await cluster[node].journal.history(name.key, 0, 1000)] for node in (C, A)]
+    assert histories[0] == histories[1]
+    assert not await cluster[C].journal.skipped(name.key)
+    await cluster[C].journal.flush()
+    assert not await cluster[C].journal.unsynced()
+
+
+@pytest.mark.parametrize("lost_disk", [False, True])
+@simulated
+async def test_a_node_that_is_far_behind_takes_a_snapshot(asked: list[Any], lost_disk: bool) -> None:
+    async with Cluster() as cluster:
+        await away(cluster, 3 * FAR)
+        if lost_disk:
+            cluster[C].wipe()
+        await cluster[C].start()
+        await level(cluster)
+        assert [question.page for question in asked if isinstance(question, SnapshotWanted)] == [0, 1, 2, 3, 4, 5]
+        assert sum(isinstance(question, History) and question.with_packs for question in asked) == 1
+        assert not any(isinstance(question, Download) for question in asked), "small packs ride along"
+        await cluster[B].crash()
+        await pushes(cluster, 3 * FAR + 3, 3 * FAR + 4)
+
+
+@simulated
+async def test_a_node_that_is_a_little_behind_learns_history(asked: list[Any]) -> None:
+    async with Cluster() as cluster:
+        await away(cluster, FAR - 1)
+        await cluster[C].start()
+        await level(cluster)
+        assert not any(isinstance(question, SnapshotWanted) for question in asked)
+
+
+@pytest.mark.parametrize("lost_disk", [False, True])
+@simulated
+async def test_a_snapshot_is_the_way_past_packs_that_are_gone(asked: list[Any], lost_disk: bool) -> None:
+    async with Cluster() as cluster:
+        await away(cluster, 2)
+        await replace_packs(cluster)
+        if lost_disk:
+            cluster[C].wipe()
+        await cluster[C].start()
+        await level(cluster)
+        assert any(isinstance(question, SnapshotWanted) for question in asked)
+
+
+@simulated
+async def test_a_lost_pack_is_not_waited_for_once_it_is_replaced() -> None:
+    async with Cluster() as cluster:
+        await cluster.create()
+        await pushes(cluster, 1, 2)
+        await cluster[C].journal.flush()
+        await cluster[C].crash()
+        cluster[C].store.repositories.clear()
+        cluster[C].journal._packs.clear()
+        assert await cluster[C].journal.unsynced()
+        await replace_packs(cluster)
+        await cluster[C].start()
+        await level(cluster)
+
+
+@simulated
+async def test_a_damaged_replica_comes_back_when_its_pack_was_replaced() -> None:
+    async with Cluster() as cluster:
+        await away(cluster, 0)
+        await cluster[C].journal.set_aside(NAME.key, SetAside(Cause.DAMAGED, "a pack is gone"))
+        cluster[C].store.repositories[str(NAME)].packs.clear()
+        await replace_packs(cluster)
+        await cluster[C].start()
+        await level(cluster)
+
+
+@pytest.mark.parametrize("name", [NAME, RepositoryName("alice", "Project")])
+@simulated
+async def test_a_snapshot_across_a_deletion_leaves_nothing_of_the_old(name: RepositoryName) -> None:
+    """The new repository has the first pack of the old one, and not its second."""
+    async with Cluster() as cluster:
+        await away(cluster, FAR)
+        await cluster.delete()
+        await cluster.create(name=name)
+        await pushes(cluster, 1, 1, name)
+        await cluster[C].start()
+        await level(cluster, name)
+        assert {key: len(each.packs) for key, each in cluster[C].store.repositories.items()} == {str(name): 1}
+
+
+@simulated
+async def test_a_snapshot_of_a_deleted_repository_removes_it() -> None:
+    async with Cluster() as cluster:
+        await away(cluster, FAR)
+        await cluster.delete()
+        await cluster[C].start()
+        await cluster.settle()
+        assert not cluster[C].store.repositories
+
+
+@pytest.mark.usefixtures("no_backfill")
+@simulated
+async def test_skipped_history_is_refused_and_the_node_serves_all_else() -> None:
+    async with Cluster() as cluster:
+        await away(cluster, 2 * FAR)
+        await cluster[C].start()
+        assert await cluster.main(C) == 2 * FAR + 2
+        journal = cluster[C].journal
+        assert await journal.skipped(NAME.key) == range(4, 2 * FAR + 3)
+        assert len(await journal.history(NAME.key, 0, 100)) == 3
+        with pytest.raises(HistorySkipped, match="version 4 of alice/project"):
+            await journal.history(NAME.key, 3, 100)
+        await cluster[B].crash()
+        await cluster.settle()
+        assert (await cluster.push(C, 99, 2 * FAR + 2)).kind is OutcomeKind.COMMITTED
+
+
+@simulated
+async def test_history_is_filled_after_a_restart_and_a_second_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with Cluster() as cluster:
+        with monkeypatch.context() as patch:
+            patch.setattr(backfill.Backfill, "run", lambda _: asyncio.Event().wait())
+            await away(cluster, 2 * FAR)
+            for last in (4 * FAR, 4 * FAR + 1):
+                await cluster[C].start()
+                await cluster.settle()
+                await cluster[C].crash()
+                await pushes(cluster, await cluster.main(A) + 1, last)
+            assert await cluster[C].journal.skipped(NAME.key) == range(4, 4 * FAR + 1)
+        await cluster[C].start()
+        await level(cluster)
+
+
+@simulated
+async def test_a_snapshot_with_a_wrong_ref_is_not_taken(monkeypatch: pytest.MonkeyPatch) -> None:
+    plain, lies = PeerHistory.snapshot, []
+
+    async def lying(self: PeerHistory, sender: NodeId, question: SnapshotWanted) -> SnapshotPage:
+        page = await plain(self, sender, question)
+        lies.append(page)
+        return replace(page, refs=tuple((RefName(f"{name}-2"), *rest) for name, *rest in page.refs))
+
+    async with Cluster() as cluster:
+        await away(cluster, 2 * FAR)
+        with monkeypatch.context() as patch:
+            patch.setattr(PeerHistory, "snapshot", lying)
+            await cluster[C].start()
+            await until(lambda: len(lies) > 20, every_s=0.1)
+            assert (await cluster[C].replica()).register.position.version == 3
+        await level(cluster)
