@@ -27,6 +27,8 @@ async def promises(node: Subject, told: Told) -> list[str]:
     for message in told:
         match message["kind"]:
             case "committed":
+                if message["version"] in await journal.skipped(NAME.key):
+                    continue  # a snapshot of a later version stands for it
                 pages = [await journal.history(one, message["version"] - 1, 1) for one in REPOSITORIES]
                 if message["digest"] not in {entry.change.position.digest for page in pages for entry in page}:
                     wrong.append(f"version {message['version']} was acknowledged and is not in history")

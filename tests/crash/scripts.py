@@ -4,6 +4,7 @@
 came through.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -189,6 +190,21 @@ async def _catch_up(script: Script, node: Subject) -> bool:
     return True
 
 
+async def _snapshot(script: Script, node: Subject) -> bool:
+    """K9, and K10 after it."""
+    script.history.by_snapshot = True
+    if not await _catch_up(script, node):
+        return False
+    for _ in range(int(PATIENCE_S * 100)):
+        if not await node.journal.skipped(NAME.key):
+            break
+        await asyncio.sleep(0.01)
+    whole = not await node.journal.skipped(NAME.key)
+    if not whole:
+        node.tell("no", reason="history is not filled")
+    return whole
+
+
 def all_scripts() -> list[Script]:
     return [
         Script("create", ALONE, _create),
@@ -202,4 +218,6 @@ def all_scripts() -> list[Script]:
         Script("abort", THREE, _abort, _accepted),
         Script("catch-up-small", THREE, _catch_up, _learned_creation),
         Script("catch-up-large", THREE, _catch_up, _learned_creation, large=True),
+        Script("snapshot-small", THREE, _snapshot, _accepted),
+        Script("snapshot-large", THREE, _snapshot, _learned_creation, large=True),
     ]

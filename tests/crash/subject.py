@@ -19,6 +19,7 @@ from node.ports.service import Command
 from node.protocol.ids import ZERO_OID, NodeId, RefName, RepoId
 from node.protocol.lives import MemberState
 from node.protocol.messages import (
+    INLINE_PACK_BYTES_MAX,
     Commit,
     DirectReply,
     DirectRequest,
@@ -26,11 +27,13 @@ from node.protocol.messages import (
     History,
     HistoryEntry,
     HistoryPage,
+    SnapshotWanted,
     TransportReply,
     TransportRequest,
 )
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.snapshot import Snapshot
 from node.replica import applier
 from node.replica.host import ReplicaHost
 from node.runtime import Runtime
@@ -65,11 +68,15 @@ class Source:
         self._packs = {pack.ref.sha256: pack.inline for pack in packs}
 
     async def ask(self, sender: NodeId, message: DirectRequest) -> DirectReply:
-        if not isinstance(message, History) or self._chain is None:
+        if not isinstance(message, History | SnapshotWanted) or self._chain is None:
             raise PeerUnreachable("nobody is there")
         chain = self._chain
         entries = tuple(HistoryEntry(change, chain.certificate(change), 1) for change in chain.changes[message.since :])
-        return HistoryPage(message.repository, entries, chain.position, 0)
+        if isinstance(message, SnapshotWanted):
+            small = tuple(pack for pack in self._packs.values() if len(pack.pack) < INLINE_PACK_BYTES_MAX)
+            return replace(Snapshot(chain.register, entries[-1]).page(0), packs=small)
+        far = chain.by_snapshot and message.to_catch_up
+        return HistoryPage(message.repository, entries[: message.limit], chain.position, 0, snapshot_is_shorter=far)
 
     async def download(self, sender: NodeId, message: Download) -> AsyncIterator[bytes] | None:
         held = self._packs.get(message.pack.sha256)

@@ -1,6 +1,6 @@
 """What the scripts push, vote on and learn: real packs, a chain of changes, certificates of two others. Always the same."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import sha256
 from pathlib import Path
 from random import Random
@@ -15,6 +15,7 @@ from node.protocol.ids import ORIGIN, ZERO_OID, Ballot, NodeId, Oid, RefName, Tx
 from node.protocol.messages import InlinePack
 from node.protocol.names import RepositoryName
 from node.protocol.quorum import VoterSet
+from node.protocol.register import Register
 from node.storage.git.packfile import describe
 from tests.kit.storage import Thing, git, history, pack_of
 
@@ -77,6 +78,9 @@ class Chain:
         self.voters = VoterSet.of(voters)
         self.position = ORIGIN
         self.changes: list[Change] = []
+        self.register = Register(NAME.key, self.voters)
+        self.by_snapshot = False
+        """Whether the peer says that a snapshot is the shorter way."""
         self._main = ZERO_OID
 
     def create(self) -> Change:
@@ -90,6 +94,8 @@ class Chain:
         return self._add(Change(NAME.key, self.position, ChangeKind.UPDATE, (self._request((update,), (pack.ref,)),)))
 
     def _add(self, change: Change) -> Change:
+        change = replace(change, value=self.register.value_after(change))
+        self.register = self.register.applied(change)
         self.changes.append(change)
         self.position = change.position
         return change
