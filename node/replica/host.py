@@ -590,6 +590,9 @@ class ReplicaHost:
     async def skip_to(self, snapshot: Snapshot) -> None:
         """K9: commit a proved snapshot whose objects are staged."""
         store, needs = self._context.store, snapshot.register.needs(self.register.position.version)
+        if missing := await store.missing(needs):  # a small one may have left memory while large ones came
+            await store.discard(needs)
+            raise DiskRefused(f"objects are missing: {missing[0].name}")
         op = SnapshotOp(self.repository, snapshot.entry.change, snapshot.register)
         writing = self._write_with(op, snapshot.entry.certificate, store.inline(needs.packs))
         await asyncio.wait([writing])
