@@ -71,8 +71,8 @@ class Examiner:
             await asyncio.sleep(0)
         return found
 
-    async def findings(self, repository: RepoId) -> list[Finding]:
-        """The differences between the repository on disk and the journal.
+    async def findings(self, repository: RepoId, *, fsck: bool = True) -> list[Finding]:
+        """The differences between the repository on disk and the journal. Without ``fsck`` git does not look for all objects.
 
         Raises:
             NotLooked: the check has no result.
@@ -87,7 +87,7 @@ class Examiner:
             raise NotLooked(f"{repository} was deleted meanwhile")
         if not broken and not found:
             try:
-                wrong = await store.verify_index(register.name) or await store.verify_objects(register.name)
+                wrong = await store.verify_index(register.name) or (await store.verify_objects(register.name) if fsck else None)
             except StorageError as error:
                 raise TooMuchForGit(str(error)) from error
             broken += [wrong] if wrong is not None else []

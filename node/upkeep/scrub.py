@@ -1,9 +1,11 @@
 """The scrub (R3): checks everything that this node stores from time to time, at a bounded rate, and repairs what is damaged.
 
-A pass checks all repositories in order of their keys (``audit.py``). Then SQLite checks the journal's file as a whole, and
-``leftovers.py`` all folders. The file is checked in the first pass, then once a week, and whenever somebody asks. Damage
-that is met elsewhere (a vote reads a damaged row) is handled within a second, beside a running pass. Failed repairs are tried
-again with growing pauses. An operator can start a pass, or the check of one repository, at any time.
+A pass checks all repositories in order of their keys (``audit.py``), then all folders (``leftovers.py``). A *thorough* pass
+also lets git check every repository, and SQLite the journal's whole file. That is the first pass, then one a week, and each
+that an operator asks for. The others ask git only where something has changed: elsewhere equal checksums are enough.
+
+Damage that is met elsewhere (a vote reads a damaged row) is handled within a second, beside a running pass. Failed repairs are
+tried again with growing pauses. An operator can start a pass, or the check of one repository, at any time.
 """
 
 import asyncio
@@ -34,8 +36,7 @@ RETRY_S = 10.0
 RETRY_S_MAX = 600.0
 """Pause before a failed check or repair is tried again; it doubles each time."""
 
-FILE_INTERVAL_S = 7 * 86_400.0
-"""Between two checks of the journal's whole file that nobody asked for. Each pass verifies all rows by their checksums."""
+THOROUGH_INTERVAL_S = 7 * 86_400.0
 
 KEYS_PAGE = 256
 REPORTS_MAX = 100
@@ -63,7 +64,9 @@ class Scrub:
         self._opened = False
         """The node has begun to speak for its repositories since the list of replicas that are set aside was last read."""
         self._all_wanted = False
-        self._file_due_at = float("-inf")
+        self._thorough_at = float("-inf")
+        self._passed = (0, 0)
+        """The journal's incarnation and sequence when the last whole pass began."""
         self._begun = asyncio.Event()
         self._wake = asyncio.Event()
         self._locks: WeakValueDictionary[RepoId, asyncio.Lock] = WeakValueDictionary()
@@ -94,7 +97,7 @@ class Scrub:
 
     def begin(self, repository: RepoId | None) -> int:
         if repository is None:
-            self._all_wanted, self._file_due_at = True, float("-inf")
+            self._all_wanted, self._thorough_at = True, float("-inf")
         else:
             self._wanted.add(repository)
         self._begun.set()
@@ -242,20 +245,25 @@ class Scrub:
             self._state = replace(self._state, running=False, repository="")
 
     async def _everything(self) -> None:
-        after, found = "", self._state.found
-        file_due = self._context.clock.now() >= self._file_due_at
+        journal, after, found = self._context.journal, "", self._state.found
+        begun = journal.identity.incarnation, journal.sequence
+        thorough = self._nameless or begun[0] != self._passed[0] or self._context.clock.now() >= self._thorough_at
+        whole = True
         try:
-            while page := await self._context.journal.care.keys(after, KEYS_PAGE):
+            changed = set() if thorough else await self._changed(self._passed[1])
+            while page := await journal.care.keys(after, KEYS_PAGE):
                 for repository in page:
-                    await self._counted(repository)
+                    await self._counted(repository, fsck=thorough or repository in changed)
                 after = page[-1]
         except JournalDamaged as error:
             log.error("scrub interrupted", error=str(error))  # not before the whole file has been checked
-            file_due = True
-        if file_due or self._nameless or self._state.skipped or self._state.found > found:
+            whole = False
+        if thorough or not whole or self._nameless or self._state.skipped or self._state.found > found:
             await self._file()
-            if not self._all_wanted:
-                self._file_due_at = self._context.clock.now() + FILE_INTERVAL_S
+        if whole:
+            self._passed = begun
+        if whole and thorough and not self._all_wanted:
+            self._thorough_at = self._context.clock.now() + THOROUGH_INTERVAL_S
         for damage in self._context.journal.damages:
             if damage.repository is None:
                 self._context.journal.repaired(damage)  # the pass has found the cause by now, and its repository
@@ -265,15 +273,23 @@ class Scrub:
         self._state = replace(self._state, ended_at_ms=self.looked_at_ms)
         log.info("scrubbed", repositories=self._state.repositories, bytes=self._examiner.pace.bytes)
 
-    async def _counted(self, repository: RepoId) -> None:
+    async def _changed(self, since: int) -> set[RepoId]:
+        changed: set[RepoId] = set()
+        while True:
+            since, page = await self._context.journal.summaries(since, KEYS_PAGE)
+            changed.update(summary.repository for summary in page)
+            if len(page) < KEYS_PAGE:
+                return changed
+
+    async def _counted(self, repository: RepoId, *, fsck: bool = True) -> None:
         """One repository of a pass."""
         self._state = replace(self._state, repository=repository, repositories=self._state.repositories + 1)
-        if await self._guarded(repository):
+        if await self._guarded(repository, fsck=fsck):
             self.looked_at_ms = self._context.clock.wall_ms()
         else:
             self._state = replace(self._state, skipped=self._state.skipped + 1)
 
-    async def _guarded(self, repository: RepoId) -> bool:
+    async def _guarded(self, repository: RepoId, *, fsck: bool = True) -> bool:
         """Returns whether the check was possible; if not, it is tried again later."""
         self._registry.check()
         looked = False
@@ -282,7 +298,7 @@ class Scrub:
                 await self._file()
             else:
                 async with self._looking(repository):
-                    await self._one(repository)
+                    await self._one(repository, fsck=fsck or repository in self._again)
             looked = True
         except (NotLooked, StorageError) as error:
             log.warning("not scrubbed", repository=repository, reason=str(error))
@@ -304,10 +320,12 @@ class Scrub:
         async with lock:
             yield
 
-    async def _one(self, repository: RepoId, causes: Sequence[Cause] = (Cause.DAMAGED,)) -> RepairReport | None:
+    async def _one(
+        self, repository: RepoId, causes: Sequence[Cause] = (Cause.DAMAGED,), *, fsck: bool = True
+    ) -> RepairReport | None:
         """If nothing is damaged, a replica that was set aside for one of ``causes`` is taken back."""
         damages = await self._examiner.damages(repository)
-        findings = [] if damages else await self._examiner.findings(repository)
+        findings = [] if damages else await self._examiner.findings(repository, fsck=fsck)
         if not damages and not findings:
             aside = await self._registry.aside(repository)
             if aside is None or aside.cause not in causes:

@@ -604,7 +604,7 @@ async def test_a_repair_ends_where_its_node_begins_to_rejoin_and_is_taken_up_whe
 
 @simulated
 async def test_the_whole_file_is_checked_in_the_first_pass_then_weekly_and_when_asked(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.upkeep.scrub.FILE_INTERVAL_S", 100.0)
+    monkeypatch.setattr("node.upkeep.scrub.THOROUGH_INTERVAL_S", 100.0)
     cluster = Cluster(scrub_interval_s=10.0)
     care = cluster[A].journal.care
     care.untouched = True
@@ -616,3 +616,20 @@ async def test_the_whole_file_is_checked_in_the_first_pass_then_weekly_and_when_
             assert checks.call_count == 2
             await look(cluster, A)
             assert checks.call_count == 3
+
+
+@simulated
+async def test_between_thorough_passes_git_checks_only_what_has_changed() -> None:
+    async with Cluster(scrub_interval_s=10.0) as cluster:
+        await pushed(cluster)
+        await cluster.create(A, RepositoryName("zoe", "idle"))
+        await cluster.settle(30)
+        store = cluster[A].store
+        with patch.object(store, "verify_objects", wraps=store.verify_objects) as fsck:
+            await cluster.settle(30)
+            assert fsck.call_count == 0
+            await cluster.push(A, 3, 2, content=b"third")
+            await cluster.settle(30)
+            assert {call.args[0] for call in fsck.call_args_list} == {str(NAME)}
+            await look(cluster, A)
+            assert {call.args[0] for call in fsck.call_args_list} == {str(NAME), "zoe/idle"}
