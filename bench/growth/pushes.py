@@ -48,13 +48,14 @@ def _clones(cluster: Lab, repository: str, size: int) -> Point:
             subprocess.run(["git", *arguments], cwd=folder, env=git_environment(Path(folder)), capture_output=True, check=True)
             return time.monotonic() - began
 
+        def clone(name: str, number: int) -> float:
+            fill(cluster, name, 1)  # else the node sends the answer that it has kept
+            return git("clone", "--bare", f"{url}/{name}.git", f"{name}-{number}")
+
         git("clone", "--bare", f"{url}/{repository}.git", "first")
         git("-C", "first", "repack", "-a", "-d")
         git("-C", "first", "push", "--all", f"{url}/{repacked}.git")
-        rounds = [
-            [git("clone", "--bare", f"{url}/{name}.git", f"{name}-{number}") for name in (repository, repacked)]
-            for number in range(CLONES)
-        ]
+        rounds = [[clone(name, number) for name in (repository, repacked)] for number in range(CLONES)]
     return {"clone_s": median(each[0] for each in rounds), "repacked_s": median(each[1] for each in rounds)}
 
 
