@@ -8,9 +8,13 @@ A change that such a disk has accepted, but does not know to be committed, may h
 gone. It is listed as undecided. Nothing is known of a node whose disk is elsewhere, and little of one whose journal is
 incomplete (it is rejoining, new, or a part is missing). Pushes that only such nodes had cannot be listed; the command says
 whether there may be any.
+
+Positions are read first, page by page. Refs are read only where something would be lost, so memory does not grow with the rest.
 """
 
 import sqlite3
+import sys
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import quote
@@ -31,8 +35,7 @@ from node.storage.journal.lives import read_member_record
 from node.storage.journal.reads import load
 from node.storage.journal.verify import keys
 
-REPOSITORIES_MAX = 100_000
-REFS_PAGE = 1000
+PAGE = 1000
 SHOWN_MAX = 20
 
 
@@ -42,10 +45,13 @@ class Holding:
 
     version: int
     digest: str
-    refs: dict[str, str]
+    refs: dict[str, str] | None = None
+    """``None`` until they are needed."""
     in_doubt: bool = False
     accepted: tuple[tuple[str, str | None], ...] = ()
     """Each ref that the change in doubt moves, and its new value. A creation or deletion moves ``repository``."""
+    spelled: str = ""
+    """Its name with capitals, by which a node is asked."""
 
 
 @dataclass(slots=True)
@@ -65,6 +71,7 @@ def dataloss(home: Home, output: Output) -> dict[str, Any]:
     nodes = home.load().nodes
     sources = at_once(_source, nodes)
     names = sorted({name for source in sources for name in source.holds})
+    _add_refs(nodes, sources, names)
     repositories = [_repository(name, sources) for name in names]
     known = [source for source in sources if source.how != "nothing" and not source.forgot]
     certain = len(known) >= blocking(len(nodes))
@@ -96,11 +103,26 @@ def _source(node: NodePlace) -> Source:
 
 
 def _asked(node: NodePlace) -> dict[str, Holding]:
-    """The node's own state, by HTTP."""
-    holds = {}
-    for repo in list_repos(node.url, REPOSITORIES_MAX)[0]:
-        name = repo["repo_id"]
-        path: str | None = f"/repos/{quote(name)}/refs?limit={REFS_PAGE}"
+    """The node's own positions, by HTTP."""
+    listed, _ = list_repos(node.url, sys.maxsize)
+    return {repo["repo_id"].lower(): Holding(repo["version"], repo["digest"], spelled=repo["repo_id"]) for repo in listed}
+
+
+def _add_refs(nodes: Sequence[NodePlace], sources: list[Source], names: list[str]) -> None:
+    """Of every holding that ``_repository`` compares. Raises ``CommandError`` if a node can no longer be read as before."""
+    compared = [name for name in names if _at_risk(name, sources)]
+    for node, source in zip(nodes, sources, strict=True):
+        wanted = [held.spelled or name for name in compared if (held := source.holds.get(name)) and held.refs is None]
+        try:
+            for name, refs in (_asked_refs if source.how == "answers" else _read_refs)(node, wanted) if wanted else ():
+                source.holds[name.lower()].refs = refs
+        except (NodeSilent, OSError, StorageError, sqlite3.Error) as error:
+            raise CommandError(f"{node.id} has changed while it was read: {error}; run the command again") from error
+
+
+def _asked_refs(node: NodePlace, names: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
+    for name in names:
+        path: str | None = f"/repos/{quote(name)}/refs?limit={PAGE}"
         refs: dict[str, str] = {}
         while path is not None:
             page = get(node.url, path, local=True)
@@ -108,9 +130,15 @@ def _asked(node: NodePlace) -> dict[str, Holding]:
                 raise CommandError(f"{name} on {node.id}: {page.reason}")
             refs |= {ref["name"]: ref["oid"] for ref in page.body["refs"]}
             cursor = page.body["next"]
-            path = cursor and f"/repos/{quote(name)}/refs?limit={REFS_PAGE}&cursor={quote(cursor)}"
-        holds[name.lower()] = Holding(repo["version"], repo["digest"], refs)
-    return holds
+            path = cursor and f"/repos/{quote(name)}/refs?limit={PAGE}&cursor={quote(cursor)}"
+        yield name, refs
+
+
+def _read_refs(node: NodePlace, names: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
+    with copied(node.data) as db:
+        for name in names:
+            refs = load(db, RepoId(name), VoterSet.of([NodeId(node.id)])).register.refs
+            yield name, {str(ref): str(value.oid) for ref, value in refs.items()}
 
 
 def _told(source: Source) -> Source:
@@ -124,14 +152,15 @@ def _read(node: NodePlace) -> tuple[dict[str, Holding], str]:
     with copied(node.data) as db:
         record = read_member_record(db)
         forgot = "" if record.state is MemberState.MEMBER else f"it has forgotten what it held: {record.reason or 'it is new'}"
-        for name in keys(db, "", REPOSITORIES_MAX):
-            loaded = load(db, RepoId(name), nobody)
-            position = loaded.register.position
-            refs = {str(ref): str(value.oid) for ref, value in loaded.register.refs.items()}
-            doubt = loaded.record.in_doubt
-            if position.version or doubt is not None:
-                moved = _moved(doubt) if doubt is not None else ()
-                holds[str(name)] = Holding(position.version, position.digest, refs, doubt is not None, moved)
+        after = ""
+        while page := keys(db, after, PAGE):
+            after = page[-1]
+            for name in page:
+                loaded = load(db, name, nobody)
+                position, doubt = loaded.register.position, loaded.record.in_doubt
+                if position.version or doubt is not None:
+                    moved = _moved(doubt) if doubt is not None else ()
+                    holds[str(name)] = Holding(position.version, position.digest, None, doubt is not None, moved)
     return holds, forgot
 
 
@@ -142,28 +171,33 @@ def _moved(change: Change) -> tuple[tuple[str, str | None], ...]:
     return tuple((str(update.ref), None if update.deletes else str(update.new)) for update in updates) or (("HEAD", None),)
 
 
+def _kept(name: str, sources: list[Source]) -> Holding | None:
+    """What the cluster would continue from."""
+    answering = [source.holds[name] for source in sources if source.how == "answers" and name in source.holds]
+    return max(answering, key=lambda holding: holding.version, default=None)
+
+
+def _is_beyond(there: Holding, kept: Holding | None) -> bool:
+    return kept is None or (there.version >= kept.version and (there.version, there.digest) != (kept.version, kept.digest))
+
+
+def _at_risk(name: str, sources: list[Source]) -> bool:
+    kept, held = _kept(name, sources), (source.holds[name] for source in sources if name in source.holds)
+    return any(there.accepted or _is_beyond(there, kept) for there in held)
+
+
 def _repository(name: str, sources: list[Source]) -> dict[str, Any]:
     """The version to continue from, and what other nodes have that it lacks."""
     held = {source.id: source.holds[name] for source in sources if name in source.holds}
-    answering = [held[source.id] for source in sources if source.how == "answers" and source.id in held]
-    kept = max(answering, key=lambda holding: holding.version, default=None)
-    lost = []
-    for source in sources:
-        there = held.get(source.id)
-        if there is None or (kept is not None and (there.version, there.digest) == (kept.version, kept.digest)):
-            continue
-        if kept is not None and there.version < kept.version:
-            continue  # it is behind
-        lost += [
-            {"node_id": source.id, "ref": ref, "oid": oid, "kept": kept.refs.get(ref) if kept else None}
-            for ref, oid in sorted(there.refs.items())
-            if kept is None or kept.refs.get(ref) != oid
-        ]
-        lost += [
-            {"node_id": source.id, "ref": ref, "oid": None, "kept": oid}
-            for ref, oid in sorted(kept.refs.items() if kept else ())
-            if ref not in there.refs
-        ]
+    kept = _kept(name, sources)
+    stays = kept.refs or {} if kept else {}
+    lost: list[dict[str, str | None]] = []
+    for node, beyond in held.items():
+        if _is_beyond(beyond, kept):
+            assert beyond.refs is not None, "see _add_refs"
+            moved = [(ref, oid) for ref, oid in sorted(beyond.refs.items()) if stays.get(ref) != oid]
+            deleted = [(ref, None) for ref in sorted(stays) if ref not in beyond.refs]
+            lost += [{"node_id": node, "ref": ref, "oid": oid, "kept": stays.get(ref)} for ref, oid in (*moved, *deleted)]
     return {
         "repo_id": name,
         "version": kept.version if kept else None,
@@ -171,7 +205,7 @@ def _repository(name: str, sources: list[Source]) -> dict[str, Any]:
         "replicas": [{"node_id": s.id, "source": s.how, **_position(held.get(s.id))} for s in sources if s.how != "nothing"],
         "lost": lost,
         "undecided": [
-            {"node_id": source.id, "ref": ref, "oid": oid, "kept": kept.refs.get(ref) if kept else None}
+            {"node_id": source.id, "ref": ref, "oid": oid, "kept": stays.get(ref)}
             for source in sources
             if source.how == "disk" and (there := held.get(source.id)) is not None
             if kept is None or kept.version <= there.version

@@ -9,10 +9,11 @@ import pytest
 
 from node.command import dataloss as command
 from node.command import journals
-from node.command.dataloss import Holding, Source, _read, _repository
+from node.command.dataloss import Holding, Source, _read, _read_refs, _repository
 from node.command.local.home import NodePlace
 from node.command.output import CommandError
 from node.ports.errors import JournalDamaged
+from node.protocol.ids import RepoId
 from node.storage.journal.journal import SqliteJournal
 from tests.kit.journal_values import MAIN, ME, REPO, accept, ballot, commit, create, oid, point, update
 
@@ -64,7 +65,8 @@ async def test_a_dead_nodes_journal_is_read_from_a_copy_and_left_as_it_is(tmp_pa
     before = sorted((path.name, path.stat().st_mtime_ns) for path in (place.data / ".journal").iterdir())
     holds, _ = _read(place)
     held = holds[str(REPO)]
-    assert (held.version, held.refs, held.in_doubt) == (2, {str(MAIN): oid(5)}, True)
+    assert (held.version, held.in_doubt) == (2, True)
+    assert list(_read_refs(place, [REPO])) == [(REPO, {str(MAIN): oid(5)})]
     assert held.accepted == ((str(MAIN), oid(6)),)
     assert sorted((path.name, path.stat().st_mtime_ns) for path in (place.data / ".journal").iterdir()) == before
     await journal.close()
@@ -98,6 +100,28 @@ def test_a_change_that_a_silent_disk_has_accepted_may_have_been_acknowledged(mon
     settled = Holding(4, "b" * 64, NEW.refs)
     result, said = run(monkeypatch, source("node-1", "answers", settled), *sources[1:])
     assert (result["undecided"], said) == (False, ""), "version 4 is decided, whatever it is"
+
+
+async def test_all_pages_are_read_and_refs_only_where_something_would_be_lost(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """[repositories after the first 100,000 were left out, and the command said that nothing would be lost]"""
+    monkeypatch.setattr(command, "PAGE", 2)
+    place = NodePlace("node-1", 3001, tmp_path)
+    place.data.mkdir()
+    journal = SqliteJournal.open(place.data, node=ME, cluster="test")
+    created = [create(f"t-{number}", repository=RepoId(f"o/r{number}")) for number in range(5)]
+    for change in (*created, update(created[-1], "t-push", point(new=5))):
+        await journal.write(commit(change), at_ms=1)
+    await journal.close()
+    holds = {
+        str(change.repository): Holding(1, change.position.digest, spelled=change.repository.upper()) for change in created
+    }
+    sources = [Source("node-1", "disk", holds=_read(place)[0]), Source("node-2", "answers", holds=holds)]
+    monkeypatch.setattr(command, "_asked_refs", lambda node, names: [(name, {}) for name in names if name.isupper()])
+    command._add_refs([place, place], sources, sorted(holds))
+    assert [name for source in sources for name, held in source.holds.items() if held.refs is not None] == ["o/r4"] * 2
+    assert _repository("o/r4", sources)["lost"] == [{"node_id": "node-1", "ref": MAIN, "oid": oid(5), "kept": None}]
 
 
 def test_a_journal_that_was_lost_and_begun_anew_knows_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
