@@ -306,6 +306,9 @@ class Config(BaseSettings):
         default=21_600.0, description="Interval between scrubs. A scrub checks everything that the node stores."
     )
     scrub_bytes_per_s: float = Field(default=8 * 1024**2, ge=1024, description="Maximum rate at which a scrub reads packs.")
+    history_days: float = Field(
+        default=30.0, gt=0, le=36_500, description="Age from which the journal compresses history. Nothing is deleted."
+    )
 
     drills: bool = Field(
         default=False,

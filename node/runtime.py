@@ -48,6 +48,7 @@ from node.upkeep.audit import Examiner
 from node.upkeep.backfill import Backfill
 from node.upkeep.follower import Follower
 from node.upkeep.healing import Healing
+from node.upkeep.old_history import OldHistory
 from node.upkeep.repair import Repair
 from node.upkeep.scrub import Scrub
 from node.upkeep.usage import Usage
@@ -113,6 +114,7 @@ class Runtime:
         self.anti_entropy = AntiEntropy(context, registry, self.membership, self._tasks)
         self._follower = Follower(peers, registry, journal.followed, clock, self._tasks)
         self._backfill = Backfill(context, registry)
+        self._old_history = OldHistory(context, registry)
         self._access = access = Access(context, registry, self.healing)
         self.hooks = sender = Sender(context, registry, access, access.changed, hooks)
         hook_key = sender.delivery.key_fingerprint
@@ -139,6 +141,7 @@ class Runtime:
             self.service,
             disk,
             self.care,
+            self._old_history,
             usage,
             certificate,
             sender,
@@ -164,6 +167,7 @@ class Runtime:
         spawn(lasting("the scrub", self.care.run))
         spawn(lasting("the repairs", self.care.run_repairs))
         spawn(lasting("the download of skipped history", self._backfill.run))
+        spawn(lasting("the compression of old history", self._old_history.run))
         spawn(lasting("the webhooks", self.hooks.run))
         if self._context.config.otlp_url:
             spawn(lasting("the traces", self.traces.run))

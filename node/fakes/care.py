@@ -43,6 +43,12 @@ class MemoryCare:
         found = (d.detail for d in self._journal.damages if d.part is DamagedPart.DATABASE)
         return self.torn or next(found, "")
 
+    async def compressible(self, after: str, limit: int) -> Sequence[RepoId]:
+        return []
+
+    async def compress(self, repository: RepoId, before_ms: int) -> int | None:
+        return None
+
     async def reindex(self) -> None:
         return None
 

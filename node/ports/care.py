@@ -40,6 +40,14 @@ class JournalCare(Protocol):
         """SQLite's check of the whole file, with pauses of ``rest_s``. Returns empty, or the first problem."""
         ...
 
+    async def compressible(self, after: str, limit: int) -> Sequence[RepoId]:
+        """K7: repositories after ``after`` with enough plain history for ``compress``, whatever its age; sorted."""
+        ...
+
+    async def compress(self, repository: RepoId, before_ms: int) -> int | None:
+        """K7: compress one block of changes from before that time. Returns the bytes saved, or ``None`` if it made no block."""
+        ...
+
     async def reindex(self) -> None:
         """Rebuild all indexes from their tables, and drop rows with unknown keys."""
         ...

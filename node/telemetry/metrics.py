@@ -135,6 +135,7 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
         gauge("looked_timestamp_seconds", "When the scrub last checked something; the start of the node until then."),
         gauge("look_interval_seconds", "The setting scrub_interval_s."),
         counter("damage_total", "Tries to repair damage that was found.", result=("repaired", "not")),
+        counter("history_saved_bytes_total", "Bytes of the journal that compressing old history has freed for new rows."),
     ),
     "Webhooks, logs and traces": (
         counter("hook_events_total", "Tries to deliver an event, of all hooks together.", told=("ok", "failed")),

@@ -22,6 +22,7 @@ from node.telemetry.text import Reading
 from node.telemetry.traces import Traces
 from node.tls import ServerCertificate
 from node.upkeep.follower import Follower
+from node.upkeep.old_history import OldHistory
 from node.upkeep.scrub import Scrub
 from node.upkeep.usage import Usage
 
@@ -41,6 +42,7 @@ class Readings:
     service: ClientService
     disk: Disk
     scrub: Scrub
+    old_history: OldHistory
     usage: Usage
     certificate: ServerCertificate | None
     hooks: Sender
@@ -97,6 +99,7 @@ class Readings:
         yield Reading("looked_timestamp_seconds", self.scrub.looked_at_ms / 1000)
         yield Reading("look_interval_seconds", config.scrub_interval_s)
         yield from each("damage_total", {"repaired": scrub.repaired, "not": scrub.found - scrub.repaired})
+        yield Reading("history_saved_bytes_total", self.old_history.saved_bytes)
 
     def _sizes(self) -> Iterator[Reading]:
         if (sizes := self.usage.sizes()) is not None:

@@ -10,12 +10,12 @@ import structlog
 
 from node.ports.errors import NodeError, TransportError
 from node.protocol.catch_up import HistoryRefused, leading_to
-from node.protocol.ids import NodeId, Position, RepoId
-from node.protocol.messages import History, HistoryEntry
+from node.protocol.ids import Position, RepoId
+from node.protocol.messages import HistoryEntry
 from node.protocol.quorum import VoterSet
 from node.replica.context import Context
 from node.replica.registry import Registry
-from node.upkeep.repair_sources import ASK_TIMEOUT_S, HISTORY_PAGE, Unrepaired
+from node.upkeep.repair_sources import HISTORY_PAGE, Unrepaired, history_up_to
 
 KEYS_PAGE = 256
 CHECKED_AT_ONCE = 8
@@ -95,21 +95,11 @@ async def _download(context: Context, repository: RepoId, last: Position, count:
     voters, failures = context.config.voters, []
     for peer in sorted(voters.others(context.config.me), key=lambda node: node in context.peers.suspected):
         try:
-            entries = await _from(context, peer, repository, last, count)
+            entries = await history_up_to(context, peer, repository, last, count)
             return await _certified(context, leading_to(repository, last, entries), voters)
         except (TransportError, HistoryRefused) as error:
             failures.append(f"{peer}: {error}")
     raise Unrepaired(f"version {last.version} cannot be downloaded ({'; '.join(failures) or 'there is no other voter'})")
-
-
-async def _from(context: Context, peer: NodeId, repository: RepoId, last: Position, count: int) -> tuple[HistoryEntry, ...]:
-    """A page is short if its changes are large, or if the peer has skipped some too."""
-    while True:
-        question = History(repository, last.version - count, count, with_packs=False)
-        entries = (await context.peers.ask(peer, question, timeout_s=ASK_TIMEOUT_S)).entries
-        if len(entries) >= count or count == 1:
-            return entries[:count]
-        count //= 2
 
 
 async def _certified(context: Context, entries: list[HistoryEntry], voters: VoterSet) -> list[HistoryEntry]:

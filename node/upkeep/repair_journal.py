@@ -6,27 +6,28 @@ verified by its signatures. Refs and value are made again from history.
 
 import asyncio
 from contextlib import suppress
+from dataclasses import replace
 
 from node.ports.errors import (
     DamagedPart,
     JournalDamaged,
     TransportError,
 )
-from node.protocol.catch_up import HistoryRefused
+from node.protocol.catch_up import HistoryRefused, leading_to
 from node.protocol.change import PackRef
 from node.protocol.ids import NodeId, Position, RepoId
 from node.protocol.messages import (
     Download,
-    History,
     HistoryEntry,
     InlinePack,
 )
+from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.registry import Registry
 from node.upkeep.audit import Examiner
 from node.upkeep.backfill import fill
-from node.upkeep.repair_sources import ASK_TIMEOUT_S, HISTORY_PAGE, Unrepaired, matches, sources
+from node.upkeep.repair_sources import HISTORY_PAGE, Unrepaired, history_up_to, matches, sources
 
 TRIES = 3
 """History may grow while the value is made from it."""
@@ -47,9 +48,7 @@ class JournalRepair:
         damages = await self._examiner.damages(repository)
         parts = {damage.part for damage in damages}
         versions = {d.version for d in damages if d.part in (DamagedPart.HISTORY, DamagedPart.CERTIFICATE)}
-        for version in sorted(versions, reverse=True):
-            await care.repair_history(await self._entry(repository, version))
-            actions.append(f"version {version} of the history downloaded")
+        await self._repair_history(repository, versions, actions)
         if parts & {DamagedPart.VALUE, DamagedPart.REFS}:
             await self._fill(repository)
             for _ in range(TRIES):
@@ -71,23 +70,33 @@ class JournalRepair:
         except HistoryRefused as error:
             raise Unrepaired(str(error)) from error
 
-    async def _entry(self, repository: RepoId, version: int) -> HistoryEntry:
-        """The committed change of that version from a peer, proved by this node's next change or acceptor record."""
-        wanted = await self._proved(repository, version)
+    async def _repair_history(self, repository: RepoId, versions: set[int], actions: list[str]) -> None:
+        """From the newest down, neighbours in one page: a damaged block lacks hundreds (K7)."""
+        left = sorted(versions)
+        while left:
+            count = sum(version == left[-1] - number for number, version in enumerate(reversed(left[-HISTORY_PAGE:])))
+            entries = await self._entries(repository, await self._proved(repository, left[-1]), count)
+            await asyncio.gather(*map(self._context.journal.care.repair_history, reversed(entries)))
+            which = f"version {left[-1]}" if len(entries) == 1 else f"versions {left[-len(entries)]} to {left[-1]}"
+            actions.append(f"{which} of the history downloaded")
+            del left[-len(entries) :]
+
+    async def _entries(self, repository: RepoId, last: Position, count: int) -> list[HistoryEntry]:
+        """At most ``count`` committed changes from a peer, and at least the one that leads to ``last``."""
         replica = self._registry.peek(repository)
         register = replica.register if replica else Register(repository, self._context.config.voters)
         for peer in sources(self._context, register):
-            with suppress(TransportError):
-                page = await self._context.peers.ask(peer, History(repository, version - 1, 1), timeout_s=ASK_TIMEOUT_S)
-                entry = page.entries[0] if page.entries else None
-                if entry is None or entry.change.position != wanted or entry.change.repository != repository:
-                    continue
-                proof = entry.certificate
-                flawed = proof is not None and (
-                    proof.position != wanted or proof.flaw(register.voters, self._context.signer.verify_history) is not None
-                )
-                return HistoryEntry(entry.change, None if flawed else proof, entry.committed_at_ms)
-        raise Unrepaired(f"no voter in reach has version {version} of {repository} as it was committed here")
+            with suppress(TransportError, HistoryRefused):
+                page = await history_up_to(self._context, peer, repository, last, count)
+                return leading_to(repository, last, [await self._believed(entry, register.voters) for entry in page])
+        raise Unrepaired(f"no voter in reach has version {last.version} of {repository} as it was committed here")
+
+    async def _believed(self, entry: HistoryEntry, voters: VoterSet) -> HistoryEntry:
+        """The entry, without its certificate if that is flawed."""
+        await asyncio.sleep(0)
+        proof, verify = entry.certificate, self._context.signer.verify_history
+        flawed = proof is not None and (proof.position != entry.change.position or proof.flaw(voters, verify) is not None)
+        return replace(entry, certificate=None) if flawed else entry
 
     async def _proved(self, repository: RepoId, version: int) -> Position:
         committed = await self._context.journal.care.committed(repository)

@@ -6,8 +6,10 @@ from node.ports.errors import (
     NodeError,
 )
 from node.protocol.change import PackRef
-from node.protocol.ids import NodeId
+from node.protocol.ids import NodeId, Position, RepoId
 from node.protocol.messages import (
+    History,
+    HistoryEntry,
     InlinePack,
 )
 from node.protocol.register import Register
@@ -24,6 +26,18 @@ class Unrepaired(NodeError):
 def sources(context: Context, register: Register) -> list[NodeId]:
     """The other voters, suspected ones last."""
     return sorted(register.voters.others(context.config.me), key=lambda node: node in context.peers.suspected)
+
+
+async def history_up_to(
+    context: Context, peer: NodeId, repository: RepoId, last: Position, count: int
+) -> tuple[HistoryEntry, ...]:
+    """Not checked yet. A page is short if its changes are large, or if the peer has skipped some too."""
+    while True:
+        question = History(repository, last.version - count, count, with_packs=False)
+        entries = (await context.peers.ask(peer, question, timeout_s=ASK_TIMEOUT_S)).entries
+        if len(entries) >= count or count == 1:
+            return entries[:count]
+        count //= 2
 
 
 def matches(inline: InlinePack, pack: PackRef) -> bool:

@@ -23,6 +23,7 @@ ELSEWHERE = {
     "tests/cluster/test_metrics.py": "dropped_total",
     "tests/unit/node/test_logs.py": "fault_timestamp_seconds",
     "tests/cluster/test_hooks.py": "hook_events_total hook_oldest_seconds",
+    "tests/unit/upkeep/test_old_history.py": "history_saved_bytes_total",
 }
 """Metrics that need other settings or other faults, and who causes them."""
 

@@ -20,6 +20,7 @@ from node.protocol.change import Change
 from node.protocol.ids import Digest, NodeId, Position
 from node.protocol.quorum import VoterSet
 from node.storage.journal.codec import read_certificate, read_change
+from node.storage.journal.versions import all_packed
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,8 +46,10 @@ class Proofs:
         }
 
     def changes(self, db: sqlite3.Connection) -> Iterator[Checked]:
-        """In the order in which this node learned of them; one after the other, so memory does not grow."""
-        for repository, version, text, certificate in db.execute(_ALL):
+        """In the order in which this node learned of them, but none before its base. Memory does not grow."""
+        _unpack(db)
+        rows = ((*place, *row) for place in db.execute(_ORDER) for row in db.execute(_ONE, place))
+        for repository, version, text, certificate in rows:
             try:
                 change = read_change(text)
                 flaw = self._flaw(db, repository, version, change, certificate)
@@ -92,15 +95,33 @@ class Proofs:
 
 
 def gaps(db: sqlite3.Connection) -> Iterator[Checked]:
-    """Repositories of which changes are missing."""
+    """Repositories of which changes are missing. A damaged block of old history has none."""
+    _unpack(db)
     for repository, version, there in db.execute(_GAPS):
         yield Checked(repository, version, None, f"{version - there} of its {version} changes are missing")
 
 
-_ALL = "SELECT repository, version, change, certificate FROM history ORDER BY sequence"
-_ONE = "SELECT change, certificate FROM history WHERE repository = ? AND version = ?"
+def _unpack(db: sqlite3.Connection) -> None:
+    """Makes the view ``changes`` over plain and compressed history (K7), once. SQLite keeps it in a temporary file."""
+    if db.execute("SELECT 1 FROM sqlite_temp_schema WHERE name = 'changes'").fetchone():
+        return
+    db.execute("BEGIN")
+    db.execute(f"CREATE TEMP TABLE unpacked ({_COLUMNS})")
+    rows = ((row.sequence, row.repository, row.version, row.change, row.certificate) for row in all_packed(db))
+    db.executemany("INSERT INTO unpacked VALUES (?, ?, ?, ?, ?)", rows)
+    db.execute("CREATE INDEX temp.unpacked_by_version ON unpacked (repository, version, sequence)")
+    db.execute(f"CREATE TEMP VIEW changes AS SELECT {_COLUMNS} FROM history UNION ALL SELECT {_COLUMNS} FROM unpacked")
+    db.execute("COMMIT")
+
+
+_COLUMNS = "sequence, repository, version, change, certificate"
+_ORDER = """
+    SELECT repository, version FROM changes GROUP BY repository, version
+    ORDER BY MAX(MAX(sequence)) OVER (PARTITION BY repository ORDER BY version), repository, version"""
+"""A change that was downloaded late has a lower sequence than its base."""
+_ONE = "SELECT change, certificate FROM changes WHERE repository = ? AND version = ?"
 _GAPS = """
     SELECT repository, MAX(newest) AS latest, SUM(there) AS found FROM (
-        SELECT repository, MAX(version) AS newest, COUNT(DISTINCT version) AS there FROM history GROUP BY repository
+        SELECT repository, MAX(version) AS newest, COUNT(DISTINCT version) AS there FROM changes GROUP BY repository
         UNION ALL SELECT repository, version, 0 FROM registers
     ) GROUP BY repository HAVING found < latest ORDER BY repository"""

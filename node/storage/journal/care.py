@@ -15,7 +15,7 @@ from node.protocol.ids import Digest, Position, RepoId
 from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
-from node.storage.journal import repair, verify
+from node.storage.journal import aging, repair, verify
 from node.storage.journal.rebuild import rebuild
 
 Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
@@ -44,6 +44,13 @@ class SqliteCare:
 
     async def verify_database(self, rest_s: float) -> str:
         return await asyncio.to_thread(verify.verify_database, self._path, rest_s)
+
+    async def compressible(self, after: str, limit: int) -> Sequence[RepoId]:
+        return await asyncio.to_thread(verify.fresh, self._path, lambda db: aging.candidates(db, after, limit))
+
+    async def compress(self, repository: RepoId, before_ms: int) -> int | None:
+        piece = await asyncio.to_thread(verify.fresh, self._path, lambda db: aging.piece(db, repository, before_ms))
+        return piece.saved_bytes if piece and await self._submit(lambda db: aging.store(db, piece)) else None
 
     async def reindex(self) -> None:
         await self._submit(repair.reindex)

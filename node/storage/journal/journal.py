@@ -11,7 +11,8 @@ This file is the entrance. It turns the port's questions and writes into work fo
     whole.py         whether they belong together, at start      followed.py  how far peers' journals were read
     seal.py          whether a start has to check all of them    tree.py      the hash tree over all positions
     lock.py          one process per data directory              values.py    refs and packs, as rows
-    skipped.py       history that snapshots have skipped
+    skipped.py       history that snapshots have skipped         versions.py  rows of history, plain or compressed
+    blocks.py        the format of old history                   aging.py     which rows are compressed
 
 ``write`` and ``set_aside`` are durable when they return. Marks and records of transactions are visible to this process at once
 and durable soon (after ``LINGER_S``, or with the next write). Late certificates are visible when they are durable. A

@@ -259,5 +259,15 @@ def _clear(db: sqlite3.Connection, record: MemberRecord, incarnation: int, incar
 
 
 def _forget(db: sqlite3.Connection, repository: RepoId) -> None:
-    for table in ("registers", "accepted", "refs", "packs", "history", "history_txns", "history_keys", "pack_uses"):
+    for table in (
+        "registers",
+        "accepted",
+        "refs",
+        "packs",
+        "history",
+        "history_blocks",
+        "history_txns",
+        "history_keys",
+        "pack_uses",
+    ):
         db.execute(f"DELETE FROM {table} WHERE repository = ?", (repository,))

@@ -20,12 +20,12 @@ from node.protocol.quorum import VoterSet
 from node.protocol.refs import EMPTY, RefTable
 from node.protocol.register import NO_PACKS, Listed, Register
 from node.protocol.table import Table
+from node.storage.journal import versions
 from node.storage.journal.codec import read_certificate, read_change, read_transaction, read_voters
 from node.storage.journal.errors import storage_error
 from node.storage.journal.rows import (
+    HistoryRow,
     RegisterRow,
-    check_certificate,
-    check_history,
     pack_sum,
     read_row,
     record_of,
@@ -123,35 +123,39 @@ def in_doubt(db: sqlite3.Connection) -> list[RepoId]:
 def history(db: sqlite3.Connection, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
     """The page ends before a version that was skipped. Raises ``HistorySkipped`` if it would begin with one."""
     entries: list[HistoryEntry] = []
-    size = 0
-    with closing(db.execute(_READ_HISTORY, (repository, since, limit))) as rows:
-        for key, version, digest, change, certificate, *rest in rows:
-            if (wanted := since + len(entries) + 1) != version and wanted in skipped(db, repository):
-                if entries:
-                    break
-                raise HistorySkipped(repository, wanted)
-            entries.append(_entry(key, version, digest, change, certificate, *rest))
-            size += len(change)
-            if size > HISTORY_PAGE_BYTES and certificate:
+    size, since = 0, min(max(since, 0), versions.HIGHEST)
+    with closing(versions.rows(db, repository, since, since + limit)) as rows:
+        for row in rows:
+            if row.version != since + len(entries) + 1:
                 break
+            entries.append(_entry(row))
+            size += len(row.change)
+            if size > HISTORY_PAGE_BYTES and row.certificate:
+                return tuple(entries)
+    wanted = since + len(entries) + 1
+    if len(entries) < limit and db.execute(_HAS_LATER, (repository, wanted)).fetchone():
+        if wanted not in skipped(db, repository):
+            raise JournalDamaged(repository, DamagedPart.HISTORY, "a committed change is missing", wanted)
+        if not entries:
+            raise HistorySkipped(repository, wanted)
     return tuple(entries)
 
 
 def find(db: sqlite3.Connection, txn: TxnId) -> tuple[RepoId, HistoryEntry] | None:
-    row = db.execute(_FIND_TXN, (txn,)).fetchone()
-    if row is None:
+    place = db.execute("SELECT repository, version FROM history_txns WHERE txn = ?", (txn,)).fetchone()
+    if place is None:
         return None
-    entry = _entry(*row)
+    entry = _indexed(db, *place)
     if txn not in entry.change.txns:
         raise JournalDamaged(entry.change.repository, DamagedPart.INDEX, f"transaction {txn} is not where it should be")
     return entry.change.repository, entry
 
 
 def find_key(db: sqlite3.Connection, repository: RepoId, key: str) -> HistoryEntry | None:
-    row = db.execute(_FIND_KEY, (repository, key)).fetchone()
-    if row is None:
+    place = db.execute("SELECT version FROM history_keys WHERE repository = ? AND key = ?", (repository, key)).fetchone()
+    if place is None:
         return None
-    entry = _entry(*row)
+    entry = _indexed(db, repository, *place)
     if all(request.key != key for request in entry.change.requests):
         raise JournalDamaged(repository, DamagedPart.INDEX, "an idempotency key is not where it should be")
     return entry
@@ -230,27 +234,20 @@ def register_of(row: RegisterRow, refs: RefTable = EMPTY, packs: Table[str, List
     )
 
 
-def _entry(
-    repository: str,
-    version: int,
-    digest: str,
-    change: str,
-    certificate: str | None,
-    committed_at_ms: int,
-    kept_sum: int,
-    kept_certificate_sum: int,
-) -> HistoryEntry:
-    check_history(repository, version, digest, change, committed_at_ms, kept_sum)
-    check_certificate(repository, version, certificate, kept_certificate_sum)
-    return HistoryEntry(read_change(change), read_certificate(certificate) if certificate else None, committed_at_ms)
+def _indexed(db: sqlite3.Connection, repository: RepoId, version: int) -> HistoryEntry:
+    """A change that an index names. "Not found" would tell a client that it was never committed."""
+    if (row := versions.at(db, repository, version)) is None:
+        raise JournalDamaged(repository, DamagedPart.HISTORY, "a committed change is missing", version)
+    return _entry(row)
 
 
-_ENTRY = "h.repository, h.version, h.digest, h.change, h.certificate, h.committed_at_ms, h.sum, h.certificate_sum"
-_READ_HISTORY = f"SELECT {_ENTRY} FROM history AS h WHERE repository = ? AND version > ? ORDER BY version LIMIT ?"
-_FIND_TXN = f"SELECT {_ENTRY} FROM history_txns AS t JOIN history AS h USING (repository, version) WHERE txn = ?"
-_FIND_KEY = f"""
-    SELECT {_ENTRY} FROM history_keys AS k JOIN history AS h USING (repository, version)
-    WHERE k.repository = ? AND key = ?"""
+def _entry(row: HistoryRow) -> HistoryEntry:
+    row.check()
+    certificate = read_certificate(row.certificate) if row.certificate else None
+    return HistoryEntry(read_change(row.change), certificate, row.committed_at_ms)
+
+
+_HAS_LATER = "SELECT 1 FROM history WHERE repository = ? AND version > ? LIMIT 1"
 _READ_REPOSITORIES = f"""
     SELECT {", ".join(RegisterRow._fields)}, value_sum FROM registers
     WHERE present = 1 AND repository > ? ORDER BY repository LIMIT ?"""

@@ -6,17 +6,19 @@ A row whose acceptor record is damaged is not repaired: that is amnesia (R4).
 """
 
 import sqlite3
+from collections.abc import Iterator
 
-from node.protocol.change import PackRef
+from node.ports.errors import DamagedPart, JournalDamaged
+from node.protocol.change import Change, PackRef
 from node.protocol.ids import RepoId
 from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside, harder
+from node.storage.journal import versions
 from node.storage.journal.codec import read_accepted, read_change, to_text
 from node.storage.journal.rows import (
     RegisterRow,
     certificate_sum,
-    check_history,
     history_sum,
     pack_sum,
     read_record_row,
@@ -57,7 +59,9 @@ def repair_history(db: sqlite3.Connection, entry: HistoryEntry) -> None:
         proof,
         certificate_sum(change.repository, position.version, proof),
     )
-    db.execute(_REPAIR_HISTORY, (change.repository, position.version, *values))
+    versions.thaw(db, change.repository, position.version)
+    is_old = db.execute(_IS_OLD, (change.repository, position.version)).fetchone()
+    db.execute(_REPAIR_HISTORY, (versions.no_news(db) if is_old else None, change.repository, position.version, *values))
     # A row whose version was altered occupies the place of a later change.
     db.execute(_DROP_BEYOND, (change.repository, change.repository))
 
@@ -100,9 +104,8 @@ def repair_index(db: sqlite3.Connection, repository: RepoId) -> None:
     db.execute("DELETE FROM history_keys WHERE repository = ?", (repository,))
     db.execute("DELETE FROM pack_uses WHERE repository = ?", (repository,))
     uses = {(sha256, repository, "committed", version) for sha256, version in unsynced_uses(db, repository, synced)}
-    for version, *kept in db.execute(_HISTORY, (repository,)).fetchall():
-        check_history(repository, version, *kept)
-        change = read_change(kept[1])
+    for change in _whole_history(db, row):
+        version = change.base.version + 1
         for request in change.requests:
             db.execute("INSERT OR REPLACE INTO history_txns VALUES (?, ?, ?)", (request.txn, repository, version))
             if request.key is not None:
@@ -111,6 +114,16 @@ def repair_index(db: sqlite3.Connection, repository: RepoId) -> None:
     if doubtful is not None and doubtful.base.version >= synced:
         uses |= {(pack.sha256, repository, "accepted", doubtful.base.version + 1) for pack in doubtful.packs}
     db.executemany("INSERT OR REPLACE INTO pack_uses VALUES (?, ?, ?, ?, ?)", [(*use, use_sum(*use)) for use in uses])
+
+
+def _whole_history(db: sqlite3.Connection, row: RegisterRow) -> Iterator[Change]:
+    found = 0
+    for kept in versions.rows(db, row.repository, 0, row.version):
+        kept.check_change()
+        found += kept.version not in row.skipped
+        yield read_change(kept.change)
+    if found < row.version - len(row.skipped):
+        raise JournalDamaged(RepoId(row.repository), DamagedPart.HISTORY, "a committed change is missing")
 
 
 def waited_for(db: sqlite3.Connection, repository: RepoId) -> list[PackRef]:
@@ -135,16 +148,16 @@ def drop_pack(db: sqlite3.Connection, sha256: str) -> None:
 
 def drop_strays(db: sqlite3.Connection) -> None:
     """Drops rows under unknown keys. The repository that they belonged to lacks them, and they are made again there."""
-    for table in ("accepted", "refs", "packs", "history"):
+    for table in ("accepted", "refs", "packs", "history", "history_blocks"):
         db.execute(f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)")
 
 
 _REPAIR_HISTORY = """
-    INSERT INTO history (repository, version, digest, change, committed_at_ms, sum, certificate, certificate_sum)
-    VALUES (?, ?, ?, ?, ?, ?, ?, ?)
+    INSERT INTO history (sequence, repository, version, digest, change, committed_at_ms, sum, certificate, certificate_sum)
+    VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)
     ON CONFLICT (repository, version) DO UPDATE SET digest = excluded.digest, change = excluded.change,
     committed_at_ms = excluded.committed_at_ms, sum = excluded.sum,
     certificate = excluded.certificate, certificate_sum = excluded.certificate_sum"""
 _DROP_BEYOND = """
     DELETE FROM history WHERE repository = ? AND version > (SELECT version FROM registers WHERE repository = ?)"""
-_HISTORY = "SELECT version, digest, change, committed_at_ms, sum FROM history WHERE repository = ? ORDER BY version"
+_IS_OLD = "SELECT 1 FROM registers WHERE repository = ? AND version > ?"

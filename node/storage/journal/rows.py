@@ -85,6 +85,44 @@ _RECORD = RegisterRow._fields.index("sequence")
 """The columns before this one are the acceptor record."""
 
 
+class HistoryRow(NamedTuple):
+    """One row of ``history``, column for column."""
+
+    sequence: int
+    repository: str
+    version: int
+    digest: str
+    change: str
+    certificate: str | None
+    committed_at_ms: int
+    sum: int
+    certificate_sum: int
+
+    @classmethod
+    def of(
+        cls, sequence: int, repository: str, version: int, digest: str, change: str, certificate: str | None, at_ms: int
+    ) -> "HistoryRow":
+        sums = history_sum(repository, version, digest, change, at_ms), certificate_sum(repository, version, certificate)
+        return cls(sequence, repository, version, digest, change, certificate, at_ms, *sums)
+
+    @property
+    def text_bytes(self) -> int:
+        return len(self.digest) + len(self.change) + len(self.certificate or "")
+
+    def check(self) -> None:
+        """Raises ``JournalDamaged``."""
+        self.check_change()
+        if certificate_sum(self.repository, self.version, self.certificate) != self.certificate_sum:
+            detail = "a certificate is not what was written"
+            raise JournalDamaged(RepoId(self.repository), DamagedPart.CERTIFICATE, detail, self.version)
+
+    def check_change(self) -> None:
+        """Like ``check``, without the certificate."""
+        if history_sum(self.repository, self.version, self.digest, self.change, self.committed_at_ms) != self.sum:
+            detail = "a committed change is not what was written"
+            raise JournalDamaged(RepoId(self.repository), DamagedPart.HISTORY, detail, self.version)
+
+
 def row_sum(table: str, *columns: object) -> int:
     """64 bits over a row. SQLite must return the values (text, integer, bytes, NULL) exactly as they were written.
 
@@ -164,19 +202,6 @@ def record_of(row: RegisterRow | None, accepted: str | None, parsed: Accepted | 
         accepted=parsed or (read_accepted(accepted) if accepted is not None else None),
         committed=Position(row.version, Digest(row.digest)),
     )
-
-
-def check_history(repository: str, version: int, digest: str, change: str, committed_at_ms: int, kept_sum: int) -> None:
-    """Raises ``JournalDamaged``."""
-    if history_sum(repository, version, digest, change, committed_at_ms) != kept_sum:
-        raise JournalDamaged(RepoId(repository), DamagedPart.HISTORY, "a committed change is not what was written", version)
-
-
-def check_certificate(repository: str, version: int, certificate: str | None, kept_sum: int) -> None:
-    """Raises ``JournalDamaged``."""
-    if certificate_sum(repository, version, certificate) != kept_sum:
-        detail = "a certificate is not what was written"
-        raise JournalDamaged(RepoId(repository), DamagedPart.CERTIFICATE, detail, version)
 
 
 def write_row(db: sqlite3.Connection, row: RegisterRow) -> None:

@@ -75,11 +75,16 @@ CREATE TABLE packs (
 ) STRICT, WITHOUT ROWID;
 
 CREATE TABLE history (
-    sequence INTEGER PRIMARY KEY,          -- grows; rows go only where a node rejoins or is mended
+    sequence INTEGER PRIMARY KEY,          -- grows; old rows move to history_blocks
     repository TEXT NOT NULL, version INTEGER NOT NULL, digest TEXT NOT NULL,
     change TEXT NOT NULL, certificate TEXT, committed_at_ms INTEGER NOT NULL,
     sum INTEGER NOT NULL, certificate_sum INTEGER NOT NULL,
     UNIQUE (repository, version)
+) STRICT;
+-- K7: old rows of history, see blocks.py
+CREATE TABLE history_blocks (
+    repository TEXT NOT NULL, first_version INTEGER NOT NULL, last_version INTEGER NOT NULL, sum INTEGER NOT NULL,
+    packed BLOB NOT NULL, UNIQUE (repository, last_version)
 ) STRICT;
 CREATE TABLE history_txns (txn TEXT PRIMARY KEY, repository TEXT NOT NULL, version INTEGER NOT NULL) STRICT, WITHOUT ROWID;
 CREATE TABLE history_keys (

@@ -1,6 +1,7 @@
 """History that snapshots have skipped (K10): which versions may be missing, and how they come back.
 
-A register's row has one range for them. A second snapshot widens it, so some rows within it may be there.
+A register's row has one range for them. A second snapshot widens it, so some rows within it may be there. None of them is
+in a block (``aging.py``).
 """
 
 import sqlite3
@@ -10,6 +11,7 @@ from node.ports.errors import JournalDamaged
 from node.protocol.ids import RepoId
 from node.protocol.messages import HistoryEntry
 from node.storage.journal.rows import read_row, write_row
+from node.storage.journal.versions import no_news
 from node.storage.journal.writes import add_history
 
 
@@ -35,10 +37,9 @@ def fill(db: sqlite3.Connection, repository: RepoId, entries: Sequence[HistoryEn
         return
     if db.execute(_BASE, (repository, row.skipped.stop)).fetchone() != (last.digest,):
         return  # it was forgotten and learned anew meanwhile
-    (lowest,) = db.execute("SELECT MIN(COALESCE(MIN(sequence), 0), 0) FROM history").fetchone()
-    for number, entry in enumerate(reversed(entries), 1):
+    for entry in reversed(entries):
         if db.execute(_HAS, (repository, entry.change.position.version)).fetchone() is None:
-            add_history(db, entry.change, entry.certificate, entry.committed_at_ms, lowest - number)
+            add_history(db, entry.change, entry.certificate, entry.committed_at_ms, no_news(db))
     write_row(db, row.with_skipped(range(row.skipped.start, first)))
 
 

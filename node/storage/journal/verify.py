@@ -17,9 +17,10 @@ from node.ports.errors import DamagedPart, JournalDamaged, JournalRefused
 from node.protocol.change import Change
 from node.protocol.ids import ORIGIN, Digest, Position, RepoId
 from node.protocol.set_aside import Cause
+from node.storage.journal import versions
 from node.storage.journal.codec import read_accepted, read_certificate, read_change, read_voters
 from node.storage.journal.errors import DAMAGE, primary_code, storage_error
-from node.storage.journal.rows import RegisterRow, certificate_sum, history_sum, pack_sum, read_record_row, use_sum
+from node.storage.journal.rows import HistoryRow, RegisterRow, certificate_sum, pack_sum, read_record_row, use_sum
 from node.storage.journal.schema import connect_reader
 from node.storage.journal.values import read_packs, read_refs, unsynced_uses
 
@@ -108,7 +109,7 @@ def verify_database(path: Path, rest_s: float) -> str:
 
 def _strays(db: sqlite3.Connection) -> str:
     """A row under an unknown key is missing from another repository."""
-    for table in ("accepted", "refs", "packs", "history"):
+    for table in ("accepted", "refs", "packs", "history", "history_blocks"):
         query = f"SELECT repository FROM {table} WHERE repository NOT IN (SELECT repository FROM registers) LIMIT 1"
         if (row := db.execute(query).fetchone()) is not None:
             return f"a row of {table} belongs to {row[0]!r}, which is unknown"
@@ -137,13 +138,13 @@ def _history(db: sqlite3.Connection, register: RegisterRow, since: int, skipped:
     repository = RepoId(register.repository)
     last = min(since + HISTORY_STEP, register.version)
     before: Digest | None = ORIGIN.digest if since == 0 else None
-    rows = {row[0]: row for row in db.execute(_PAGE, (repository, max(since, 0), last))}
+    rows = {row.version: row for row in versions.rows(db, repository, since, last)}
     for version in range(since + 1, last + 1):
         row = rows.get(version)
         if row is None and version in skipped:
             before = None
             continue
-        change = None if row is None else _change(repository, *row[:5])
+        change = None if row is None else _change(row)
         if row is None or change is None or (before is not None and change.base != Position(version - 1, before)):
             detail = "a committed change is missing" if row is None else "a committed change is not what was written"
             yield JournalDamaged(repository, Part.HISTORY, detail, version)
@@ -152,27 +153,28 @@ def _history(db: sqlite3.Connection, register: RegisterRow, since: int, skipped:
         before = change.position.digest
         if version == register.version and before != register.digest:
             yield JournalDamaged(repository, Part.HISTORY, "history does not lead to where the record stands", version)
-        if not _proof_is_whole(repository, version, *row[5:]):
+        if not _proof_is_whole(row):
             yield JournalDamaged(repository, Part.CERTIFICATE, "a certificate is not what was written", version)
         if not _is_found(db, repository, change):
             yield JournalDamaged(repository, Part.INDEX, "a transaction is not found by its id", version)
 
 
-def _change(repository: RepoId, version: int, digest: str, text: str, committed_at_ms: int, kept_sum: int) -> Change | None:
-    if history_sum(repository, version, digest, text, committed_at_ms) != kept_sum:
-        return None
+def _change(row: HistoryRow) -> Change | None:
     try:
-        change = read_change(text)
-    except JournalRefused:
+        row.check_change()
+        change = read_change(row.change)
+    except (JournalDamaged, JournalRefused):
         return None
-    return change if (change.repository, change.position) == (repository, Position(version, Digest(digest))) else None
+    return (
+        change if (change.repository, change.position) == (row.repository, Position(row.version, Digest(row.digest))) else None
+    )
 
 
-def _proof_is_whole(repository: RepoId, version: int, certificate: str | None, kept_sum: int) -> bool:
-    if certificate_sum(repository, version, certificate) != kept_sum:
+def _proof_is_whole(row: HistoryRow) -> bool:
+    if certificate_sum(row.repository, row.version, row.certificate) != row.certificate_sum:
         return False
     try:
-        return certificate is None or read_certificate(certificate) is not None
+        return row.certificate is None or read_certificate(row.certificate) is not None
     except JournalRefused:
         return False
 
@@ -211,8 +213,3 @@ def _packs(db: sqlite3.Connection, row: RegisterRow, accepted: Change | None) ->
         kept = db.execute("SELECT sha256, pack, pack_index, sum FROM inline_packs WHERE sha256 = ?", (sha256,)).fetchone()
         if kept is not None and pack_sum(*kept[:3]) != kept[3]:
             yield JournalDamaged(repository, Part.PACK, f"small pack {sha256} is not what was written")
-
-
-_PAGE = """
-    SELECT version, digest, change, committed_at_ms, sum, certificate, certificate_sum FROM history
-    WHERE repository = ? AND version > ? AND version <= ?"""

@@ -21,14 +21,13 @@ from node.protocol.ids import Digest, Position, RepoId
 from node.protocol.messages import InlinePack
 from node.protocol.outcome import OutcomeKind
 from node.protocol.set_aside import SetAside, harder
-from node.storage.journal import values
+from node.storage.journal import values, versions
 from node.storage.journal.codec import to_text
 from node.storage.journal.deferred import Notes
 from node.storage.journal.rows import (
     RegisterRow,
     accepted_sum,
     certificate_sum,
-    check_history,
     history_sum,
     pack_sum,
     read_row,
@@ -81,9 +80,9 @@ class OpWrite:
 
     def _known(self, db: sqlite3.Connection, position: Position) -> WriteVerdict:
         """V3, at or below the own version: another digest there raises an alarm. A first certificate is stored."""
-        row = db.execute(_HISTORY_AT, (self.op.repository, position.version)).fetchone()
-        if row is not None and row[0] != position.digest:
-            check_history(self.op.repository, position.version, *row)
+        row = versions.at(db, self.op.repository, position.version)
+        if row is not None and row.digest != position.digest:
+            row.check_change()
             return WriteVerdict.DIVERGENT
         if self.certificate is not None:
             store_certificate(db, self.certificate)
@@ -141,6 +140,9 @@ def set_aside(db: sqlite3.Connection, repository: RepoId, aside: SetAside) -> No
 def store_certificate(db: sqlite3.Connection, certificate: Certificate) -> None:
     """Stores it if history has its change without a certificate. One for another digest proves nothing about this history."""
     position, text = certificate.position, to_text(certificate)
+    old = versions.packed_at(db, certificate.repository, position.version)
+    if old is not None and (old.digest, old.certificate) == (position.digest, None):
+        versions.thaw(db, certificate.repository, position.version)
     total = certificate_sum(certificate.repository, position.version, text)
     db.execute(_ADD_CERTIFICATE, (text, total, certificate.repository, position.version, position.digest))
 
@@ -155,7 +157,10 @@ def keep_notes(db: sqlite3.Connection, notes: Notes) -> list[JournalDamaged]:
         except JournalDamaged as error:
             damaged.append(error)
     for certificate in notes.certificates.values():
-        store_certificate(db, certificate)
+        try:
+            store_certificate(db, certificate)
+        except JournalDamaged as error:
+            damaged.append(error)
     for record in notes.transactions.values():
         settled = int(record.outcome is not None and record.outcome is not OutcomeKind.UNKNOWN)
         row = (str(record.txn), settled, record.submitted_at_ms, to_text(record))
@@ -250,7 +255,6 @@ _ADD_TXN = "INSERT OR IGNORE INTO history_txns VALUES (?, ?, ?)"
 _ADD_KEY = """
     INSERT INTO history_keys VALUES (?, ?, ?)
     ON CONFLICT (repository, key) DO UPDATE SET version = MIN(version, excluded.version)"""
-_HISTORY_AT = "SELECT digest, change, committed_at_ms, sum FROM history WHERE repository = ? AND version = ?"
 _ADD_CERTIFICATE = """
     UPDATE history SET certificate = ?, certificate_sum = ?
     WHERE repository = ? AND version = ? AND digest = ? AND certificate IS NULL"""

@@ -29,6 +29,7 @@ from node.protocol.messages import HistoryEntry
 from node.storage.journal.journal import SqliteJournal
 from tests.kit.access import user
 from tests.kit.git_node import git, git_node
+from tests.kit.old_history import compress, small_blocks
 from tests.kit.runtime import MAIN, NAME, A, B, Cluster, oid, simulated, stream
 
 Capture = pytest.CaptureFixture[str]
@@ -160,6 +161,30 @@ def test_an_edited_journal_is_named_and_not_believed(
     assert all(each["who"] == "" for each in found if each["problem"])
     run(recorded, disk, Text())
     assert "NOT PROVEN" in capsys.readouterr().out
+
+
+def test_compressed_history_is_shown_as_before(
+    recorded: Recorded, disk: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def age() -> None:
+        journal = SqliteJournal.open(disk, node=A, cluster="test")
+        await journal.mark_synced(REGISTER.key, 100)
+        await journal.flush()
+        assert await compress(journal, REGISTER.key) == [(1, 2)]
+        await journal.close()
+
+    before = lines(recorded, disk, capsys)
+    small_blocks(monkeypatch, 2)
+    asyncio.run(age())
+    assert lines(recorded, disk, capsys) == before
+    edit(disk, "UPDATE history_blocks SET sum = 0")
+    assert any("2 of its 4 changes are missing" in each["problem"] for each in lines(recorded, disk, capsys))
+
+
+def test_a_change_that_was_downloaded_late_is_shown_after_its_base(recorded: Recorded, disk: Path, capsys: Capture) -> None:
+    before = lines(recorded, disk, capsys)
+    edit(disk, "UPDATE history SET sequence = -1 WHERE repository = ? AND version = 3", REGISTER.key)
+    assert lines(recorded, disk, capsys) == before
 
 
 def test_a_copy_of_another_change_hides_no_gap(recorded: Recorded, disk: Path, capsys: Capture) -> None:

@@ -1,0 +1,239 @@
+"""K7: old history is compressed, never deleted. Every question has the answer that it had before."""
+
+import asyncio
+import sqlite3
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.ports.errors import DamagedPart, HistorySkipped, JournalDamaged
+from node.protocol.acceptor import SnapshotOp, WriteVerdict
+from node.protocol.change import Change
+from node.protocol.messages import HistoryEntry
+from node.protocol.register import Register
+from node.service.overview import CHANGES_MAX
+from node.storage.journal import aging, blocks
+from node.storage.journal.aging import NEWEST_PLAIN
+from node.storage.journal.journal import SqliteJournal
+from tests.kit.insides import damage, look, within
+from tests.kit.journal_values import ME, MEMBERS, REPO, certificate, commit, create, point, update
+from tests.kit.old_history import LATE_MS, compress, flip, small_blocks, spans
+
+
+def chain(count: int) -> list[Change]:
+    changes = [create(key="once")]
+    for version in range(2, count + 1):
+        changes.append(update(changes[-1], f"t-{version}", point(new=version, old=version - 1 if version > 2 else 0)))
+    return changes
+
+
+CHANGES = chain(12)
+UNPROVEN = CHANGES[5]
+"""It has no certificate."""
+ALL = [(1, 4), (5, 8)]
+"""Version 12 is the newest, so 9 to 12 make no block."""
+
+
+def entry(change: Change) -> HistoryEntry:
+    return HistoryEntry(change, None if change is UNPROVEN else certificate(change), change.position.version)
+
+
+async def keep(journal: SqliteJournal, changes: Sequence[Change]) -> None:
+    entries = map(entry, changes)
+    await asyncio.gather(
+        *(journal.write(commit(e.change), at_ms=e.committed_at_ms, certificate=e.certificate) for e in entries)
+    )
+    await journal.mark_synced(REPO, changes[-1].position.version)
+    await journal.flush()
+
+
+@pytest.fixture
+async def journal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[SqliteJournal]:
+    small_blocks(monkeypatch)
+    journal = SqliteJournal.open(tmp_path, node=ME, cluster="test", linger_s=30.0)
+    await keep(journal, CHANGES)
+    yield journal
+    await journal.close()
+
+
+async def answers(journal: SqliteJournal) -> list[Any]:
+    return [
+        *[await journal.history(REPO, since, limit) for since in (*range(-1, 14), 2**63 - 1) for limit in (1, 3, 100)],
+        *[await journal.find(change.txns[0]) for change in CHANGES],
+        await journal.find_key(REPO, "once"),
+        await journal.latest(None, 10),
+        await journal.summaries(0, 10),
+        await journal.care.verify(REPO, 0),
+        await journal.care.verify_database(0.0),
+        journal.sequence,
+    ]
+
+
+async def test_every_answer_is_as_before(journal: SqliteJournal) -> None:
+    before = await answers(journal)
+    assert await journal.care.compressible("", 10) == [REPO]
+    assert await compress(journal, REPO) == ALL
+    assert await journal.care.compressible("", 10) == []
+    assert await look(journal, lambda db: db.execute("SELECT MIN(version) FROM history").fetchone()) == (9,)
+    assert await answers(journal) == before
+    await damage(journal, "DELETE FROM history_txns")
+    await journal.care.repair_index(REPO)
+    assert await answers(journal) == before
+
+
+async def test_young_and_unsynced_changes_stay_plain(journal: SqliteJournal) -> None:
+    assert await compress(journal, REPO, before_ms=4) == []
+    assert await compress(journal, REPO, before_ms=5) == [(1, 4)]
+    for change in chain(20)[12:]:
+        await journal.write(commit(change), at_ms=1)
+    assert await compress(journal, REPO) == [*ALL, (9, 12)]
+
+
+async def test_the_list_of_recent_changes_is_as_before(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert CHANGES_MAX <= NEWEST_PLAIN
+    monkeypatch.setattr(aging, "NEWEST_PLAIN", 5)
+    before = await journal.recent(5)
+    assert await compress(journal, REPO) == [(1, 4)]
+    assert await journal.recent(5) == before
+
+
+async def test_large_changes_make_short_blocks(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
+    before = await answers(journal)
+    monkeypatch.setattr(blocks, "TEXT_BYTES_MAX", 1)
+    assert await compress(journal, REPO) == [(version, version) for version in range(1, 12)]
+    assert await answers(journal) == before
+
+
+async def test_another_digest_at_a_compressed_version_is_divergent(journal: SqliteJournal) -> None:
+    await compress(journal, REPO)
+    assert (await journal.write(commit(CHANGES[2]), at_ms=1))[0] is WriteVerdict.REPEATED
+    assert (await journal.write(commit(update(CHANGES[1], "t-other")), at_ms=1))[0] is WriteVerdict.DIVERGENT
+
+
+async def test_a_late_certificate_reaches_a_compressed_change(journal: SqliteJournal) -> None:
+    await compress(journal, REPO)
+    await journal.add_certificate(certificate(CHANGES[0]))
+    await journal.add_certificate(certificate(UNPROVEN))
+    await journal.flush()
+    assert await spans(journal) == [(1, 4)]
+    assert await compress(journal, REPO) == ALL
+    assert await journal.history(REPO, 0, 20) == tuple(replace(entry(c), certificate=certificate(c)) for c in CHANGES)
+
+
+async def test_a_certificate_that_comes_while_a_block_is_made_is_kept(journal: SqliteJournal) -> None:
+    await compress(journal, REPO, before_ms=5)
+    piece = await look(journal, lambda db: aging.piece(db, REPO, LATE_MS))
+    assert piece is not None
+    await journal.add_certificate(certificate(UNPROVEN))
+    await journal.flush()
+    assert not await within(journal, lambda db: aging.store(db, piece))
+    assert (await journal.history(REPO, 5, 1))[0].certificate == certificate(UNPROVEN)
+
+
+async def test_a_damaged_row_gets_into_no_block(journal: SqliteJournal) -> None:
+    await damage(journal, "UPDATE history SET committed_at_ms = 0 WHERE version = 2")
+    with pytest.raises(JournalDamaged):
+        await compress(journal, REPO)
+    assert await spans(journal) == []
+
+
+@pytest.mark.parametrize(
+    "edit",
+    ["", "sum = 1", "first_version = 1", "first_version = 69", "last_version = 0", "last_version = 10", "repository = 'a/b'"],
+)
+async def test_a_damaged_block_is_never_read_and_is_repaired(journal: SqliteJournal, edit: str) -> None:
+    await compress(journal, REPO)
+    before = await answers(journal)
+    await (damage(journal, f"UPDATE history_blocks SET {edit} WHERE first_version = 5") if edit else flip(journal, 5))
+    for question in (journal.history(REPO, 0, 20), journal.history(REPO, 5, 1), journal.find(UNPROVEN.txns[0])):
+        with pytest.raises(JournalDamaged):
+            await question
+    with pytest.raises(JournalDamaged):
+        await journal.care.repair_index(REPO)
+    await journal.add_certificate(certificate(UNPROVEN))
+    await journal.flush()  # the writer goes on
+    damages, _ = await journal.care.verify(REPO, 0)
+    assert [(each.part, each.version) for each in damages] == [(DamagedPart.HISTORY, version) for version in (5, 6, 7, 8)]
+    await journal.care.reindex()
+    for change in reversed(CHANGES[4:8]):
+        await journal.care.repair_history(entry(change))
+    assert await answers(journal) == before
+    assert await compress(journal, REPO) == ALL
+
+
+async def test_a_forgotten_repository_leaves_no_block(journal: SqliteJournal) -> None:
+    await compress(journal, REPO)
+    await journal.lives.forget(REPO)
+    assert await spans(journal) == []
+
+
+async def test_skipped_history_is_compressed_when_it_has_come(journal: SqliteJournal) -> None:
+    """K10."""
+    changes, register = chain(21), Register(REPO, MEMBERS)
+    for change in changes:
+        register = register.applied(change)
+    await compress(journal, REPO, before_ms=5)
+    await journal.write(SnapshotOp(REPO, changes[-1], register), at_ms=21, certificate=certificate(changes[-1]))
+    await journal.mark_synced(REPO, 21)
+    await journal.flush()
+    assert await compress(journal, REPO) == [(1, 4)]
+    assert len(await journal.history(REPO, 0, 100)) == 12
+    with pytest.raises(HistorySkipped):
+        await journal.history(REPO, 12, 1)
+    await journal.fill_history(REPO, [entry(change) for change in changes[12:20]])
+    assert await compress(journal, REPO) == [(first, first + 3) for first in range(1, 20, 4)]
+    assert [each.change for each in await journal.history(REPO, 0, 100)] == changes
+
+
+async def test_new_rows_take_the_pages_of_old_ones(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
+    def pages(db: sqlite3.Connection) -> int:
+        return int(db.execute("PRAGMA page_count").fetchone()[0])
+
+    small_blocks(monkeypatch, 256)
+    changes = chain(400)
+    await keep(journal, changes[12:260])
+    before = await look(journal, pages)
+    assert await compress(journal, REPO) == [(1, 256)]
+    await keep(journal, changes[260:])
+    assert await look(journal, pages) <= before + 1
+
+
+DIES = """
+import asyncio, os, pathlib, sys
+from node.storage.journal import aging, blocks
+from node.storage.journal.journal import SqliteJournal
+
+def dying(db, piece, store=aging.store):
+    if piece.block.first_version == 5:
+        db.set_trace_callback(lambda statement: statement.startswith(sys.argv[2]) and os.kill(os.getpid(), 9))
+    return store(db, piece)
+
+async def main():
+    journal = SqliteJournal.open(pathlib.Path(sys.argv[1]), node="node-1", cluster="test")
+    while await journal.care.compress("alice/project", 2**50):
+        pass
+
+blocks.ROWS_MAX, aging.NEWEST_PLAIN, aging.store = 4, 0, dying
+asyncio.run(main())
+"""
+
+
+async def test_a_kill_between_deleting_rows_and_storing_their_block_loses_nothing(
+    journal: SqliteJournal, tmp_path: Path
+) -> None:
+    before = await answers(journal)
+    await journal.close()
+    command = [sys.executable, "-c", DIES, str(tmp_path), "INSERT OR REPLACE INTO history_blocks"]
+    assert await asyncio.to_thread(subprocess.call, command, timeout=60) == -9
+    again = SqliteJournal.open(tmp_path, node=ME, cluster="test")
+    try:
+        assert await spans(again) == [(1, 4)]
+        assert await answers(again) == before
+        assert await compress(again, REPO) == ALL
+    finally:
+        await again.close()
