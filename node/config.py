@@ -310,6 +310,17 @@ class Config(BaseSettings):
         default=30.0, gt=0, le=36_500, description="Age from which the journal compresses history. Nothing is deleted."
     )
 
+    join_packs: int = Field(
+        default=128, ge=0, le=2048, description="Packs of a repository at which they are joined. 0: this node joins none."
+    )
+    join_bytes: int = Field(default=4 * 1024**2, ge=1, description="Size of its small packs together at which they are joined.")
+    join_quiet_packs: int = Field(default=20, ge=1, description="More packs than these are joined when a repository is quiet.")
+    join_quiet_s: Positive = Field(default=120.0, description="Time without a change after which a repository is quiet.")
+    replaced_packs_keep_s: Positive = Field(
+        default=600.0,
+        description="How long replaced packs stay on disk, for nodes that are behind. Below 5 s a page may miss an object.",
+    )
+
     drills: bool = Field(
         default=False,
         description="For staging only: lets the cluster's admins cut the node off from its peers, for up to a minute, with "

@@ -29,6 +29,7 @@ from node.replica.alarms import Alarms
 from node.replica.context import Context
 from node.replica.damage_signs import DamageSigns
 from node.replica.distribute import Distributor
+from node.replica.moves import Moves
 from node.replica.records import Records
 from node.replica.registry import Registry
 from node.replica.report import Report
@@ -48,7 +49,9 @@ from node.upkeep.audit import Examiner
 from node.upkeep.backfill import Backfill
 from node.upkeep.follower import Follower
 from node.upkeep.healing import Healing
+from node.upkeep.joining import Joining
 from node.upkeep.old_history import OldHistory
+from node.upkeep.packing import Packing
 from node.upkeep.repair import Repair
 from node.upkeep.scrub import Scrub
 from node.upkeep.usage import Usage
@@ -104,6 +107,7 @@ class Runtime:
             Faults(config.fault_points),
             DamageSigns(),
             report,
+            Moves(config.join_packs),
         )
         self._registry = registry = Registry(context)
         self.membership = Membership(context, registry, self._tasks)
@@ -120,14 +124,16 @@ class Runtime:
         hook_key = sender.delivery.key_fingerprint
         self.status = status = NodeStatus(context, self.membership, disk, self.care, access, lasting, certificate, hook_key)
         records, distributor = Records(context), Distributor(context)
+        self._packing = packing = Packing(context, registry, Joining(context, registry, distributor), self._tasks)
         self.serving = PeerService(
-            context, disk, registry, records, distributor, self.membership, self.anti_entropy, sender, self._tasks
+            context, disk, registry, records, distributor, packing, self.membership, self.anti_entropy, sender, self._tasks
         )
         usage = Usage(context, self._tasks)
         self._overview = overview = NodeOverview(context, registry, records, disk, usage)
         self.service = ClientService(
             context, registry, records, distributor, disk, self.healing, access, status, sender, overview
         )
+        packing.queueing = lambda: self.service.writes.gate.load.waiting > 0
         self.traces = Traces(context)
         if config.otlp_url:
             context.transactions.on_end = self.traces.add
@@ -168,6 +174,7 @@ class Runtime:
         spawn(lasting("the repairs", self.care.run_repairs))
         spawn(lasting("the download of skipped history", self._backfill.run))
         spawn(lasting("the compression of old history", self._old_history.run))
+        spawn(lasting("the joining of packs", self._packing.run))
         spawn(lasting("the webhooks", self.hooks.run))
         if self._context.config.otlp_url:
             spawn(lasting("the traces", self.traces.run))

@@ -94,6 +94,7 @@ class HealthRoutes:
             standing_since=datetime.fromtimestamp(state.standing_since_ms / 1000, UTC) if state.standing_since_ms else None,
             waits_for=state.waits_for,
             last_repair=state.last_repair,
+            maintenance=state.maintenance,
             encrypted=sample.encrypted,
             pre_receive=sample.pre_receive,
             version=VERSION,

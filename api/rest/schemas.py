@@ -67,6 +67,7 @@ class Health(BaseModel):
             "standing_since": TIME,
             "waits_for": "",
             "last_repair": "",
+            "maintenance": "",
             "encrypted": True,
             "pre_receive": "",
             "version": "0.1.0",
@@ -98,6 +99,7 @@ class Health(BaseModel):
     last_repair: str = Field(
         default="", description="What was damaged last on this node's disk and is repaired, and when; or empty."
     )
+    maintenance: str = Field(default="", description="What joining packs has done and saved since the start; or empty.")
     encrypted: bool | None = Field(
         default=None, description="Whether data_dir lies on an encrypted disk (LUKS, fscrypt). null: the node cannot tell."
     )

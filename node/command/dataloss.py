@@ -165,6 +165,8 @@ def _read(node: NodePlace) -> tuple[dict[str, Holding], str]:
 
 
 def _moved(change: Change) -> tuple[tuple[str, str | None], ...]:
+    if change.kind is ChangeKind.PACK:
+        return ()
     if change.kind is not ChangeKind.UPDATE:
         return (("repository", change.name or None),)
     updates = [update for request in change.requests for update in request.updates]

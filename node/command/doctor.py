@@ -27,6 +27,7 @@ from node.command.output import CommandError, Exit, Output, table
 from node.command.status import node_status
 from node.config import Config, plain
 from node.keys import KeyRefused, read_hook_key, read_private
+from node.ports.packing import GIT_VERSION_MIN
 from node.storage.git.process import VERSION_MIN, version_of
 from node.tls import ServerCertificate
 
@@ -109,6 +110,9 @@ def judge_git(said: str) -> Check:
     if version < VERSION_MIN:
         wanted = ".".join(map(str, VERSION_MIN))
         return Check("git", "problem", f"{said.strip()} is older than {wanted}, which a node needs", "apt-get install git")
+    if version < GIT_VERSION_MIN:
+        wanted = ".".join(map(str, GIT_VERSION_MIN))
+        return Check("git", "note", f"{said.strip()} is older than {wanted}: packs are not joined", "apt-get install git")
     return Check("git", "ok", said.strip())
 
 

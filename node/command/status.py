@@ -108,6 +108,8 @@ def _human(state: dict[str, Any]) -> Group:
     repairs = [f"{node['id']}: {said}" for node in state["nodes"] if (said := (node["health"] or {}).get("last_repair"))]
     if repairs:
         parts += ["damage found on disk and repaired:", *repairs, ""]
+    if done := [f"{node['id']}: {said}" for node in state["nodes"] if (said := (node["health"] or {}).get("maintenance"))]:
+        parts += ["maintenance since each node started:", *done, ""]
     broker = state["broker"]
     down = "" if broker["running"] in (None, True) else "  NOT RUNNING"
     parts.append(f"broker: {broker['title']}{down}")

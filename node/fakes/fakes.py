@@ -349,6 +349,8 @@ class FakeSpool:
 class FakeObjects:
     """``ports.ObjectStore`` in memory. Like a disk, it outlives its node; ``crash`` drops what was only in memory."""
 
+    joinery = strays = None
+
     def __init__(self) -> None:
         self.repositories: dict[str, FakeRepository] = {}
         self.rescued: dict[str, FakeRepository] = {}

@@ -69,7 +69,7 @@ class TransactionRecord:
     txn: TxnId
     repository: RepoId
     kind: str
-    """create, update or delete."""
+    """create, update, delete or pack."""
     node: NodeId
     """The node that received the request."""
     actor: str

@@ -6,6 +6,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO, Literal, NamedTuple, Protocol
 
+from node.ports.packing import Joinery, Strays
 from node.protocol.change import Change, Needs, PackRef, RefUpdate
 from node.protocol.ids import Digest, Oid, RefName, RepoId, TxnId
 from node.protocol.messages import InlinePack
@@ -124,6 +125,16 @@ Spend = Callable[[int], Awaitable[None]]
 
 class ObjectStore(Protocol):
     """Bare Git repositories, quarantines, and the stage: packs of changes not yet applied, by checksum."""
+
+    @property
+    def joinery(self) -> Joinery | None:
+        """``None``: this store has no git."""
+        ...
+
+    @property
+    def strays(self) -> Strays | None:
+        """``None``: this store cannot remove packs, so its node joins none."""
+        ...
 
     async def receive(
         self,

@@ -86,6 +86,8 @@ class NodeState:
     """What the node waits for, if it is not a member."""
     last_repair: str = ""
     """The latest damage that was repaired, and when, in one line."""
+    maintenance: str = ""
+    """What joining packs has done and saved since the start, in one line."""
     hook_key: str = ""
     """Its fingerprint; empty without ``hook_targets``."""
     hook_targets: tuple[str, ...] = ()

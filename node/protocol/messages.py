@@ -177,6 +177,10 @@ class Stage:
     repository: RepoId
     packs: tuple[PackRef, ...]
     holders: tuple[NodeId, ...]
+    replaces: tuple[str, ...] = ()
+    """K2: the one pack is joined from these, and the receiver checks that too."""
+    version: int = 0
+    """A version that lists them."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)

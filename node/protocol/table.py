@@ -21,27 +21,27 @@ _MODULUS = 2**512
 class Table(Mapping[Key, Value]):
     """``str(value)`` must tell all of a value: the sum is made of it."""
 
-    __slots__ = ("_large", "_length", "_small", "sum")
+    __slots__ = ("_large", "_small", "count", "sum")
 
     def __init__(self, entries: Mapping[Key, Value] | None = None) -> None:
         self._large = dict(entries or {})
         self._small: dict[Key, Value | None] = {}
         """``None``: deleted."""
-        self._length = len(self._large)
+        self.count = len(self._large)
         self.sum = sum(map(_hash, self._large, self._large.values())) % _MODULUS
 
     def changed(self, changes: Mapping[Key, Value | None]) -> Self:
         """A copy with these values; ``None`` deletes."""
         if not changes:
             return self
-        length, total = self._length, self.sum
+        length, total = self.count, self.sum
         for key, new in changes.items():
             if (old := self.get(key)) is not None:
                 length, total = length - 1, total - _hash(key, old)
             if new is not None:
                 length, total = length + 1, total + _hash(key, new)
         twin = object.__new__(type(self))
-        twin._large, twin._small, twin._length, twin.sum = self._large, {**self._small, **changes}, length, total % _MODULUS
+        twin._large, twin._small, twin.count, twin.sum = self._large, {**self._small, **changes}, length, total % _MODULUS
         if length <= SMALL_MAX or len(twin._small) > SMALL_MAX:
             twin._large, twin._small = twin._whole(), {}
         return twin
@@ -60,7 +60,7 @@ class Table(Mapping[Key, Value]):
         return self._small[key] is not None if key in self._small else key in self._large
 
     def __len__(self) -> int:
-        return self._length
+        return self.count
 
     def __iter__(self) -> Iterator[Key]:
         return iter(self._whole())
@@ -72,7 +72,7 @@ class Table(Mapping[Key, Value]):
         return self._whole().values()
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} of {self._length}>"
+        return f"<{type(self).__name__} of {self.count}>"
 
     def _whole(self) -> dict[Key, Value]:
         """Not to be changed."""

@@ -124,6 +124,15 @@ class Applier:
     def busy(self) -> bool:
         return not self._gave_up and (self._gap or bool(self._waiting))
 
+    @property
+    def synced(self) -> int:
+        return self._synced
+
+    def packs_needed(self) -> set[str] | None:
+        """K4: those of the placed value and of the changes that wait. ``None`` while there is a gap."""
+        waiting = (pack.name for change, _ in self._waiting for pack in change.packs)
+        return None if self._gap else {*self.placed_register.packs, *waiting}
+
     def unwritten(self, version: int, commit: Writing) -> None:
         """The change that is added next is not in the journal yet."""
         self._unwritten.append((version, commit))

@@ -18,6 +18,8 @@ TRANSFER_TIMEOUT_S = 3600.0
 STRAGGLERS_S = 0.25
 CHECKED_BYTES_PER_S = 25e6
 """How fast a peer with a slow disk checks and syncs a pack after its last byte. The stall time allows for that."""
+JOINED_S, JOINED_BYTES_PER_S = 30.0, 1e6
+"""The same for a joined pack, which its git reads at the lowest priority (K2)."""
 
 
 @dataclass(slots=True, eq=False)
@@ -43,8 +45,17 @@ class Distributor:
             transfer.moved_at = self._clock.now()
         return bool(transfers)
 
-    async def on_peers(self, name: RepositoryName, packs: tuple[PackRef, ...], progress: Callable[[str], None]) -> str:
-        """O3: copy large packs to a quorum, before the vote. Returns empty, or what went wrong."""
+    async def on_peers(
+        self,
+        name: RepositoryName,
+        packs: tuple[PackRef, ...],
+        progress: Callable[[str], None],
+        *,
+        replaces: tuple[str, ...] = (),
+        version: int = 0,
+    ) -> str:
+        """O3: copy large packs to a quorum, before the vote. Returns empty, or what went wrong. See also ``Stage``."""
+        message = Stage(name.key, packs, (self._config.me,), replaces, version)
         suspected = self._peers.suspected
         peers = [node for node in self._config.voters.others(self._config.me) if node not in suspected]
         needed = self._config.write_quorum - 1
@@ -53,7 +64,7 @@ class Distributor:
             return f"quorum not reachable ({1 + len(peers)}/{needed + 1}): {', '.join(problems)}; nothing was sent"
         size = sum(pack.size_bytes for pack in packs) / 1e6
         progress(f"gitquorum: staging {size:.1f} MB on {', '.join(peers) or 'no peer'}")
-        tasks = {asyncio.create_task(self._stage_on(peer, name, packs)): peer for peer in peers}
+        tasks = {asyncio.create_task(self._stage_on(peer, message)): peer for peer in peers}
         staged = 0
         try:
             for done in asyncio.as_completed(list(tasks)):
@@ -75,15 +86,16 @@ class Distributor:
         _, pending = await asyncio.wait(tasks, timeout=STRAGGLERS_S)
         return bool(pending)
 
-    async def _stage_on(self, peer: NodeId, name: RepositoryName, packs: tuple[PackRef, ...]) -> str:
+    async def _stage_on(self, peer: NodeId, message: Stage) -> str:
         """Returns empty, or why ``peer`` could not stage the packs. Gives up only if the transfer stalls."""
-        stall_s = self._config.stage_stall_timeout_s
-        patience_s = stall_s + sum(pack.size_bytes for pack in packs) / CHECKED_BYTES_PER_S
+        packs, size = message.packs, sum(pack.size_bytes for pack in message.packs)
+        patience_s = self._config.stage_stall_timeout_s + size / CHECKED_BYTES_PER_S
+        if message.replaces:
+            patience_s += JOINED_S + size / JOINED_BYTES_PER_S
         transfer = _Transfer(self._clock.now())
         keys = [(peer, pack.sha256) for pack in packs]
         for key in keys:
             self._transfers.setdefault(key, set()).add(transfer)
-        message = Stage(name.key, packs, (self._config.me,))
         asking = asyncio.create_task(self._peers.ask(peer, message, timeout_s=TRANSFER_TIMEOUT_S))
         try:
             while not asking.done():

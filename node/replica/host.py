@@ -21,7 +21,7 @@ from node.ports.journal import Loaded
 from node.protocol.acceptor import AcceptOp, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.catch_up import Step
 from node.protocol.certificate import Certificate
-from node.protocol.change import Change
+from node.protocol.change import Change, ChangeKind
 from node.protocol.effects import (
     Aborted,
     Alarm,
@@ -278,6 +278,18 @@ class ReplicaHost:
         return self._applier.placed_register
 
     @property
+    def synced(self) -> int:
+        """The version whose files are durable."""
+        return self._applier.synced
+
+    def packs_needed(self) -> set[str] | None:
+        """K4: the packs that a committed value, a change that waits or the accepted one names. ``None``: it is not known."""
+        if (needed := self._applier.packs_needed()) is None:
+            return None
+        accepted = self.voter.record.in_doubt
+        return needed.union(self.register.packs, (pack.name for pack in (accepted.packs if accepted else ())))
+
+    @property
     def recent_packs(self) -> Sequence[Digest]:
         """``Applier.recent``, for a plain pack (G4)."""
         return self._applier.recent
@@ -487,6 +499,10 @@ class ReplicaHost:
     def _apply(self, effect: Apply) -> None:
         context, me, change, certificate = self._context, self._context.config.me, effect.change, effect.certificate
         context.transactions.committed(change.requests)
+        if joined := change.kind is ChangeKind.PACK and not effect.snapshot:
+            context.report.joined(change, self._applier.register)
+        mine = certificate is not None and certificate.ballot.node == me
+        context.moves.changed(effect.register, mine=mine, replaced=joined or effect.snapshot)
         if certificate is not None:
             self._certified = certificate.position
             if certificate.ballot.node == me:

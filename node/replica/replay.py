@@ -133,6 +133,8 @@ async def replay_one(
 ) -> bool:
     """Write what was committed after version ``synced`` to disk, durably. False if objects are missing."""
     register = (await journal.load(repository, config.voters)).register
+    if register.exists and store.strays is not None:
+        await store.strays.drop_torn(register.name, register.packs)
     try:
         await place(journal, store, register, synced, partial=partial)
     except ObjectsMissing as error:

@@ -7,8 +7,11 @@ import structlog
 
 from node.counts import Histogram
 from node.logs import Throttle
+from node.protocol.change import Change
+from node.protocol.joining import size_of
 from node.protocol.messages import Prepare, Refused, Vote, VoteKind
 from node.protocol.outcome import Outcome
+from node.protocol.register import Register
 
 _BEFORE_SUBMISSION = ("judge", "stage")
 
@@ -34,6 +37,8 @@ class Report:
         """Prepares, by peer."""
         self.votes: Counter[tuple[str, str]] = Counter()
         self.vote_seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
+        self.joins = self.packs_replaced = self.bytes_saved = self.packs_deleted = 0
+        """Since the start. The first three count the joins of all nodes that this one has applied."""
         self._debug = debug
         self._throttle = Throttle("voted")
 
@@ -49,6 +54,19 @@ class Report:
         if self._debug:
             about = {"transaction": outcome.txn, "repository": repository, "reason": outcome.reason}
             log.debug("transaction ended", outcome=outcome.kind.value, ms=round(submitted_ms), **about)
+
+    def joined(self, change: Change, before: Register) -> None:
+        (request,) = change.requests
+        replaced = [before.packs[name].pack for name in request.replaces if name in before.packs]
+        self.joins += 1
+        self.packs_replaced += len(replaced)
+        self.bytes_saved += max(0, sum(map(size_of, replaced)) - sum(map(size_of, request.packs)))
+
+    @property
+    def maintenance(self) -> str:
+        """For /health, in one line; empty if there was no join."""
+        joins = f"{self.joins:,} join{'s' * (self.joins > 1)} replaced {self.packs_replaced:,} packs"
+        return f"{joins} and saved {self.bytes_saved // 1000:,} kB; {self.packs_deleted:,} are deleted" if self.joins else ""
 
     def heard(self, peer: str, reply: Vote | Refused, after_ms: float) -> None:
         """A peer's first reply to a prepare."""

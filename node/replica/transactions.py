@@ -27,6 +27,8 @@ BALLOTS_MAX = 1024
 """The latest ballots of this node whose votes are timed."""
 ANSWERED_MAX = 200
 
+_PACK = ChangeKind.PACK.value
+
 log = structlog.get_logger()
 
 
@@ -125,11 +127,13 @@ class Transactions:
         if running is None:
             return None
         running.watch.enter("", self._clock.now())
-        self._report.ended(running.record.repository, outcome, running.watch.phases_ms)
         times = running.times
         record = self._end(running.record, dict(running.watch.phases_ms), times.heard if times else {}, outcome)
         if times and len(times.heard) < outcome.voters and _awaits_a_vote(record):
             times.incomplete.append(record)
+        if record.kind == _PACK:
+            return record  # no client's write
+        self._report.ended(record.repository, outcome, running.watch.phases_ms)
         if outcome.kind is OutcomeKind.COMMITTED:
             self.taken.append((record.txn, record.submitted_at_ms, record.phases_ms))
         else:

@@ -103,7 +103,10 @@ class NodeOverview:
     async def _read(self, row: Committed) -> list[Push]:
         entries = await self._context.journal.history(row.repository, row.version - 1, 1)
         self._kept[row] = pushes = [
-            Push.of(row.name, each.change, request) for each in entries for request in each.change.requests
+            Push.of(row.name, each.change, request)
+            for each in entries
+            for request in each.change.requests
+            if not request.replaces
         ]
         return pushes
 

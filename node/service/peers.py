@@ -48,6 +48,7 @@ from node.service.peer_history import PeerHistory
 from node.system import VERSION
 from node.tasks import Tasks
 from node.upkeep.anti_entropy import AntiEntropy
+from node.upkeep.packing import Packing
 
 log = structlog.get_logger()
 
@@ -65,6 +66,7 @@ class PeerService:
         registry: Registry,
         records: Records,
         distributor: Distributor,
+        packing: Packing,
         membership: Membership,
         anti_entropy: AntiEntropy,
         hooks: Sender,
@@ -81,6 +83,7 @@ class PeerService:
         self._records = records
         self._history = PeerHistory(context, registry)
         self._distributor = distributor
+        self._packing = packing
         self._membership = membership
         self._anti_entropy = anti_entropy
         self._hooks = hooks
@@ -133,6 +136,8 @@ class PeerService:
                 return await self._anti_entropy.page(prefixes)
             case Stage(repository, packs, holders):
                 problem = await (await self._registry.get(repository)).packs.stage(packs, (*holders, sender))
+                if message.replaces and not problem:
+                    problem = await self._packing.check(sender, message)
                 return Staged(repository, not problem, problem)
             case Transaction(txn):
                 self._registry.check()

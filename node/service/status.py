@@ -72,6 +72,7 @@ class NodeStatus:
             view.since_ms,
             view.waits_for,
             self._scrub.last_repair,
+            maintenance=context.report.maintenance,
             hook_key=self._hook_key,
             hook_targets=config.hook_targets,
         )

@@ -136,6 +136,10 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
         gauge("look_interval_seconds", "The setting scrub_interval_s."),
         counter("damage_total", "Tries to repair damage that was found.", result=("repaired", "not")),
         counter("history_saved_bytes_total", "Bytes of the journal that compressing old history has freed for new rows."),
+        counter(
+            "packs_total", "Packs that joins have replaced, and those whose files are deleted.", fate=("replaced", "deleted")
+        ),
+        counter("packs_saved_bytes_total", "How much smaller joined packs are than those that they replaced."),
     ),
     "Webhooks, logs and traces": (
         counter("hook_events_total", "Tries to deliver an event, of all hooks together.", told=("ok", "failed")),

@@ -100,6 +100,9 @@ class Readings:
         yield Reading("look_interval_seconds", config.scrub_interval_s)
         yield from each("damage_total", {"repaired": scrub.repaired, "not": scrub.found - scrub.repaired})
         yield Reading("history_saved_bytes_total", self.old_history.saved_bytes)
+        counts = self.context.report
+        yield from each("packs_total", {"replaced": counts.packs_replaced, "deleted": counts.packs_deleted})
+        yield Reading("packs_saved_bytes_total", counts.bytes_saved)
 
     def _sizes(self) -> Iterator[Reading]:
         if (sizes := self.usage.sizes()) is not None:

@@ -142,6 +142,7 @@ class Examiner:
     ) -> list[Finding]:
         """Packs that are not as they were written. If ``named`` is given, of other packs at most ``lengths`` are checked."""
         store, broken = self._context.store, list[Finding]()
+        self._context.moves.checked(register)
         listed = [pack for pack in register.needs(0).packs if lengths or named is None or pack.name in named]
         for at in range(0, len(listed), PACKS_PAGE):
             packs = listed[at : at + PACKS_PAGE]

@@ -123,6 +123,8 @@ def _applied(state: Value, change: Change) -> tuple[bool, Value]:
             return state is None, ()
         case "delete":
             return state is not None, None
+        case "pack":
+            return state is not None and not any(request.updates for request in change.requests), state
     for request in change.requests:
         after = pushed(state, request.updates)
         if after is None:
@@ -146,7 +148,7 @@ def _owners(operations: Sequence[Operation], chain: Sequence[Change]) -> tuple[d
             nameless.setdefault(_content(each), []).append(each)
     owners: dict[int, list[Operation]] = {}
     times: Counter[int] = Counter()
-    for change in chain:
+    for change in (change for change in chain if change.kind != "pack"):  # nodes ask for those themselves
         for request in change.requests:
             owner = named.get(base_of(request.transaction))
             if owner is None:

@@ -33,6 +33,13 @@ from tests.cluster.harness import free_port_range
 from tests.cluster.management import Management, word
 from tests.nemesis.proxy import BROKER, Network
 
+JOINING = {
+    "GITQUORUM_JOIN_PACKS": "8",
+    "GITQUORUM_JOIN_QUIET_S": "20",
+    "GITQUORUM_REPLACED_PACKS_KEEP_S": "2",
+}
+"""Packs are joined and deleted all the time."""
+
 NODES = (1, 2, 3)
 READY_TIMEOUT_S = 180.0
 BROKER_TIMEOUT_S = 180.0
@@ -201,7 +208,7 @@ class Field:
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 cwd=node.place.folder,
-                env={**node_environment(kept), **self._clock_environment(node), **env},
+                env={**node_environment(kept), **JOINING, **self._clock_environment(node), **env},
                 start_new_session=True,
             )
 

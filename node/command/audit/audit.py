@@ -108,7 +108,9 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
 
 def _of_request(change: Change, request: Request) -> Iterator[Line]:
     common = _line(request.at_ms, request.actor, request.node, change.repository, change.position.version)
-    if change.kind is not ChangeKind.UPDATE:
+    if change.kind is ChangeKind.PACK:
+        yield {**common, "what": "packs", "change": f"{len(request.replaces)} joined"}
+    elif change.kind is not ChangeKind.UPDATE:
         yield {**common, "what": "repository", "change": "created" if change.kind is ChangeKind.CREATE else "deleted"}
     elif request.head is not None:
         yield {**common, "what": "HEAD", "change": request.head}

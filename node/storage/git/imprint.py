@@ -65,7 +65,10 @@ def _sealed(path: str) -> int:
 def _pack_signature(path: str) -> int:
     """``UNKNOWN`` if another program was the last to write the file."""
     seen = signature(path)
-    return seen if seen == GONE or os.lstat(path).st_mtime_ns % 10**9 == 0 else UNKNOWN
+    try:
+        return seen if seen == GONE or os.lstat(path).st_mtime_ns % 10**9 == 0 else UNKNOWN
+    except FileNotFoundError:
+        return GONE  # K4: it was replaced
 
 
 class _Imprint:

@@ -113,6 +113,7 @@ class IndexPack:
         arguments = ["index-pack", "--stdin", "--fix-thin", _STRICT, f"--max-input-size={git.limits.pack_bytes_max}"]
         environment = git.environment(_SETTINGS, {"GIT_DIR": str(git.home), "GIT_OBJECT_DIRECTORY": self.folder})
         self._spawned = git.spawn(arguments, environment, git.home)
+        self._spawned.reads_in(repository or Path(self.folder))
         if repository is None:
             self._spawned.began_at = None
         else:
@@ -123,6 +124,7 @@ class IndexPack:
         """Tells a git that has waited whose push it is, before the first byte."""
         assert self._spawned is not None
         self._name(repository)
+        self._spawned.reads_in(repository)
         self._spawned.began_at = time.monotonic()
         self._git.memory.add(self._spawned)
 

@@ -319,6 +319,11 @@ class Pack:
             low, high = (middle + 1, high) if name < wanted else (low, middle)
         return None
 
+    def names(self, first: int, end: int) -> bytes:
+        """The names of its objects whose first byte is in ``range(first, end)``, one after another."""
+        low, high = self._before[first], self._before[min(end, 256)]
+        return _exactly(self._index, _NAMES_AT + low * _HASH_BYTES, (high - low) * _HASH_BYTES)
+
     def _offset(self, number: int) -> int:
         offsets = _NAMES_AT + len(self) * (_HASH_BYTES + _WORD.size)
         offset = int(_WORD.unpack(_exactly(self._index, offsets + number * _WORD.size, _WORD.size))[0])

@@ -88,6 +88,8 @@ class Git:
         """How long its processes ran, by command."""
         self.home = home
         """The empty HOME of every git process, and a git directory without refs for processes that need only objects."""
+        self._running: dict[object, Path] = {}
+        """The folder of each process that may read objects, from before its start to its end."""
         self._binary = found
         self.limits = limits
         self.threads = threads
@@ -132,6 +134,7 @@ class Git:
         """Starts ``git args…``, or another program with git's limits; runs in a worker thread. ``nice`` is added to that of
         this process."""
         errors = tempfile.TemporaryFile()  # noqa: SIM115 - Spawned.end closes it
+        self._running[errors] = folder
         try:
             process = subprocess.Popen(
                 [binary or self._binary, *args],
@@ -144,9 +147,10 @@ class Git:
                 process_group=0,
             )
         except BaseException:
+            del self._running[errors]
             errors.close()
             raise
-        spawned = Spawned(process, errors, self.seconds["pre-receive" if binary else args[0]])
+        spawned = Spawned(process, errors, self.seconds["pre-receive" if binary else args[0]], self._running)
         try:
             self._limit(process.pid)
             if nice:
@@ -155,6 +159,10 @@ class Git:
             spawned.end()
             raise
         return spawned
+
+    def reading(self, repository: Path) -> set[object]:
+        """K4: the processes that may be reading it now. Those that run in ``home`` may read any repository."""
+        return {key for key, folder in self._running.copy().items() if folder in (repository, self.home)}
 
     async def start(self, spawn: Callable[P, "Spawned"], *args: P.args, **kwargs: P.kwargs) -> "GitProcess":
         """Calls ``spawn`` (which uses this class's ``spawn``) in a thread, then connects the pipes to the loop. If the caller
@@ -186,7 +194,10 @@ class Git:
 class Spawned:
     """A running process whose pipes are not on the loop yet; used in worker threads only."""
 
-    def __init__(self, process: "subprocess.Popen[bytes]", errors: IO[bytes], seconds: Histogram) -> None:
+    def __init__(
+        self, process: "subprocess.Popen[bytes]", errors: IO[bytes], seconds: Histogram, running: dict[object, Path]
+    ) -> None:
+        self._running = running
         self.process = process
         self._errors = errors
         self.killed = False
@@ -198,6 +209,10 @@ class Spawned:
     def group(self) -> int | None:
         """The id of its process group, until it is reaped."""
         return self.process.pid if self.process.returncode is None else None
+
+    def reads_in(self, folder: Path) -> None:
+        """For ``Git.reading``, if that is not where it runs."""
+        self._running[self._errors] = folder
 
     def kill(self) -> None:
         """For ``MemoryWatch``, from its thread. Whoever started the process still ends it."""
@@ -219,6 +234,7 @@ class Spawned:
                 _await_exit(process.pid, grace_s)
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()
+        self._running.pop(self._errors, None)
         began_at, self.began_at = self.began_at, None
         if began_at is not None:
             self._seconds.add(time.monotonic() - began_at)

@@ -76,7 +76,12 @@ class ObjectLookup:
             if pack.offset(oid) is not None:
                 return pack
         for base in self._unopened:
-            pack = Pack(base)
+            try:
+                pack = Pack(base)
+            except MalformedPack:
+                if Path(f"{base}.idx").exists():
+                    raise
+                continue  # K4: replaced, and hidden since the folder was listed
             self._packs.append(pack)
             if pack.offset(oid) is not None:
                 return pack

@@ -20,7 +20,7 @@ import threading
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import lru_cache
 from pathlib import Path
 
@@ -34,7 +34,7 @@ from node.protocol.names import RepositoryName
 from node.protocol.register import Register
 from node.storage.files import fsync, write_anew
 from node.storage.git.imprint import FOREIGN, Imprints
-from node.storage.git.multi_pack_index import drop_index_naming, rewrite_index, write_index
+from node.storage.git.multi_pack_index import drop_index_naming, named_in_index, rewrite_index, write_index
 from node.storage.git.process import Git
 from node.storage.git.refs import NAMESPACES, RefFiles, Touched
 
@@ -45,6 +45,9 @@ RESCUED = ".rescued"
 """Repositories of this node whose history was not the cluster's: out of service, for an operator."""
 HOME = ".git-home"
 """Private folders: an owner's name never begins with a dot."""
+
+HIDDEN = ".replaced"
+"""K4: the suffix of a replaced pack's index. Without ``.idx`` git does not see the pack."""
 
 LOOSE_REFS_MAX = 256
 """New loose refs before all refs are packed again."""
@@ -97,6 +100,9 @@ class Repositories:
         self._early: dict[str, set[Digest]] = {}
         """Packs that ``place_small`` has written, and ``apply`` need not write again."""
         self._imprints = Imprints()
+        self._indexing = [threading.Lock() for _ in range(_LOCKS)]
+        self.left_out: dict[str, frozenset[str]] = {}
+        """K4: packs that are about to go, and that the index over all packs must not name again."""
         self.newest_pack = Latest[str, str](REMEMBERED_MAX)
         """By repository: the ``pack_base`` of the last pack that was applied."""
 
@@ -424,12 +430,37 @@ class Repositories:
         folder = self.find(name)
         if folder is None:
             return ""  # deleted meanwhile
-        self._imprints.writes(name, INDEX_OVER_PACKS)
-        try:
-            return rewrite_index(git, folder) if anew else write_index(git, folder)
-        finally:
-            with self._lock(name):
-                self._imprints.wrote(name, folder, [f"{folder}/{INDEX_OVER_PACKS}"])
+        with self._index_of(name, folder):
+            return (rewrite_index if anew else write_index)(git, folder, self.left_out.get(name, frozenset()))
+
+    def leave_out(self, git: Git, name: str, packs: frozenset[str]) -> None:
+        """K4: afterwards no index over all packs names these, durably. If git cannot write one, there is none."""
+        folder = self.need(name)
+        with self._index_of(name, folder):
+            self.left_out[name] = packs
+            if packs & named_in_index(folder):
+                write_index(git, folder, packs)
+            if packs & named_in_index(folder):
+                (folder / INDEX_OVER_PACKS).unlink()
+            fsync(folder / INDEX_OVER_PACKS)
+            fsync(folder / "objects" / "pack")
+
+    @contextmanager
+    def _index_of(self, name: str, folder: Path) -> Iterator[None]:
+        """One writer of the index over all packs at a time. Changes are placed meanwhile."""
+        with self._indexing[_stripe(name)]:
+            self._imprints.writes(name, INDEX_OVER_PACKS)
+            try:
+                yield
+            finally:
+                with self._lock(name):
+                    self._imprints.wrote(name, folder, [f"{folder}/{INDEX_OVER_PACKS}"])
+
+    @contextmanager
+    def removing(self, name: str) -> Iterator[set[str]]:
+        """K4: nothing is placed within. The caller adds the paths that it removes, so that they are no damage."""
+        with self._writing(name):
+            yield self._touched_of(name).written
 
     # ------------------------------------------------------------ questions
 
@@ -443,8 +474,8 @@ class Repositories:
         folder = self.find(name)
         if folder is None:
             return ()
-        bases = [(pack, pack_base(folder, pack)) for pack in packs]
-        return tuple(_read_pack(pack, base) for pack, base in bases if holds(base, pack))
+        found = (_read_whole(pack, pack_base(folder, pack)) for pack in packs)
+        return tuple(inline for inline in found if inline is not None)
 
     def size_bytes(self, name: str) -> int:
         total = 0
@@ -569,8 +600,17 @@ def holds(base: str | Path, pack: PackRef) -> bool:
     return _size(base, ".pack") == pack.size_bytes and _size(base, ".idx") == pack.index_size_bytes
 
 
-def _read_pack(pack: PackRef, base: str) -> InlinePack:
-    with open(f"{base}.pack", "rb", buffering=0) as content, open(f"{base}.idx", "rb", buffering=0) as index:
+def _read_whole(pack: PackRef, base: str) -> InlinePack | None:
+    """Also a hidden one."""
+    for suffix in (".idx", HIDDEN):
+        if _size(base, ".pack") == pack.size_bytes and _size(base, suffix) == pack.index_size_bytes:
+            with suppress(FileNotFoundError):
+                return _read_pack(pack, base, suffix)
+    return None
+
+
+def _read_pack(pack: PackRef, base: str, suffix: str = ".idx") -> InlinePack:
+    with open(f"{base}.pack", "rb", buffering=0) as content, open(base + suffix, "rb", buffering=0) as index:
         return InlinePack(pack.sha256, content.read(), index.read())
 
 

@@ -28,7 +28,7 @@ import structlog
 
 from node.ports.errors import Busy, DiskFull, PackRefused
 from node.protocol.change import Change, Needs, PackRef
-from node.protocol.ids import Digest
+from node.protocol.ids import Digest, RepoId
 from node.protocol.messages import InlinePack
 from node.storage.files import fsync, write_all
 from node.storage.git.packfile import verify_files, verify_small
@@ -65,6 +65,16 @@ class Held:
     @property
     def size(self) -> int:
         return len(self.inline.pack) + len(self.inline.index)
+
+
+@dataclass(frozen=True, slots=True)
+class Leaving:
+    """K4: packs that are being taken out of a repository. They count as absent, whatever the disk says."""
+
+    repository: str
+    names: frozenset[str]
+    spared: set[str]
+    """Packs that a change has asked for meanwhile."""
 
 
 class SmallPacks:
@@ -125,6 +135,9 @@ class DiskStage:
         self._spare_bytes = spare_bytes
         self._downloads: dict[Digest, tuple[asyncio.Task[None], list[None]]] = {}
         self._holders: dict[Digest, set[str]] = {}
+        self._held: dict[tuple[Digest, str], tuple[RepoId, int, str]] = {}
+        """For each pack and holder: the holder's repository and version, and the pack's name."""
+        self.leaving: Leaving | None = None
         self._condemned: dict[Digest, float] = {}
         """When each pack is removed, unless it is needed again before."""
         self._dying: set[Digest] = set()
@@ -135,9 +148,17 @@ class DiskStage:
 
     def hold(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
         """``change`` relies on these packs."""
+        position = change.position
         for pack in packs:
-            self._holders.setdefault(pack.sha256, set()).add(change.position.digest)
+            self._holders.setdefault(pack.sha256, set()).add(position.digest)
+            self._held[pack.sha256, position.digest] = change.repository, position.version, pack.name
             self._condemned.pop(pack.sha256, None)
+            if self.leaving is not None:
+                self.leaving.spared.add(pack.name)
+
+    def held_names(self, repository: RepoId, placed: int) -> set[str]:
+        """K4: the packs that changes after version ``placed`` rely on. An earlier one may have looked after its release."""
+        return {name for key, version, name in self._held.values() if key == repository and version > placed}
 
     def let_go(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
         """These packs are absent, so ``change`` does not hold them."""
@@ -172,7 +193,8 @@ class DiskStage:
     def _strike(self, change: Change | Needs, sha256: Digest) -> bool:
         """Whether the pack has no holders left."""
         holders = self._holders.get(sha256, set())
-        holders.discard(change.position.digest)
+        holders.discard(digest := change.position.digest)
+        self._held.pop((sha256, digest), None)
         if not holders:
             self._holders.pop(sha256, None)
         return not holders

@@ -22,6 +22,7 @@ from typing import IO
 from node.counts import Histogram, Load
 from node.ports.errors import DiskFailed, DiskRefused, StorageError
 from node.ports.objects import NEW_GROUND, Export, Finding, Ground, Spend, Suspicion
+from node.ports.packing import GIT_VERSION_MIN
 from node.protocol.change import Change, ChangeKind, Needs, PackRef
 from node.protocol.ids import Oid, RepoId, TxnId
 from node.protocol.messages import InlinePack
@@ -30,12 +31,14 @@ from node.protocol.register import Register
 from node.storage.git import verify
 from node.storage.git.blobs import read_blobs
 from node.storage.git.index_pack import HOME_PARTS, make_home
+from node.storage.git.joinery import DiskJoinery
 from node.storage.git.multi_pack_index import NEW_PACKS
-from node.storage.git.process import Git, GitLimits
+from node.storage.git.process import Git, GitLimits, version_of
 from node.storage.git.quarantine import Intake, IntakeTurns, ReceivedObjects
-from node.storage.git.repositories import HOME, QUARANTINE, STAGE, TRASH, Repositories, Sources
+from node.storage.git.repositories import HIDDEN, HOME, QUARANTINE, STAGE, TRASH, Repositories, Sources, pack_base
 from node.storage.git.spool import DiskSpool
 from node.storage.git.stage import DiskStage
+from node.storage.git.strays import DiskStrays
 from node.storage.git.sweep import on_disk, staged, sweep, tidy
 from node.storage.git.upload_pack import export, safe_protocol, upload_pack
 from node.storage.threads import Threads
@@ -64,6 +67,9 @@ class DiskObjects:
         self._repositories = Repositories(self._data_dir)
         self._stage = DiskStage(self._data_dir / STAGE, self._threads, self._spare_bytes)
         self._shared = IntakeTurns(self._data_dir / QUARANTINE, self._git, self._stage, self._spare_bytes)
+        self.joinery = DiskJoinery(self._data_dir / QUARANTINE, self._git, self._repositories, self._stage)
+        self._strays = DiskStrays(self._git, self._repositories, self._stage)
+        self.strays = self._strays if (version_of(f"git version {self._git.version}") or ()) >= GIT_VERSION_MIN else None
 
     @property
     def load(self) -> Load:
@@ -119,9 +125,10 @@ class DiskObjects:
     def _absent(self, change: Change | Needs, packs: Sequence[PackRef]) -> tuple[PackRef, ...]:
         # The register's key is the repository's name in lower case; its folder may be spelled with capitals.
         name = self._repositories.spelled(change.repository)
-        return tuple(
-            pack for pack in packs if not self._stage.has(pack) and not (name and self._repositories.has_pack(name, pack))
-        )
+        leaving = self._stage.leaving  # K4: read before the disk is
+        going = leaving.names if leaving and leaving.repository == name else frozenset()
+        unstaged = (pack for pack in packs if not self._stage.has(pack))
+        return tuple(pack for pack in unstaged if not name or pack.name in going or not self._repositories.has_pack(name, pack))
 
     async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]]) -> None:
         await self._stage.add_small(list(packs))
@@ -265,7 +272,8 @@ class DiskObjects:
         return hashing.hexdigest()
 
     async def verify_objects(self, name: str) -> Finding | None:
-        return await self._threads.finish(verify.verify_objects, self._git, self._repositories, name)
+        async with self._strays.kept(name):
+            return await self._threads.finish(verify.verify_objects, self._git, self._repositories, name)
 
     async def rescue(self, register: Register, label: str) -> str:
         return await self._threads.finish(self._repositories.rescue, register, label)
@@ -332,11 +340,13 @@ class DiskObjects:
 
     def _open(self, name: str, pack: PackRef, index: bool, offset: int) -> IO[bytes] | None:
         folder = self._repositories.find(name)
-        bases = [self._stage.base(pack), *([folder / "objects" / "pack" / pack.name] if folder else [])]
         suffix, size = (".idx", pack.index_size_bytes) if index else (".pack", pack.size_bytes)
-        for base in bases:
+        paths = [f"{self._stage.base(pack)}{suffix}"]
+        if folder is not None:
+            paths += [pack_base(folder, pack) + each for each in ((suffix, HIDDEN) if index else (suffix,))]
+        for path in paths:
             try:
-                file = base.with_name(base.name + suffix).open("rb", buffering=0)
+                file = Path(path).open("rb", buffering=0)  # noqa: SIM115 - its reader closes it
             except FileNotFoundError:
                 continue
             if os.fstat(file.fileno()).st_size == size:

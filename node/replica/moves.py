@@ -1,0 +1,62 @@
+"""The repositories that have changed, or were checked, since the upkeep of packs last looked. So it never polls any."""
+
+import asyncio
+from dataclasses import dataclass
+
+from node.protocol.ids import RepoId
+from node.protocol.register import Register
+
+MOVES_MAX = 4096
+"""Repositories that wait, for a second. Others are left to their next change, or to the scrub."""
+
+
+@dataclass(slots=True)
+class Move:
+    """What happened to one repository."""
+
+    register: Register
+    changed: bool = False
+    checked: bool = False
+    replaced: bool = False
+    """Packs may have left its list."""
+    mine: bool = False
+    """This node decided the last change, so it owns the round."""
+    filled: bool | None = None
+    """Whether this node decided the change that brought the packs to ``packs_full``; ``None``: no change did."""
+
+
+class Moves:
+    """Of one node."""
+
+    def __init__(self, packs_full: int) -> None:
+        self.wanted = True
+        self._packs_full = packs_full
+        self._moves: dict[RepoId, Move] = {}
+        self._came = asyncio.Event()
+
+    def changed(self, register: Register, *, mine: bool, replaced: bool) -> None:
+        move = self._moves[register.repository] if register.repository in self._moves else self._new(register)
+        move.register, move.changed, move.mine = register, True, mine
+        if replaced:
+            move.replaced, move.filled = True, None
+        if move.filled is None and register.packs.count >= self._packs_full:
+            move.filled = mine
+
+    def checked(self, register: Register) -> None:
+        """Its files were compared with ``register``: by the scrub, or for the first git since the start."""
+        (self._moves.get(register.repository) or self._new(register)).checked = True
+
+    def _new(self, register: Register) -> Move:
+        move = Move(register)
+        if self.wanted and len(self._moves) < MOVES_MAX:
+            self._moves[register.repository] = move
+            self._came.set()
+        return move
+
+    async def wait(self) -> None:
+        await self._came.wait()
+
+    def take(self) -> list[Move]:
+        moves, self._moves = self._moves, {}
+        self._came.clear()
+        return list(moves.values())

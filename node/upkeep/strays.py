@@ -1,0 +1,95 @@
+"""K4: a pack file that nothing names is a stray, and strays go. That is a state, and no order: a join, a snapshot and a restart
+leave the same, and a pack that is pushed again is no stray any more. ``storage/git/strays.py`` has the steps on the disk.
+"""
+
+import asyncio
+
+import structlog
+
+from node.ports.errors import DiskFailed, NodeError
+from node.ports.packing import Strays
+from node.protocol.ids import RepoId
+from node.protocol.register import Register
+from node.replica.context import Context
+from node.replica.registry import Registry
+
+PAGES_S = 5.0
+"""The git processes of pages belong to other processes, which end them after so long."""
+
+SYNC_LOOK_S, SYNC_LOOKS = 0.25, 40
+
+log = structlog.get_logger()
+
+
+class NotNow(NodeError):
+    """The repository is not in a state to give up packs."""
+
+
+class StrayRemoval:
+    """Of one node. The caller runs one round of a repository at a time."""
+
+    def __init__(self, context: Context, registry: Registry, strays: Strays) -> None:
+        self._context = context
+        self._registry = registry
+        self._strays = strays
+        self._keep_s = context.config.replaced_packs_keep_s
+
+    async def any_beside(self, register: Register) -> bool:
+        """Whether the folder has packs that ``register`` does not list. No replica is loaded for this."""
+        files = await self._strays.survey(register.name)
+        return any(name not in register.packs for name in (*files.shown, *files.hidden_s))
+
+    async def round(self, repository: RepoId) -> float | None:
+        """Takes each stray one step further. Returns in how many seconds there is more to do. Raises ``NodeError``."""
+        replica = await self._registry.get(repository)
+        await replica.place()
+        if not (before := replica.placed_register).exists:
+            return None
+        began_at, files = self._context.clock.now(), await self._strays.survey(before.name)
+        register, needed = replica.placed_register, self._needed(before)
+        if needed is None:
+            raise NotNow("its files are not as the journal has them yet")
+        hide = files.shown - needed
+        hidden_s = {name: age_s for name, age_s in files.hidden_s.items() if name not in needed}
+        delete = {name for name, age_s in hidden_s.items() if age_s >= self._keep_s}
+        if hide or delete:
+            await self._durable(register)
+            await self._step(register, hide, delete)
+        spent_s = self._context.clock.now() - began_at
+        waits_s = [self._keep_s - age_s - spent_s for name, age_s in hidden_s.items() if name not in delete]
+        if any(name not in register.packs and name not in hidden_s for name in (*files.shown, *files.hidden_s)):
+            waits_s.append(self._keep_s)  # hidden a moment ago, or needed by a change that may be aborted
+        return min(waits_s, default=None)
+
+    def _needed(self, register: Register) -> set[str] | None:
+        """The packs that must stay, at this moment. ``None``: that is not known."""
+        replica = self._registry.at_hand(register.repository)
+        if replica is None or replica.aside or self._context.journal.failed:
+            return None
+        return replica.packs_needed() if replica.register.deleted_at_version == register.deleted_at_version else None
+
+    async def _durable(self, register: Register) -> None:
+        """The packs of ``register`` have every object of the strays. Returns when they are synced, and all there."""
+        for _ in range(SYNC_LOOKS):
+            if (await self._registry.get(register.repository)).synced >= register.position.version:
+                break
+            await asyncio.sleep(SYNC_LOOK_S)
+        else:
+            raise NotNow(f"version {register.position.version} is not synced")
+        if absent := await self._context.store.verify_presence(register.name, register.needs(0).packs):
+            self._context.damage_signs.tell(register, absent[0].detail)
+            raise NotNow(absent[0].detail)
+
+    async def _step(self, register: Register, hide: frozenset[str], delete: set[str]) -> None:
+        try:
+            await self._strays.leave_out(register.name, hide | delete)
+            await asyncio.sleep(min(PAGES_S, self._keep_s))
+            await self._strays.outlast_gits(register.name)
+            await self._registry.get(register.repository)
+            count, freed = await self._strays.remove(register, hide, delete, lambda: self._needed(register))
+        except DiskFailed as error:  # the folder's fsync may have used up the error that a push's sync was to get
+            self._context.journal.fail(f"{register.name} could not be made durable: {error}")
+            raise
+        if count:
+            self._context.report.packs_deleted += count
+            log.info("replaced packs deleted", repository=register.repository, count=count, bytes=freed)

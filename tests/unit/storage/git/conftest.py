@@ -1,0 +1,16 @@
+"""A store on a real disk."""
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from node.storage.git.process import GitLimits
+from node.storage.git.store import DiskObjects
+
+
+@pytest.fixture
+async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
+    store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
+    yield store
+    await store.close()
