@@ -292,6 +292,7 @@ class Cluster:
         kept = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
         command = [sys.executable, "-P", "-m", "node", "-C", str(self.home), *arguments]
         given = {"COLUMNS": "200", "GITQUORUM_ACCESS": "open", "GITQUORUM_PLAINTEXT": "true"}  # a given broker may be elsewhere
+        given["GITQUORUM_JOIN_PACKS"] = "0"  # a join in an earlier test's repository would set off a later test's fault point
         return run(command, {**kept, **given, **(env or {})}, self.folder, timeout_s, ok)
 
     def status(self) -> dict[str, Any]:

@@ -6,15 +6,21 @@ came through.
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from node.ports.errors import NodeError
 from node.protocol.change import Change
 from node.protocol.ids import Ballot, NodeId, RefName
 from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Vote, VoteKind
 from node.protocol.names import RepositoryName
+from node.upkeep.joining import NotJoined
 from tests.crash.subject import Subject
 from tests.crash.values import NAME, A, B, C, Chain, Packed, packed
+from tests.kit.insides import packing_parts
+from tests.kit.joined import files_of, pack_files
+from tests.kit.storage import git
 
 SMALL, LARGE = 2_000, 150_000
 """Bytes of a file that does not compress: below and above what rides in messages (64 KiB)."""
@@ -109,6 +115,34 @@ async def _delete(script: Script, node: Subject) -> bool:
         if replica.register.exists == existed:
             break
     return False
+
+
+async def _with_two_packs(script: Script, node: Subject) -> bool:
+    """And with an index over both."""
+    if not (await _created_and_pushed(script, node) and await _push(script, node)):
+        return False
+    await node.settle()
+    git("-C", node.store.path(str(NAME)), "multi-pack-index", "write")
+    return True
+
+
+async def _join(script: Script, node: Subject) -> bool:
+    """K2, then both rounds of K4. A doubt of an earlier life may be settled on the way, and be this very join."""
+    replica, (joining, removal) = await node.replica(), packing_parts(node.runtime)
+    removal._keep_s = 0.0
+    try:
+        if len(replica.register.packs) > 1:
+            with suppress(NotJoined):
+                await joining.join(replica.register, replica.register.needs(0).packs)
+        for _ in range(2):
+            await removal.round(NAME.key)
+    except NodeError as error:
+        node.tell("no", reason=str(error))
+        return False
+    if len(replica.register.packs) > 1:
+        return False
+    node.tell("committed", version=replica.register.position.version, digest=replica.register.position.digest)
+    return pack_files(node.store.path(str(NAME))) == files_of(replica.register)
 
 
 # ---------------------------------------------------------------- as voter
@@ -211,6 +245,7 @@ def all_scripts() -> list[Script]:
         Script("push-small", ALONE, _push, _created),
         Script("push-large", ALONE, _push, _created, large=True),
         Script("delete", ALONE, _delete, _created_and_pushed),
+        Script("join", ALONE, _join, _with_two_packs),
         Script("prepare-small", THREE, _vote, _learned_creation),
         Script("prepare-large", THREE, _vote, _learned_creation, large=True),
         Script("commit-small", THREE, _commit, _accepted),

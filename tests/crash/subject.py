@@ -40,6 +40,7 @@ from node.runtime import Runtime
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.journal.journal import SqliteJournal
+from node.upkeep import packing, strays
 from tests.crash.values import NAME, A, B, Chain, Packed, config, keyring
 from tests.kit.hooks import MemoryMarks
 from tests.kit.insides import breakers, registry
@@ -58,6 +59,7 @@ def hurry() -> None:
     """For a whole process; a test that shares one with others has them patched for itself."""
     for name, value in HURRY.items():
         setattr(applier, name, value)
+    packing.TICK_S, strays.SYNC_LOOK_S, strays.SYNC_LOOKS = 3600.0, 0.01, 300  # the script takes its steps by hand
 
 
 class Source:

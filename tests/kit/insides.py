@@ -21,7 +21,10 @@ from node.storage.git.index_pack import IndexPack
 from node.storage.git.store import DiskObjects
 from node.storage.journal.group_commit import GroupCommit
 from node.storage.journal.journal import SqliteJournal
+from node.upkeep.joining import Joining
+from node.upkeep.packing import Packing
 from node.upkeep.repair import Repair
+from node.upkeep.strays import StrayRemoval
 
 T = TypeVar("T")
 
@@ -34,6 +37,15 @@ def context(runtime: Runtime) -> Context:
 
 def registry(runtime: Runtime) -> Registry:
     return runtime._registry
+
+
+def packing(runtime: Runtime) -> Packing:
+    return runtime._packing
+
+
+def packing_parts(runtime: Runtime) -> tuple[Joining, StrayRemoval]:
+    assert runtime._packing._removal is not None
+    return runtime._packing._joining, runtime._packing._removal
 
 
 def loaded(runtime: Runtime) -> Sized:

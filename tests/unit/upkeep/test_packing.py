@@ -14,6 +14,7 @@ from node.protocol.messages import Commit, Vote
 from node.protocol.register import Register
 from node.replica import applier
 from node.upkeep import packing, strays
+from tests.kit import insides
 from tests.kit.joined import files_of, pack_files, push
 from tests.kit.runtime import A, B, C, Cluster, until
 from tests.kit.storage import MAIN, NAME, Thing, git, history
@@ -186,12 +187,12 @@ async def test_hidden_packs_wait_for_their_time_and_the_scrub_finds_old_strays(t
         await pushes(cluster, (A,) * 4)
         await (await cluster[A].replica()).place()
         await until(lambda: sum(file.endswith(".replaced") for file in files(cluster, A)) == 4, every_s=0.02)
-        cluster[A].runtime._packing._strays_in = lambda *_: None  # type: ignore[method-assign]  # as a restart forgets it
-        cluster[A].runtime._packing._strays_at.clear()
+        insides.packing(cluster[A].runtime)._strays_in = lambda *_: None  # type: ignore[method-assign]  # as a restart forgets it
+        insides.packing(cluster[A].runtime)._strays_at.clear()
         await asyncio.sleep(0.5)
         assert len(files(cluster, A)) == 10
-        del cluster[A].runtime._packing._strays_in
-        cluster[A].runtime._packing._strays_at.clear()
+        del insides.packing(cluster[A].runtime)._strays_in
+        insides.packing(cluster[A].runtime)._strays_at.clear()
         cluster[A].runtime.care.begin(None)
         await tidy(cluster, 1)
 
@@ -199,7 +200,7 @@ async def test_hidden_packs_wait_for_their_time_and_the_scrub_finds_old_strays(t
 async def test_a_join_gives_way_to_a_queue_of_pushes_but_not_for_ever(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """K8."""
     async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
-        cluster[A].runtime._packing.queueing = lambda: True
+        insides.packing(cluster[A].runtime).queueing = lambda: True
         await cluster.create()
         await pushes(cluster, (A,) * 4)
         await asyncio.sleep(0.5)

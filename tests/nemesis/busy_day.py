@@ -1,0 +1,201 @@
+"""A busy day: clients push, others clone and fetch without a pause, nodes die, and packs are joined and deleted all the time.
+
+    python -m tests.nemesis.busy_day --pushes 10000 --kill-every 120           the settings of a real cluster
+    python -m tests.nemesis.busy_day --pushes 500 --join-packs 8 --keep 1 --quiet 2
+
+One more client deletes a branch and pushes it again, always with the same pack (K4). No reader may fail, unless its node was
+killed meanwhile. In the end each node has at most 20 packs, equal by checksum, and no other files beside them.
+"""
+
+import argparse
+import json
+import shutil
+import sys
+import tempfile
+import threading
+import time
+from collections import Counter
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass, field
+from hashlib import sha256
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+from node.command.drill.load import Lane
+from node.command.drill.push import ZERO, Client, Fate, commit
+from tests.cluster.harness import NODES, Cluster, Ran, git, wait
+
+PACKS_MAX = 20
+
+
+@dataclass(frozen=True)
+class Dose:
+    pushes: int = 10_000
+    pushers: int = 8
+    readers: int = 16
+    pause: float = 0.0
+    """Seconds between two pushes of a client."""
+    kill_every: float = 0.0
+    join_packs: int = 128
+    keep: float = 600.0
+    quiet: float = 120.0
+
+
+@dataclass
+class _Cluster(Cluster):
+    settings: Mapping[str, str] = field(default_factory=dict)
+
+    def cli(self, *arguments: str, ok: bool = True, timeout_s: float = 60.0, env: Mapping[str, str] | None = None) -> Ran:
+        return super().cli(*arguments, ok=ok, timeout_s=timeout_s, env={**self.settings, **(env or {})})
+
+
+class Day:
+    """One run on one repository."""
+
+    def __init__(self, cluster: Cluster, dose: Dose) -> None:
+        self.cluster, self.dose, self.name = cluster, dose, cluster.create()
+        self.counts: Counter[str] = Counter()
+        self.violations: list[str] = []
+        self.over = threading.Event()
+        self._turns = dict.fromkeys(NODES, 0)
+        """Odd while the node is down."""
+
+    def client(self, number: int) -> Client:
+        return Client(f"node-{(node := NODES[number % len(NODES)])}", self.cluster.url(node), self.name, 60.0)
+
+    def read(self, number: int) -> None:
+        """A clone, then three fetches. git checks that it has every object that the refs reach."""
+        node, copy = NODES[number % len(NODES)], self.cluster.folder / f"reader-{number}"
+        for turn in count():
+            if self.over.is_set():
+                return
+            before, kind = self._turns[node], "fetch" if turn % 4 and copy.exists() else "clone"
+            if kind == "clone":
+                shutil.rmtree(copy, ignore_errors=True)
+            words = ("-C", str(copy), "fetch", "-p") if kind == "fetch" else ("clone", "--mirror", self.url(node), str(copy))
+            ran = git(*words, "--quiet", cwd=self.cluster.folder, ok=False, timeout_s=300)
+            if not ran.code:
+                self.counts[kind] += 1
+            elif before % 2 or self._turns[node] != before:
+                self.counts["reads of a dead node"] += 1
+                self.over.wait(0.5)
+            else:
+                self.violations.append(f"{kind} from node-{node}: {ran.err[-300:]}")
+
+    def url(self, node: int) -> str:
+        return self.cluster.url(node, self.name)
+
+    def again(self) -> None:
+        """It ends with the branch there."""
+        tip, pack = commit(ZERO, "again and again")
+        for turn in count():
+            with closing(self.client(turn)) as client:
+                there = client.push("refs/heads/again", ZERO, tip, pack).fate is Fate.ACKNOWLEDGED
+                self.counts["pushed again"] += there
+                if self.over.wait(0.1) and there:
+                    return
+                client.push("refs/heads/again", tip, ZERO, b"")
+
+    def kill(self) -> None:
+        while self.dose.kill_every and not self.over.wait(self.dose.kill_every):
+            node = NODES[self.counts["kills"] % len(NODES)]
+            self._turns[node] += 1
+            self.cluster.kill(node)
+            self.counts["kills"] += 1
+            self.over.wait(self.dose.kill_every / 4)
+            self.cluster.start(node)
+            wait(self.cluster.ready, 120, "all nodes are ready")
+            self._turns[node] += 1
+
+    def packs(self, node: int) -> dict[str, str]:
+        """The checksum of each file; empty if one went meanwhile."""
+        folder = self.cluster.folder_of(node, self.name) / "objects" / "pack"
+        try:
+            return {file.name: sha256(file.read_bytes()).hexdigest() for file in folder.glob("pack-*")}
+        except FileNotFoundError:
+            return {}
+
+    def tidy(self) -> bool:
+        first, *others = map(self.packs, NODES)
+        shown = sum(name.endswith(".idx") for name in first)
+        return 0 < shown <= PACKS_MAX and len(first) == 2 * shown and all(other == first for other in others)
+
+    def run(self) -> dict[str, Any]:
+        dose, began_at = self.dose, time.monotonic()
+        lanes = [Lane([self.client(number)], f"b{number}", dose.pause) for number in range(dose.pushers)]
+        lanes[0].once()  # the default branch, which cannot be deleted
+        with ThreadPoolExecutor(dose.readers + 2) as pool:
+            jobs = [pool.submit(self.again), pool.submit(self.kill), *(pool.submit(self.read, n) for n in range(dose.readers))]
+            try:
+                for lane in lanes:
+                    lane.start()
+                while sum(len(lane.acknowledged()) for lane in lanes) < dose.pushes and not jobs[0].done():
+                    time.sleep(0.5)
+            finally:
+                self.over.set()
+                for lane in lanes:
+                    lane.end()
+            pushed = [each for lane in lanes for each in lane.stop()]
+            for job in jobs:
+                job.result()
+        ended_at = time.monotonic()
+        wait(self.tidy, dose.quiet * 2 + dose.keep + 60, "each node has the same few packs", 0.5)
+        tidy_s = time.monotonic() - ended_at
+        acknowledged = [each for each in pushed if each.fate is Fate.ACKNOWLEDGED]
+        self._judge({each.new for each in acknowledged})
+        took_ms = sorted(round(each.took_s * 1000) for each in acknowledged)
+        return {
+            "seconds": round(ended_at - began_at),
+            "pushes": dict(Counter(each.fate.value for each in pushed)),
+            "push_ms": {"median": took_ms[len(took_ms) // 2], "p99": took_ms[len(took_ms) * 99 // 100]},
+            **self.counts,
+            "tidy_after_s": round(tidy_s),
+            "packs": len(self.packs(NODES[0])) // 2,
+            "violations": self.violations,
+        }
+
+    def _judge(self, acknowledged: set[str]) -> None:
+        for node in NODES:
+            copy = self.cluster.clone(node, self.name, self.cluster.folder / f"last-{node}", "--mirror")
+            copy.git("fsck", "--strict")
+            if lost := acknowledged - set(copy.git("rev-list", "--all").out.split()):
+                self.violations.append(f"node-{node} lacks {len(lost)} acknowledged commits")
+            if "refs/heads/again" not in copy.refs():
+                self.violations.append(f"node-{node} lacks the branch that was pushed again")
+            for line in self.cluster.log(node).splitlines():
+                said = json.loads(line) if line.startswith("{") and line.endswith("}") else {}
+                if (event := said.get("event")) in ("packs joined", "packs not joined", "taking a snapshot"):
+                    self.counts[event] += 1
+                elif event == "replaced packs deleted":
+                    self.counts[event] += said["count"]
+                elif said.get("level") == "error" or event == "files changed by others":
+                    self.violations.append(f"node-{node}: {line[:400]}")
+        faults = ("packs joined", "replaced packs deleted", "clone", "pushed again", *["kills"] * bool(self.dose.kill_every))
+        self.violations += [f"never happened: {what}" for what in faults if not self.counts[what]]
+
+
+def busy_day(folder: Path, dose: Dose) -> dict[str, Any]:
+    settings = {"JOIN_PACKS": dose.join_packs, "REPLACED_PACKS_KEEP_S": dose.keep, "JOIN_QUIET_S": dose.quiet}
+    with closing(_Cluster(folder, "direct", settings={f"GITQUORUM_{k}": str(v) for k, v in settings.items()})) as cluster:
+        cluster.up()
+        return Day(cluster, dose).run()
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.nemesis.busy_day", description=__doc__)
+    for name, usual in vars(Dose()).items():
+        parser.add_argument(f"--{name.replace('_', '-')}", type=type(usual), default=usual, help=f"({usual})")
+    dose, folder = Dose(**vars(parser.parse_args())), Path(tempfile.mkdtemp(prefix="busy-day-"))
+    sys.stderr.write(f"the cluster is in {folder}; it stays there if the run fails\n")
+    result = busy_day(folder, dose)
+    sys.stdout.write(json.dumps(result, indent=2) + "\n")
+    if not result["violations"]:
+        shutil.rmtree(folder)
+    return 1 if result["violations"] else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
