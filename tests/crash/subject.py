@@ -37,6 +37,7 @@ from node.protocol.snapshot import Snapshot
 from node.replica import applier
 from node.replica.host import ReplicaHost
 from node.runtime import Runtime
+from node.storage.git import joinery
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.journal.journal import SqliteJournal
@@ -59,6 +60,7 @@ def hurry() -> None:
     """For a whole process; a test that shares one with others has them patched for itself."""
     for name, value in HURRY.items():
         setattr(applier, name, value)
+    joinery.NICE = 0
     packing.TICK_S, strays.SYNC_LOOK_S, strays.SYNC_LOOKS = 3600.0, 0.01, 300  # the script takes its steps by hand
 
 

@@ -13,6 +13,7 @@ from node.protocol.ids import NodeId
 from node.protocol.messages import Commit, Vote
 from node.protocol.register import Register
 from node.replica import applier
+from node.storage.git import joinery
 from node.upkeep import packing, strays
 from tests.kit import insides
 from tests.kit.joined import files_of, pack_files, push
@@ -27,6 +28,7 @@ def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applier, "SYNC_DELAY_S", 0.02)
     monkeypatch.setattr(packing, "TICK_S", 0.02)
     monkeypatch.setattr(strays, "SYNC_LOOK_S", 0.02)
+    monkeypatch.setattr(joinery, "NICE", 0)  # beside other tests its git would take seconds
 
 
 async def pushes(cluster: Cluster, nodes: Sequence[NodeId], parent: Thing | None = None) -> Thing:
@@ -94,13 +96,13 @@ async def test_a_quiet_repository_is_joined_by_another_node_if_the_first_does_no
 async def test_a_node_whose_git_loses_an_object_replaces_no_pack(tmp_path: Path) -> None:
     """K2. It joins all packs but one, and its own check is as broken as that."""
     async with Cluster(disks=tmp_path, **SOON) as cluster:
-        joinery, honest = cluster[A].store.joinery, cluster[A].store.joinery.join
+        liar, honest = cluster[A].store.joinery, cluster[A].store.joinery.join
 
         async def lying(name: str, packs: Sequence[PackRef]) -> PackRef:
             joined: PackRef = await honest(name, packs[1:])
             return joined
 
-        joinery.join, joinery.check = lying, lambda *_: asyncio.sleep(0)
+        liar.join, liar.check = lying, lambda *_: asyncio.sleep(0)
         await cluster.create()
         with capture_logs() as logs:
             await pushes(cluster, (A,) * 4)
