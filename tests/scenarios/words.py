@@ -1,6 +1,6 @@
 """Describes the events of a test cluster, one line each, for transcripts and failures."""
 
-from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op
+from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, SnapshotOp
 from node.protocol.change import Change
 from node.protocol.ids import TxnId
 from node.protocol.messages import (
@@ -25,6 +25,8 @@ def describe_op(op: Op) -> str:
     match op:
         case CommitOp(_, change):
             return f"commit {names(change)} as version {change.position.version}"
+        case SnapshotOp(_, change):
+            return f"snapshot of version {change.position.version}"
         case AcceptOp(_, ballot, base, change):
             return f"accept {names(change) if change else 'no change'} on version {base.version} at {ballot}"
         case _:

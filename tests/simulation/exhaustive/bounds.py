@@ -18,6 +18,7 @@ class Budget:
     refusals: int = 0
     gossips: int = 0
     wipes: int = 0
+    snapshots: int = 0
 
     def less(self, costs: tuple[Cost, ...]) -> "Budget | None":
         """What is left, or ``None`` if it is not enough."""
@@ -43,6 +44,8 @@ class Bound:
     """The nodes that may crash, at any point. Each may start again at any time, if ``restarts``."""
     wipers: tuple[int, ...] = ()
     """The nodes whose disk may be lost, at any point."""
+    apart: tuple[int, ...] = ()
+    """All messages between these nodes are lost, until what is left is settled."""
     restarts: bool = True
     settlers: tuple[int, ...] = ()
     """The nodes whose timers may fire; no other node starts a claim. Empty: all nodes."""
@@ -199,6 +202,32 @@ _TABLE = (
         Budget(crashes=1, timers=1, claims=2),
         settlers=(1, 2),
         prompt=True,
+    ),
+    Bound(
+        "snapshot",
+        "as duel, and anybody who is two versions behind may take a snapshot, also with a push in doubt",
+        3,
+        ((1, "t1"), (2, "t2")),
+        Budget(claims=2, snapshots=1),
+        prompt=True,
+    ),
+    Bound(
+        "snapshot-apart",
+        "the same, and all messages between the two coordinators are lost",
+        3,
+        ((1, "t1"), (2, "t2")),
+        Budget(claims=2, snapshots=1),
+        apart=(1, 2),
+        prompt=True,
+        quick=True,
+    ),
+    Bound(
+        "snapshot-crash",
+        "as snapshot-apart; anything may reach a node between a write and its result; 1 crashes at any point",
+        3,
+        ((1, "t1"), (2, "t2")),
+        Budget(crashes=1, claims=2, snapshots=1),
+        apart=(1, 2),
     ),
     Bound(
         "four",

@@ -16,6 +16,7 @@ from enum import Enum
 from types import MappingProxyType, NoneType
 from typing import Any
 
+from node.protocol.acceptor import SnapshotOp
 from node.protocol.change import Change
 from node.protocol.register import Register
 
@@ -162,4 +163,4 @@ def _plain_key(value: Any) -> Hashable:
     """The digest chain identifies a change or a register, since every history of one search has the same beginning."""
     if isinstance(value, Register | Change):
         return (type(value).__name__, value.position)
-    return (type(value).__name__, value)
+    return (type(value).__name__, value.change.position if isinstance(value, SnapshotOp) else value)

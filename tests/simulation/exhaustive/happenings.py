@@ -11,6 +11,7 @@ from node.protocol.messages import (
     Enrol,
     Enrolment,
     HistoryEntry,
+    SnapshotPage,
     TransportReply,
     TransportRequest,
 )
@@ -28,6 +29,7 @@ class Cost(Enum):
     REFUSAL = "refusals"
     GOSSIP = "gossips"
     WIPE = "wipes"
+    SNAPSHOT = "snapshots"
 
 
 Letter = TransportRequest | TransportReply | Enrol | AcceptorRecords | Enrolment | AcceptorPage
@@ -84,6 +86,15 @@ class Learn:
 
 
 @dataclass(frozen=True, slots=True)
+class Skip:
+    """K9: the node has a peer's snapshot, and writes it. The ``skipped`` history comes with it: no machine reads that."""
+
+    page: SnapshotPage
+    position: Position
+    skipped: tuple[HistoryEntry, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class Crash:
     """The node loses its volatile state. The first ``durable`` of its running writes have reached the disk."""
 
@@ -108,7 +119,7 @@ class Restored:
     deleted_at_version: int
 
 
-Happening = Parcel | Submit | Hear | Staged | Timer | Learn | Crash | Start | Wipe | Restored
+Happening = Parcel | Submit | Hear | Staged | Timer | Learn | Skip | Crash | Start | Wipe | Restored
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ from collections.abc import Hashable, Iterable
 from dataclasses import dataclass, replace
 from typing import Any
 
-from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp, RejoinOp, WriteVerdict
+from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp, RejoinOp, SnapshotOp, WriteVerdict
 from node.protocol.catch_up import HistoryRefused, steps
 from node.protocol.certificate import Certificate, SignedVote, Statement, StatementKind
 from node.protocol.change import Change, ChangeKind, PackRef, Request
@@ -79,6 +79,7 @@ from node.protocol.messages import (
 from node.protocol.register import Register
 from node.protocol.rejoin import Answered, Ask, Begin, Clear, Keep, Kept, Rejoin, RejoinEvent, Restore, Restored
 from node.protocol.replica import Replica, machines
+from node.protocol.snapshot import proved
 from node.protocol.timing import Timing
 from node.protocol.voter import Voter
 from tests.scenarios.laws import Broken
@@ -102,6 +103,8 @@ class Under:
     certificate: Certificate | None
     queued: bool = False
     """J1: a commit that counts already."""
+    skipped: tuple[HistoryEntry, ...] = ()
+    """The history before a snapshot."""
 
 
 class Local:
@@ -150,6 +153,11 @@ class Local:
         """The writes whose results the machines wait for."""
         return tuple([under for under in self.writes if not under.queued])
 
+    @property
+    def learning(self) -> bool:
+        """Whether history or a snapshot is being written."""
+        return any(isinstance(under.op, CommitOp | SnapshotOp) for under in self.awaited)
+
     def wiped(self) -> None:
         """The disk is empty except for the mark."""
         voters = self.register.voters
@@ -193,6 +201,7 @@ class Local:
             self.inputs,
             self.register.position.version,
             tuple([(keys.of_value(under.op), keys.of_value(under.certificate), under.queued) for under in self.writes]),
+            tuple([keys.of_value(entry) for under in self.writes for entry in under.skipped]),
             tuple([change.position.digest for change in self.staging]),
             self.catch_to,
             self.known_committed,
@@ -286,6 +295,8 @@ class Step:
                 self._feed(Tick())
             case hp.Learn(entries, deleted_at_version, known_committed):
                 self._learn(entries, deleted_at_version, known_committed)
+            case hp.Skip():
+                self._skip(happening)
             case hp.Crash(durable):
                 self._crash(durable)
             case hp.Start():
@@ -350,6 +361,14 @@ class Step:
             change = under.op.change
             local.durable_register = local.durable_register.applied(change)
             self._count(change, under.certificate)
+        if isinstance(under.op, SnapshotOp):
+            if (local.record.promised, local.record.accepted) != (before.promised, before.accepted):
+                raise Broken(f"a snapshot changed more than the committed version: {before} became {local.record}")
+            if verdict is WriteVerdict.DONE:
+                local.durable_register = under.op.register
+                for entry in under.skipped:
+                    self._count(entry.change, entry.certificate)
+                self._count(under.op.change, under.certificate)
         if under.queued and verdict not in (WriteVerdict.DONE, WriteVerdict.REPEATED):
             raise Broken(f"a commit counts, and the journal says {verdict.value}")
         if isinstance(under.op, AcceptOp) and under.op.base.version > before.committed.version:
@@ -386,11 +405,16 @@ class Step:
         if known_committed is not None:
             self.costs.append(hp.Cost.GOSSIP)
         try:
-            proved = steps(local.register.position, page, lambda _, c: c.flaw(local.register.voters, genuine), known)
+            learned = steps(local.register.position, page, lambda _, c: c.flaw(local.register.voters, genuine), known)
         except HistoryRefused as error:
             raise Broken(f"{local.me} refuses a peer's history: {error}") from error
-        for step in proved:
+        for step in learned:
             self._write(CommitOp(REPOSITORY, step.change), step.certificate)
+
+    def _skip(self, skip: hp.Skip) -> None:
+        snapshot = proved(REPOSITORY, (skip.page,), lambda voters, c: c.flaw(voters, genuine), {skip.position})
+        op = SnapshotOp(REPOSITORY, snapshot.entry.change, snapshot.register)
+        self.local.writes = (*self.local.writes, Under(op, snapshot.entry.certificate, skipped=skip.skipped))
 
     # ------------------------------------------------------------ rejoining (R4)
 

@@ -13,6 +13,7 @@ from node.protocol.ids import NodeId, TxnId
 from node.protocol.messages import HistoryEntry
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
+from node.protocol.snapshot import Snapshot
 from tests.scenarios.laws import Broken
 from tests.scenarios.values import REPOSITORY, creation, founding_certificate
 from tests.simulation.exhaustive import happenings as hp
@@ -61,6 +62,7 @@ class Parts:
         self._ways_of: list[list[Way] | None] = []
         self._restores: dict[tuple[int, int], Way] = {}
         self._learning: dict[tuple[int, int, bool], Way] = {}
+        self._skipping: dict[tuple[int, int], Way] = {}
         self._parcel_of: dict[hp.Parcel, int] = {}
         self._deliveries: dict[tuple[int, int], tuple[hp.Result, ...]] = {}
         self._beyond: dict[tuple[int, hp.Happening], tuple[hp.Result, ...]] = {}
@@ -92,8 +94,7 @@ class Parts:
         self.locals.append(local)
         self.up.append(local.up)
         self.under_way.append(bool(local.awaited or local.staging))
-        learning = any(isinstance(under.op, CommitOp) for under in local.awaited)
-        self.wants.append(local.up and local.catch_to > local.register.position.version and not learning)
+        self.wants.append(local.up and local.catch_to > local.register.position.version and not local.learning)
         view = view_of(local)
         seen = self._view_number.setdefault(view, len(self.views))
         if seen == len(self.views):
@@ -199,12 +200,7 @@ class Parts:
         """R2, from every peer that is up and knows more."""
         local = self.locals[number]
         wants = self.wants[number]
-        if (
-            not local.up
-            or local.rejoining
-            or not (wants or gossip)
-            or any(isinstance(under.op, CommitOp) for under in local.awaited)
-        ):
+        if not local.up or local.rejoining or not (wants or gossip) or local.learning:
             return
         here = local.register.position.version
         for other in dict.fromkeys(row):
@@ -214,6 +210,22 @@ class Parts:
                     yield self._learn(number, other, told=False)
                 if gossip:
                     yield self._learn(number, other, told=True)
+
+    def skips(self, number: int, row: Iterable[int]) -> Iterator[Way]:
+        """K9, at any moment, from every peer that is up and two versions ahead."""
+        local = self.locals[number]
+        here = local.register.position.version
+        for other in row:
+            peer = self.locals[other]
+            there = peer.register.position
+            if there.version < here + 2 or not (local.up and peer.up) or local.rejoining or peer.rejoining or local.learning:
+                continue
+            way = self._skipping.get((number, other))
+            if way is None:
+                *skipped, last = peer.history[here : there.version]
+                skip = hp.Skip(Snapshot(peer.register, last).page(0), there, tuple(skipped))
+                way = self._skipping[number, other] = Way(skip, hp.Cost.SNAPSHOT)
+            yield way
 
     def restores(self, number: int, row: Iterable[int]) -> Iterator[Way]:
         """R4.3: from every peer that is a member, is up and has enough history."""

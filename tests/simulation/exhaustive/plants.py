@@ -12,8 +12,9 @@ from unittest.mock import patch
 
 from node.protocol import barrier as reads
 from node.protocol import quorum
-from node.protocol.acceptor import AcceptOp, AcceptorRecord, PromiseOp, WriteVerdict
+from node.protocol.acceptor import AcceptOp, AcceptorRecord, PromiseOp, SnapshotOp, WriteVerdict
 from node.protocol.barrier import Barrier
+from node.protocol.clients import Clients
 from node.protocol.coordinator import Coordinator
 from node.protocol.coordinator_states import State, Trigger
 from node.protocol.effects import Decide
@@ -181,6 +182,21 @@ def _old_life_counted() -> Iterator[None]:
         yield
 
 
+@contextmanager
+def _skipped_doubt_stays() -> Iterator[None]:
+    with patch.object(Clients, "_skipped", lambda *_: []):
+        yield
+
+
+@contextmanager
+def _snapshot_forgets() -> Iterator[None]:
+    def on(self: SnapshotOp, record: AcceptorRecord) -> tuple[AcceptorRecord, WriteVerdict]:
+        return AcceptorRecord(committed=self.change.position), WriteVerdict.DONE
+
+    with patch.object(SnapshotOp, "on", on):
+        yield
+
+
 _TABLE = (
     Plant("finish-first", "C3: a change that a claim found is not finished first", "push", _finish_first),
     Plant("forget-on-abort", "V4, V5: an abort forgets the accepted change, and keeps no ballot", "push", _forget_on_abort),
@@ -193,6 +209,8 @@ _TABLE = (
     Plant("promise-not-kept", "V1: a promise is given and not written", "push", _promise_lower),
     Plant("old-life-counted", "R4: a vote of a lost disk is counted, and was not taken over", "wipe", _old_life_counted),
     Plant("careless-read", "R5: a read looks at committed versions only", "push", _read_what_is_committed),
+    Plant("skipped-doubt-stays", "K9: a later version settles a push that was skipped", "snapshot-apart", _skipped_doubt_stays),
+    Plant("snapshot-forgets", "K9: a snapshot begins a new record", "snapshot-apart", _snapshot_forgets),
 )
 
 PLANTS = {plant.name: plant for plant in _TABLE}

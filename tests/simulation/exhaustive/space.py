@@ -126,6 +126,10 @@ class Space:
                 for way in parts.restores(number, row):
                     for result in parts.results(number, way):
                         self._take(out, row, n, net, said, result, way.happening, doubled=False)
+            if budget.snapshots:
+                for way in parts.skips(number, row):
+                    for result in parts.results(number, way):
+                        self._take(out, row, n, net, said, result, way.happening, doubled=False)
             if gossip or parts.wants[number]:
                 for way in parts.learns(number, row, gossip=gossip):
                     for result in parts.results(number, way):
@@ -193,6 +197,8 @@ class Space:
     def _merge(self, net: int, parcels: tuple[int, ...]) -> int:
         flying = list(self.nets[net])
         for parcel in parcels:
+            if self.parts.sender[parcel] + 1 in self.bound.apart and self.parts.receiver[parcel] + 1 in self.bound.apart:
+                continue
             if not self.bound.copies or parcel not in flying:
                 insort(flying, parcel)
         merged = self._merged[net, parcels] = self._keep_net(tuple(flying))

@@ -71,6 +71,8 @@ def _words(happening: hp.Happening, op: Op | None) -> str:
             return f"timer: {name}" + (f" (request {request})" if request else "")
         case hp.Learn(entries, _, told_):
             return f"learns up to version {entries[-1].change.position.version}" + (" (gossip)" if told_ else "")
+        case hp.Skip(_, position):
+            return f"takes a snapshot of version {position.version}"
         case hp.Crash(durable):
             return f"CRASHED, {durable} writes under way were durable"
         case hp.Start():
