@@ -1,19 +1,19 @@
 """One node of a test cluster: a disk and, while it is up, the machine of ``protocol/replica.py``, whose effects it performs.
 
 Writes, staging, catch-up and sends are separate jobs, and their results are events. A journal runs its conditional writes one
-after another (``disk.py``). Reads and catch-up are in ``reader.py`` and ``learner.py``. Each node has its own clock, which may
-run fast or jump. A node may be paused: then everything in it waits, and its clock continues.
+after another (``disk.py``). Reads and catch-up are in ``reader.py``, ``learner.py`` and ``backfill.py``. Each node has its own
+clock, which may run fast or jump. A node may be paused: then everything in it waits, and its clock continues.
 """
 
 import math
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, WriteVerdict
+from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.certificate import Certificate, SignedVote, Statement, StatementKind
-from node.protocol.change import Change, ChangeKind, PackRef, RefUpdate, Request
+from node.protocol.change import Change, ChangeKind, Needs, PackRef, RefUpdate, Request
 from node.protocol.effects import (
     Aborted,
     Alarm,
@@ -64,14 +64,15 @@ from node.protocol.messages import (
 from node.protocol.outcome import OutcomeKind
 from node.protocol.register import Register
 from node.protocol.replica import Replica, machines
-from tests.scenarios.conditions import Fault
-from tests.scenarios.disk import Disk, Pending, new_life
+from tests.scenarios.backfill import Backfill
+from tests.scenarios.conditions import Fault, Occasion
+from tests.scenarios.disk import SNAPSHOT, Disk, Pending, new_life
 from tests.scenarios.envelope import Envelope, Message
 from tests.scenarios.laws import Broken
 from tests.scenarios.learner import Learner
 from tests.scenarios.membership import Membership
 from tests.scenarios.reader import Answers, Reader
-from tests.scenarios.values import REPOSITORY, sign
+from tests.scenarios.values import REPOSITORY, pack, sign, stem
 from tests.scenarios.words import describe, describe_answer, describe_op, names
 
 if TYPE_CHECKING:
@@ -110,6 +111,7 @@ class Node:
         self.suspected: frozenset[NodeId] = frozenset()
         self._wish_at = self._armed_at = math.inf
         self.disk.failed = False
+        self.disk.stage.pop(SNAPSHOT, None)
         self.membership = Membership(self)
         self.membership.start()
 
@@ -146,10 +148,13 @@ class Node:
         self.deleted_at_version = 0
         """The version of a later deletion in the history that is being learned. Packs of earlier versions are not needed."""
         self.learner, self.reader = Learner(self), Reader(self)
+        self.backfill = Backfill(self)
+        self.backfill.wake()
         self.feed(Tick())
 
     def crash(self, kept: int | None = None) -> None:
         """The process dies. Without ``kept`` the whole tail reaches the disk; after a power cut only ``kept`` writes do."""
+        self.world.occasions[Occasion.CRASHED] += self.open and self.learner.skipping
         self.up = self.open = False
         self.life += 1
         self.paused_until = 0.0
@@ -198,13 +203,20 @@ class Node:
         updates: tuple[RefUpdate, ...],
         packs: tuple[PackRef, ...] = (),
         head: RefName | None = None,
+        replaces: tuple[str, ...] = (),
     ) -> None:
         world = self.world
-        request = Request(txn, "alice", self.name, int((world.now + self.wall_skew_s) * 1000), updates, head, packs)
+        at_ms = int((world.now + self.wall_skew_s) * 1000)
+        request = Request(txn, "alice", self.name, at_ms, updates, head, packs, replaces=replaces)
         self.disk.keep(txn, packs)
         name = str(REPOSITORY) if kind is ChangeKind.CREATE else ""
         deadline_at = self.clock() + world.timing.of(request).prepare_s
         self.feed(Submitted(kind, request, deadline_at, name=name, patient_until=deadline_at + PATIENCE_S))
+
+    def join(self, txn: TxnId, replaces: Iterable[str]) -> None:
+        """K1. As with git, the same packs give the same joined pack."""
+        replaced = tuple(sorted(replaces))
+        self.submit(txn, ChangeKind.PACK, (), (pack(" ".join(replaced)),), replaces=replaced)
 
     def suspect(self, nodes: frozenset[NodeId]) -> None:
         self.suspected = nodes
@@ -283,6 +295,8 @@ class Node:
         to = self._senders.pop(effect.request)
         reply = self._finished(effect.message)
         self.world.laws.said(self.name, self.incarnation, reply)
+        if isinstance(reply, Vote) and reply.kind is VoteKind.YES:
+            self.world.laws.agrees(self.name, self.register, self.disk)
         self._transmit(to, reply)
 
     def _perform_stage(self, effect: StageObjects, *_: object) -> None:
@@ -417,6 +431,8 @@ class Node:
         if verdict is WriteVerdict.DONE:
             disk.tail.append(self._pending(op, record, register, certificate))
             world.laws.written(self.name, before, record)
+            if isinstance(op, SnapshotOp):
+                world.laws.snapshot(self.name, before, record, op.register)
         if isinstance(op, AcceptOp) and op.base.version > before.committed.version:
             raise Broken(f"{self.name} accepts on {op.base}, and the commit of that is not in its journal")
         if world.say is not None:
@@ -437,6 +453,8 @@ class Node:
             after = self.world.value(register, change)
             self.world.laws.valued(after)
             return Pending(record, after, HistoryEntry(change, certificate, 0))
+        if isinstance(op, SnapshotOp):
+            return Pending(record, op.register, HistoryEntry(op.change, certificate, 0))
         return Pending(record, register)
 
     def _synced(
@@ -465,12 +483,21 @@ class Node:
             if self.life == life:
                 self.crash()
             return
+        doubt = self.coordinator._clients.doubt
+        skips = isinstance(op, SnapshotOp) and verdict is WriteVerdict.DONE
+        if skips and doubt is not None and doubt.change.position.version < record.committed.version:
+            self.world.laws.skipped.update(map(stem, doubt.change.txns))
+            self.world.occasions[Occasion.DOUBT_SKIPPED] += 1
         self.feed(written)
         if self.life == life and then is not None:
             then()
 
     def _perform_apply(self, effect: Apply, *_: object) -> None:
         self.world.laws.committed(effect.change)
+        if self.disk.aside is None:
+            self.world.laws.in_service(self.name, effect.register)
+        if effect.snapshot:
+            self.backfill.wake()
         self.moved_at.append(self.world.now)
         delay_s = self.world.conditions.apply_delay()
         if delay_s > 0:
@@ -495,6 +522,7 @@ class Node:
         if flaw := self.world.flaw(certificate, self.register.voters):
             raise Broken(f"{self.name} makes a worthless certificate: {flaw}")
         self.world.laws.decided(effect.change, effect.quorum)
+        self.world.laws.agrees(self.name, self.register, self.disk)
         if self.world.say is not None:
             self.world.tell(self.name, f"decided {names(effect.change)} at {effect.ballot}")
         self._decided = Decided(effect.change, certificate)
@@ -512,6 +540,8 @@ class Node:
                 self.after(0.3, self._check_history, certificate)  # J3: when its commit is written
             return
         entry = history[version - 1]
+        if entry is None:
+            return  # K10 proves it when it comes
         if entry.change.position != certificate.position:
             raise Broken(f"{self.name}: version {version} is {entry.change.position} here, {certificate.position} elsewhere")
         if entry.certificate is None:
@@ -582,18 +612,16 @@ class Node:
             self.world.tell(self.name, f"objects of {names(change)} are here")
         self.feed(ObjectsStaged(change.position.digest, problem))
 
-    def get(self, change: Change, holders: tuple[NodeId, ...]) -> str:
-        """Gets the objects of ``change``, fsynced; or returns why not."""
-        packs = change.packs
-        if self.disk.holds(packs):
-            self._keep(change.position.digest, packs)
-            return ""
-        if not self.world.conditions.may_stage(self.name):
-            return "nobody in reach has the objects"
-        nodes = [self.world.nodes[name] for name in dict.fromkeys((*holders, *self.register.voters.nodes)) if name != self.name]
-        if not any(self.reaches(node) and node.disk.holds(packs) for node in nodes):
-            return "nobody in reach has the objects"
-        self._keep(change.position.digest, packs)
+    def get(self, change: Change | Needs, holders: tuple[NodeId, ...]) -> str:
+        """Gets the objects of a change or a snapshot, fsynced; or returns why not."""
+        if missing := [each for each in change.packs if not self.disk.holds((each,))]:
+            if not self.world.conditions.may_stage(self.name):
+                return "nobody in reach has the objects"
+            others = (name for name in dict.fromkeys((*holders, *self.disk.register.voters.nodes)) if name != self.name)
+            nodes = [self.world.nodes[name] for name in others]
+            if not all(any(self.reaches(node) and node.disk.holds((each,)) for node in nodes) for each in missing):
+                return "nobody in reach has the objects"
+        self._keep(change.position.digest if isinstance(change, Change) else SNAPSHOT, change.packs)
         return ""
 
     def _keep(self, owner: str, packs: tuple[PackRef, ...]) -> None:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from node.protocol.effects import Effect
 from node.protocol.events import Written
 from node.protocol.ids import NodeId
+from node.protocol.snapshot import FAR
 from tests.scenarios.disk import Pending
 from tests.scenarios.envelope import Envelope
 
@@ -25,6 +26,31 @@ class Fault(Enum):
     """The fsync failed. The write may have reached the disk, and no later one will."""
 
 
+class Lie(Enum):
+    """What is wrong with a peer's snapshot."""
+
+    REF = "a ref is missing"
+    PACK = "a pack is missing"
+    UNDECIDED = "its change is only accepted"
+    BORROWED = "the same, with the certificate of the change before"
+
+
+class Occasion(Enum):
+    """What happens around packs and snapshots. ``World.occasions`` counts them."""
+
+    JOINED = "packs joined"
+    PACKS_GONE = "history names packs that are gone"
+    SKIPPED = "snapshot skips versions"
+    DOUBT_SKIPPED = "snapshot skips a push in doubt"
+    REJOINED = "snapshot taken to rejoin"
+    REPLACED = "packs replaced under a snapshot"
+    CRASHED = "crash while a snapshot is taken"
+    FALSE_SNAPSHOT = "false snapshot refused"
+    HISTORY_MISSING = "peer asked for skipped history"
+    FILLED = "skipped version filled in"
+    FALSE_HISTORY = "false skipped history refused"
+
+
 class Conditions:
     """The surroundings of a cluster. This class has no faults. Times in seconds."""
 
@@ -33,6 +59,8 @@ class Conditions:
     direct_s = 0.005
     fragile = True
     """Whether ``crashes`` is called at all."""
+    far = FAR
+    """K9: a node that is more versions behind takes a snapshot."""
 
     def gathers(self, node: NodeId) -> float | None:
         """How long messages gather in a box before they are sealed in one envelope; ``None``: each travels alone."""
@@ -75,6 +103,18 @@ class Conditions:
     def answer_delay(self) -> float:
         """The time of the answer to a question over direct HTTP."""
         return 0.0
+
+    def download_delay(self, node: NodeId) -> float:
+        """K9: the time from the pages of a snapshot until its packs are asked for."""
+        return self.direct_s
+
+    def backfill_delay(self) -> float:
+        """K10: the time before each page of skipped history."""
+        return 0.1
+
+    def lie(self) -> Lie | None:
+        """Whether the next snapshot, or page of skipped history, is false."""
+        return None
 
     def apply_delay(self) -> float:
         """V6: the time from a durable commit until its refs are on the disk."""

@@ -16,13 +16,16 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 
 from node.protocol.acceptor import AcceptorRecord
-from node.protocol.change import ChangeKind, PackRef
+from node.protocol.change import PackRef
 from node.protocol.ids import Digest, NodeId
 from node.protocol.incarnations import FIRST, Incarnations, merged
 from node.protocol.lives import Life, MemberRecord, MemberState
 from node.protocol.messages import HistoryEntry
 from node.protocol.register import Register
 from node.protocol.set_aside import SetAside
+
+SNAPSHOT = "snapshot"
+"""The owner of the stage of a snapshot."""
 
 
 class Loss(Enum):
@@ -57,13 +60,14 @@ class Disk:
 
     register: Register
     record: AcceptorRecord = field(default_factory=AcceptorRecord)
-    history: list[HistoryEntry] = field(default_factory=list)
+    history: list[HistoryEntry | None] = field(default_factory=list)
+    """``None``: a snapshot has skipped that version (K10)."""
     stage: dict[str, set[Digest]] = field(default_factory=dict)
-    """Packs by owner: a change (its digest), or a running request."""
+    """Packs by owner: a change (its digest), a running request, or a snapshot."""
     loose: set[str] = field(default_factory=set)
     """Stages whose files are not fsynced."""
     objects: set[Digest] = field(default_factory=set)
-    """Packs of applied changes."""
+    """Packs that the register lists. A replaced pack vanishes with the commit, sooner than on any real node."""
     applied: int = 0
     """The version of the refs on the disk."""
     marked: int = 0
@@ -84,8 +88,13 @@ class Disk:
     def incarnations(self) -> Incarnations:
         return merged(tuple((node, incarnation) for node, (incarnation, _) in self.enrolled.items()))
 
+    @property
+    def skipped(self) -> int:
+        """The highest version that is missing in history, or 0."""
+        return max((version for version, entry in enumerate(self.history, 1) if entry is None), default=0)
+
     def copy(self) -> "Disk":
-        """A snapshot of the durable data."""
+        """Of the durable data."""
         return replace(
             self,
             history=list(self.history),
@@ -126,18 +135,15 @@ class Disk:
             self._add(done.entry)
 
     def learn(self, record: AcceptorRecord, register: Register, entry: HistoryEntry) -> None:
-        """A rejoining node takes over one committed change, durably."""
+        """A rejoining node takes over one committed change, or a snapshot, durably."""
         self.record, self.register = record, register
         self._add(entry)
 
     def _add(self, entry: HistoryEntry) -> None:
-        change = entry.change
+        self.history += [None] * (entry.change.base.version - len(self.history))
         self.history.append(entry)
-        if packs := change.packs:
-            self.objects |= {pack.sha256 for pack in packs}
-        self.stage.pop(change.position.digest, None)
-        if change.kind is ChangeKind.DELETE:
-            self.objects.clear()
+        self.objects = {each.pack.sha256 for each in self.register.packs.values() if self.holds((each.pack,))}
+        self.stage.pop(entry.change.position.digest, None)
 
     def cut(self, kept: int) -> list[Pending]:
         """The node dies. The first ``kept`` writes of the tail have reached the disk, and are returned. The others are lost."""
@@ -158,5 +164,5 @@ class Disk:
         return all(pack.sha256 in self.objects or any(pack.sha256 in held for held in self.stage.values()) for pack in packs)
 
     def keep(self, owner: str, packs: Iterable[PackRef]) -> None:
-        if wanted := {pack.sha256 for pack in packs} - self.objects:
-            self.stage[owner] = wanted
+        if wanted := {pack.sha256 for pack in packs}:
+            self.stage.setdefault(owner, set()).update(wanted)

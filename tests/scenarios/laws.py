@@ -9,21 +9,29 @@
   promise, a yes) is on its disk after any crash of that incarnation.
 * A node never tells an older position than it has committed, even if the journal does not have that commit yet (J1).
 * HEAD names a branch, if there is any.
+* The value that a change names, and that of every replica in service, is the one computed from all history (K6). Joining packs
+  leaves a repository with the same objects (K1).
+* A voter that says yes has every pack that its register lists, unless the repository was deleted since.
+* A snapshot changes neither ``promised`` nor ``accepted`` (K9). Skipped history comes back, unless disks were destroyed and no
+  node has it any more (K10).
 * Reads: a served version is committed, and at least every version that was acknowledged or read before the read began.
   Versions are totally ordered and every change is one version, so this is linearizability of the whole history.
 
 A disk that a fault destroyed counts as holding its former content: the guarantees say "a minority may be in amnesia".
 """
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from node.protocol.acceptor import AcceptorRecord
-from node.protocol.change import Change
+from node.protocol.change import Change, ChangeKind
 from node.protocol.ids import NO_BALLOT, Ballot, Digest, NodeId, Position, TxnId
 from node.protocol.messages import Promise, TransportReply, Vote, VoteKind
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
+from tests.scenarios.conditions import Occasion
 from tests.scenarios.disk import Disk
+from tests.scenarios.truth import Truth
 from tests.scenarios.values import stem
 from tests.scenarios.words import names
 
@@ -58,6 +66,11 @@ class Laws:
         self.seen = 0
         """The highest version that was acknowledged or read."""
         self.reads = 0
+        self.truth = Truth(world.voters)
+        self.skipped: set[str] = set()
+        """Requests that were in doubt at their node when it skipped their version. Their last answer is ``unknown``."""
+        self.spoilt = False
+        """Whether a fault has changed a value in memory. Then alarms are right."""
 
     # ------------------------------------------------------------ disks
 
@@ -68,6 +81,21 @@ class Laws:
         accepted = after.accepted
         if accepted is not None and accepted is not before.accepted and accepted.base != before.committed:
             raise Broken(f"{node} accepts on {accepted.base}, and stands at {before.committed}")
+
+    def snapshot(self, node: NodeId, before: AcceptorRecord, after: AcceptorRecord, register: Register) -> None:
+        if (after.promised, after.accepted) != (before.promised, before.accepted):
+            raise Broken(f"a snapshot changed more than the committed version of {node}: {before} became {after}")
+        known = self._digests.get(register.position.version)
+        if known is None or known.position != register.position:
+            raise Broken(f"{node} takes a snapshot of {register.position}, which is not committed")
+        self.in_service(node, register)
+        self._world.occasions[Occasion.SKIPPED] += after.committed.version > before.committed.version + 1
+
+    def agrees(self, node: NodeId, register: Register, disk: Disk) -> None:
+        """``node`` says yes."""
+        for each in register.packs.values():
+            if each.version > self.truth.deleted_at_version and not disk.holds((each.pack,)):
+                raise Broken(f"{node} says yes at version {register.position.version} without the pack of {each.version}")
 
     def said(self, node: NodeId, incarnation: int, reply: TransportReply) -> None:
         """A reply leaves ``node``."""
@@ -128,6 +156,10 @@ class Laws:
         if after.refs and after.head not in after.refs:
             raise Broken(f"HEAD is {after.head} at version {after.position.version}, which does not exist")
 
+    def in_service(self, node: NodeId, register: Register) -> None:
+        if register.value != self.truth.values[version := register.position.version]:
+            raise Broken(f"{node} has another value at version {version} than all history leads to")
+
     def committed(self, change: Change) -> None:
         position = change.position
         known = self._digests.setdefault(position.version, change)
@@ -143,6 +175,10 @@ class Laws:
                 raise Broken(f"{txn} is in history twice, at versions {first} and {position.version}")
             if stem(txn) in self._gone:
                 raise Broken(f"{txn} was answered aborted, and is committed")
+        if position.version not in self.truth.values:
+            self._world.occasions[Occasion.JOINED] += change.kind is ChangeKind.PACK
+            if wrong := self.truth.take(change):
+                raise Broken(f"{names(change)} {wrong}")
 
     def aborted(self, change: Change) -> None:
         self._aborted.add(change.position.digest)
@@ -179,9 +215,16 @@ class Laws:
 
     def kept(self, node: NodeId, disk: Disk) -> None:
         """At the end: every acknowledged change is in the history of ``node``."""
+        skipped = disk.skipped
+        if skipped and (not self._destroyed or self.anybody_has(skipped, self._world.nodes)):
+            raise Broken(f"{node} has skipped version {skipped}, and never gets it")
         for version, position in self.acknowledged.items():
-            if len(disk.history) < version or disk.history[version - 1].change.position != position:
+            entry = disk.history[version - 1] if version <= len(disk.history) else None
+            if (entry is None and version > skipped) or (entry is not None and entry.change.position != position):
                 raise Broken(f"version {version} was acknowledged, and is not in the history of {node}: a write is lost")
+
+    def anybody_has(self, version: int, nodes: Iterable[NodeId]) -> bool:
+        return any(any(self._world.nodes[name].disk.history[version - 1 : version]) for name in nodes)
 
     def served(self, node: NodeId, position: Position, seen: int) -> None:
         version = position.version
@@ -194,4 +237,5 @@ class Laws:
         self.reads += 1
 
     def alarm(self, node: NodeId, reason: str) -> None:
-        raise Broken(f"{node} raises an alarm: {reason}")
+        if not self.spoilt:
+            raise Broken(f"{node} raises an alarm: {reason}")

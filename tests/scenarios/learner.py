@@ -1,15 +1,21 @@
 """Catch-up of a test node (R2), like ``replica/catch_up.py``: objects first, then proved history, from any holder.
+If a peer is ahead and no history is of use, it takes a snapshot (K9).
 
 It sees only what is durable on a peer: readers of a WAL see a commit after its fsync.
 """
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from node.protocol.acceptor import CommitOp
+from node.protocol.acceptor import CommitOp, SnapshotOp
 from node.protocol.catch_up import HistoryRefused, steps
+from node.protocol.change import PackRef
 from node.protocol.ids import NodeId, Position
-from node.protocol.messages import HistoryPage
+from node.protocol.snapshot import Snapshot
+from tests.scenarios.conditions import Occasion
+from tests.scenarios.disk import SNAPSHOT
 from tests.scenarios.laws import Broken
+from tests.scenarios.snapshots import history_of, snapshot_of
 from tests.scenarios.values import REPOSITORY
 
 if TYPE_CHECKING:
@@ -28,6 +34,8 @@ class Learner:
         self._holders: tuple[NodeId, ...] = ()
         self._known_committed: set[Position] = set()
         self._busy = False
+        self.skipping = False
+        """From the pages of a snapshot until the result of its write."""
 
     def to(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None) -> None:
         node = self._node
@@ -48,27 +56,61 @@ class Learner:
             self._busy, self._holders, self._known_committed = False, (), set()
             return
         names = dict.fromkeys((*self._holders, *node.register.voters.nodes))
-        for peer in (node.world.nodes[name] for name in names if name != node.name):
-            if node.reaches(peer) and peer.disk.register.position.version > here.version and self._of(peer):
+        peers = [peer for name in names if name != node.name and node.reaches(peer := node.world.nodes[name])]
+        for peer in peers:
+            if peer.disk.register.position.version > here.version and self._of(peer):
                 return
-        node.after(min(0.2 * (failures + 1), PAUSE_S_MAX), self._page, failures + 1)
+        self._skip(peers, failures)
 
     def _of(self, peer: "Node") -> bool:
         node = self._node
-        here, register = node.register.position, peer.disk.register
-        page = HistoryPage(REPOSITORY, tuple(peer.disk.history[here.version :]), register.position, register.deleted_at_version)
+        here = node.register.position
+        page = history_of(peer, here.version)
         flaw = node.world.flaw
         try:
             proved = steps(here, page, lambda _, certificate: flaw(certificate, node.register.voters), self._known_committed)
         except HistoryRefused as error:
             raise Broken(f"{node.name} refuses the history of {peer.name}: {error}") from error
         if not proved or any(node.get(step.change, (peer.name,)) for step in proved if step.needs_objects):
+            needed = (pack for step in proved if step.needs_objects for pack in step.change.packs)
+            node.world.occasions[Occasion.PACKS_GONE] += self._gone(needed)
             return False
         node.deleted_at_version = max(node.deleted_at_version, page.deleted_at_version)
         for step in proved[:-1]:
             node.write(CommitOp(REPOSITORY, step.change), step.certificate)
         node.write(CommitOp(REPOSITORY, proved[-1].change), proved[-1].certificate, lambda: self._learned(here))
         return True
+
+    def _skip(self, peers: list["Node"], failures: int) -> None:
+        """The first proved snapshot of these peers. While its packs are downloaded, everything else goes on."""
+        node = self._node
+        for number, peer in enumerate(peers, 1):
+            if node.reaches(peer) and (snapshot := snapshot_of(peer, node.register.position, self._known_committed)):
+                self.skipping = True
+                delay_s = node.world.conditions.download_delay(node.name)
+                node.after(delay_s, self._take, snapshot, node.register.position, peers[number:], failures)
+                return
+        node.after(min(0.2 * (failures + 1), PAUSE_S_MAX), self._page, failures + 1)
+
+    def _take(self, snapshot: Snapshot, here: Position, others: list["Node"], failures: int) -> None:
+        node, needs = self._node, snapshot.register.needs(here.version)
+        if node.get(needs, ()):
+            self.skipping = False
+            node.world.occasions[Occasion.REPLACED] += self._gone(needs.packs)
+            self._skip(others, failures)
+            return
+        op = SnapshotOp(REPOSITORY, snapshot.entry.change, snapshot.register)
+        node.write(op, snapshot.entry.certificate, lambda: self._taken(here))
+
+    def _taken(self, before: Position) -> None:
+        self.skipping = False
+        if not self._node.disk.failed:  # else the snapshot may be on the disk at the next start
+            self._node.disk.stage.pop(SNAPSHOT, None)
+        self._learned(before)
+
+    def _gone(self, packs: Iterable[PackRef]) -> bool:
+        """Whether one of them is on no disk."""
+        return any(not any(node.disk.holds((pack,)) for node in self._node.world.nodes.values()) for pack in packs)
 
     def _learned(self, before: Position) -> None:
         """Continues with the next page. If the journal accepted nothing, there is a pause first."""

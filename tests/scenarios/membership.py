@@ -15,7 +15,7 @@ refused.
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from node.protocol.acceptor import CommitOp, RejoinOp, WriteVerdict
+from node.protocol.acceptor import CommitOp, RejoinOp, SnapshotOp, WriteVerdict
 from node.protocol.catch_up import steps
 from node.protocol.effects import Wake
 from node.protocol.events import Enrolled, Tick
@@ -29,12 +29,14 @@ from node.protocol.messages import (
     Enrolment,
     HeldRecord,
     HistoryEntry,
-    HistoryPage,
 )
 from node.protocol.rejoin import Answered, Ask, Begin, Clear, Cleared, Keep, Kept, Rejoin, RejoinEvent, Restore, Restored
 from node.protocol.rejoin_states import RejoinStep
+from tests.scenarios.conditions import Occasion
+from tests.scenarios.disk import SNAPSHOT
 from tests.scenarios.envelope import Envelope
 from tests.scenarios.laws import Broken
+from tests.scenarios.snapshots import history_of, snapshot_of
 from tests.scenarios.values import REPOSITORY
 
 if TYPE_CHECKING:
@@ -295,7 +297,7 @@ class Membership:
             self._feed(Restored(wanted.repository))
 
     def _learn(self, wanted: Restore) -> str:
-        """R4.3: history first, from any node that has it."""
+        """R4.3: history first, from any node that has it. Where that is of no use, a snapshot (K9)."""
         node, disk, world = self._node, self._node.disk, self._node.world
         for peer in (world.nodes[name] for name in wanted.holders):
             here = disk.register.position
@@ -303,22 +305,36 @@ class Membership:
                 break
             if not (self._in_reach(peer) and peer.open):
                 continue
-            register = peer.disk.register
-            page = HistoryPage(
-                REPOSITORY, tuple(peer.disk.history[here.version :]), register.position, register.deleted_at_version
-            )
+            page = history_of(peer, here.version)
             proved = steps(here, page, lambda _, certificate: world.flaw(certificate, world.voters), {wanted.committed})
             for step in proved:
-                if step.needs_objects and not all(
-                    p.sha256 in peer.disk.objects or peer.disk.holds((p,)) for p in step.change.packs
-                ):
-                    break
+                if step.needs_objects:
+                    if not peer.disk.holds(step.change.packs):
+                        break
+                    disk.keep(step.change.position.digest, step.change.packs)
                 record, verdict = CommitOp(REPOSITORY, step.change).on(disk.record)
                 if verdict is not WriteVerdict.DONE:
                     raise Broken(f"{node.name} learns {step.change.position} and its record says {verdict.value}")
                 disk.learn(record, world.value(disk.register, step.change), HistoryEntry(step.change, step.certificate, 0))
                 world.laws.committed(step.change)
+            if disk.register.position.version < wanted.committed.version:
+                self._skip(peer, wanted)
         return "" if disk.register.position.version >= wanted.committed.version else "nobody in reach has that history"
+
+    def _skip(self, peer: "Node", wanted: Restore) -> None:
+        node, disk = self._node, self._node.disk
+        here = disk.register.position
+        snapshot = snapshot_of(peer, here, {wanted.committed})
+        if snapshot is None or node.get(snapshot.register.needs(here.version), ()):
+            return
+        record, verdict = SnapshotOp(REPOSITORY, snapshot.entry.change, snapshot.register).on(disk.record)
+        if verdict is not WriteVerdict.DONE:
+            raise Broken(f"{node.name} takes a snapshot of {snapshot.register.position} and its record says {verdict.value}")
+        node.world.laws.snapshot(node.name, disk.record, record, snapshot.register)
+        disk.learn(record, snapshot.register, snapshot.entry)
+        disk.stage.pop(SNAPSHOT, None)
+        node.world.occasions[Occasion.REJOINED] += 1
+        node.world.tell(node.name, f"rejoining: took a snapshot of version {record.committed.version}")
 
     def _take_over(self, wanted: Restore) -> str:
         """``promised`` and ``accepted``, with their ballots. No vote is sent for it."""

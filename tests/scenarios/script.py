@@ -8,6 +8,9 @@ readers. Messages take 10 ms, a write to a journal 1 ms, direct questions 5 ms; 
     snapshot NODE / restore NODE  copy its disk / it dies, and gets the copy: it remembers less than it has said
     push NODE TXN BRANCH OLD NEW [pack]     a, b … are git commits, - is none
     branches NODE TXN COUNT       one push that creates so many branches
+    join NODE TXN                 one pack replaces all that the node lists (K1)
+    delete|create NODE TXN        the repository
+    spoil NODE                    the value in its memory gets a branch that history does not have
     run SECONDS                   let time pass
     drop|hold|double KIND FROM TO [COUNT]   the next COUNT (1) messages of that kind are lost, kept back, or come twice
     release [reversed]            messages that were kept back arrive now
@@ -21,20 +24,21 @@ readers. Messages take 10 ms, a write to a journal 1 ms, direct questions 5 ms; 
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from node.protocol.change import ChangeKind
 from node.protocol.effects import Effect, Reply, Send
 from node.protocol.events import Written
-from node.protocol.ids import NodeId, TxnId
+from node.protocol.ids import NodeId, RefName, TxnId
 from node.protocol.lives import MemberRecord, MemberState
 from node.protocol.quorum import VoterSet
+from node.protocol.refs import Ref
 from node.protocol.register import Register
 from tests.scenarios.conditions import Conditions
 from tests.scenarios.disk import Disk, new_life
 from tests.scenarios.envelope import Envelope
-from tests.scenarios.values import REPOSITORY, creation, pack, update
+from tests.scenarios.values import REPOSITORY, creation, oid, pack, update
 from tests.scenarios.words import describe, describe_record
 from tests.scenarios.world import World
 
@@ -180,6 +184,23 @@ class Script:
         self._say(self.world.now, NodeId(node), f"push {txn}: {count} branches")
         updates = tuple(update(f"b{number}", "-", "a") for number in range(int(count)))
         self.world.nodes[NodeId(node)].submit(TxnId(txn), ChangeKind.UPDATE, updates)
+
+    def _do_join(self, name: str, txn: str) -> None:
+        node = self.world.nodes[NodeId(name)]
+        self._say(self.world.now, node.name, f"join {txn}: {len(node.register.packs)} packs")
+        node.join(TxnId(txn), node.register.packs)
+
+    def _do_delete(self, node: str, txn: str) -> None:
+        self.world.nodes[NodeId(node)].submit(TxnId(txn), ChangeKind.DELETE, ())
+
+    def _do_create(self, node: str, txn: str) -> None:
+        self.world.nodes[NodeId(node)].submit(TxnId(txn), ChangeKind.CREATE, ())
+
+    def _do_spoil(self, name: str) -> None:
+        node = self.world.nodes[NodeId(name)]
+        refs = node.register.refs.changed({RefName("refs/heads/spoilt"): Ref(oid("x"), None)})
+        node.replica.register = node.voter.register = node.coordinator.register = replace(node.register, refs=refs)
+        self.world.laws.spoilt = True
 
     def _do_run(self, seconds: str) -> None:
         self.world.run(round(self.world.now + float(seconds), 6))

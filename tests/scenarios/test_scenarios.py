@@ -30,6 +30,7 @@ WANTED = {
     "rejoin_interrupted",
     "rejoin_lost_push_is_not_replaced",
     "rejoin_old_vote_is_not_counted",
+    "snapshot_skips_a_push_in_doubt",
     "takeover_change_on_one_voter",
     "takeover_change_on_two_voters",
 }

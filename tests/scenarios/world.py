@@ -7,6 +7,7 @@ anything.
 """
 
 import heapq
+from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -20,7 +21,7 @@ from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.protocol.timing import Timing
 from tests.scenarios.cluster_node import Node
-from tests.scenarios.conditions import Conditions
+from tests.scenarios.conditions import Conditions, Occasion
 from tests.scenarios.laws import Broken, Laws
 from tests.scenarios.values import REPOSITORY, founding_certificate, genuine
 
@@ -47,6 +48,7 @@ class World:
         self.timing = timing or Timing()
         self.quorum = quorum
         self.voters = VoterSet.of(NodeId(f"node-{n}") for n in range(1, nodes + 1))
+        self.occasions: Counter[Occasion] = Counter()
         self.laws = Laws(self)
         self.say = say
         self.forgers = False

@@ -60,6 +60,7 @@ def table(report: Report, first: int) -> str:
         f"{report.schedules} schedules from seed {first} in {report.seconds:.1f} s: {report.schedules / report.seconds:.0f}/s",
         f"clients were told: {', '.join(f'{count} {kind}' for kind, count in sorted(report.outcomes.items()))}",
         f"reads served: {report.reads}",
+        f"history lost with destroyed disks: in {report.histories_lost} schedules",
         f"profiles: {', '.join(f'{name} {count}' for name, count in sorted(report.profiles.items()))}",
         "",
     ]

@@ -9,6 +9,8 @@ overtaken by late messages, a change that one voter accepted before its coordina
 from dataclasses import dataclass
 from enum import Enum
 
+from node.protocol.snapshot import FAR
+
 
 class Fault(Enum):
     """One kind of fault."""
@@ -112,6 +114,14 @@ class Profile:
     down_s: float = 2.0
     """The longest time until a crashed node comes back."""
     sizes: tuple[int, ...] = (3, 3, 3, 3, 5)
+    joins: tuple[int, ...] = (0, 0, 1)
+    """How often a node joins some of the packs that it lists (K1)."""
+    stranded: tuple[int, ...] = (0,)
+    """How often a node is cut off from all others a moment after a push has reached it."""
+    far: tuple[int, ...] = (FAR, FAR, 1)
+    """A node that is more versions behind takes a snapshot (K9)."""
+    lies: tuple[float, ...] = (0.0, 0.0, 0.3)
+    """The share of false snapshots, and of false pages of skipped history."""
 
 
 PROFILES = (
@@ -171,6 +181,19 @@ PROFILES = (
         rivals=(0, 1),
         aimed=(0, 1),
         sizes=(3, 3, 3, 5),
+    ),
+    Profile(
+        "packs",
+        3,
+        faults_s=4.0,
+        pushes=(4, 10),
+        joins=(2, 4, 8),
+        stranded=(1, 1, 2),
+        far=(FAR, 1, 2),
+        lies=(0.0, 0.5),
+        amnesia=(0, 0, 1, 3),
+        network_s=(0.002, 0.02),
+        sync_s=(0.0, 0.02, 0.05),
     ),
     Profile("broker", 2, broker=(1, 2, 3), intruders=(0, 1, 2), pauses=(0, 1), clocks=(0, 1)),
     Profile(

@@ -2,7 +2,7 @@
 
 Seeds are distributed in blocks, so the sum does not depend on the number of workers. A schedule that breaks a law does not end
 the run: its seed and the command that replays it are reported, up to a bound. A kind of fault that never fired is a failure
-too.
+too, and so is an ``Occasion`` that never came.
 """
 
 import gc
@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
+from tests.scenarios.conditions import Occasion
 from tests.scenarios.laws import Broken
 from tests.simulation.faults import Fault
 from tests.simulation.schedule import Schedule
@@ -21,6 +22,7 @@ FAILURES_MAX = 20
 """A run stops after this many failures."""
 ENOUGH = 5_000
 """After this many schedules every kind of fault must have fired."""
+COUNTED = tuple(kind.value for kinds in (Fault, Occasion) for kind in kinds)
 
 
 @dataclass(slots=True)
@@ -30,6 +32,8 @@ class Report:
     schedules: int = 0
     seconds: float = 0.0
     reads: int = 0
+    histories_lost: int = 0
+    """Schedules after which a node misses history for good: the disks that had it were destroyed."""
     outcomes: Counter[str] = field(default_factory=Counter)
     fired: Counter[str] = field(default_factory=Counter)
     profiles: Counter[str] = field(default_factory=Counter)
@@ -38,6 +42,7 @@ class Report:
     def add(self, other: "Report") -> None:
         self.schedules += other.schedules
         self.reads += other.reads
+        self.histories_lost += other.histories_lost
         self.outcomes += other.outcomes
         self.fired += other.fired
         self.profiles += other.profiles
@@ -46,7 +51,7 @@ class Report:
     @property
     def silent(self) -> list[str]:
         """Kinds of fault that never fired, if the run was long enough to expect them."""
-        return [fault.value for fault in Fault if not self.fired[fault.value]] if self.schedules >= ENOUGH else []
+        return [kind for kind in COUNTED if not self.fired[kind]] if self.schedules >= ENOUGH else []
 
     @property
     def ok(self) -> bool:
@@ -58,9 +63,10 @@ class Report:
             "seconds": round(self.seconds, 1),
             "schedules_per_s": round(self.schedules / max(self.seconds, 1e-9), 1),
             "reads_served": self.reads,
+            "histories_lost": self.histories_lost,
             "told": dict(sorted(self.outcomes.items())),
             "profiles": dict(sorted(self.profiles.items())),
-            "faults_fired": {fault.value: self.fired[fault.value] for fault in Fault},
+            "faults_fired": {kind: self.fired[kind] for kind in COUNTED},
             "never_fired": self.silent,
             "failures": [{"seed": seed, "broken": text, "replay": replay_command(seed)} for seed, text in self.failures],
             "ok": self.ok,
@@ -80,6 +86,7 @@ def run_block(seeds: Iterable[int]) -> Report:
             schedule = Schedule(seed)
             try:
                 report.outcomes += schedule.run()
+                report.histories_lost += any(node.disk.skipped for node in schedule.world.nodes.values())
             except Broken as broken:
                 report.failures.append((seed, str(broken)))
             report.schedules += 1
@@ -87,6 +94,8 @@ def run_block(seeds: Iterable[int]) -> Report:
             report.profiles[schedule.profile.name] += 1
             for fault, count in schedule.fired.items():
                 report.fired[fault.value] += count
+            for occasion, count in schedule.world.occasions.items():
+                report.fired[occasion.value] += count
             del schedule
             if number % 25 == 24:
                 gc.collect(1)

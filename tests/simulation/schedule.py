@@ -104,6 +104,8 @@ class Schedule:
             (profile.suspicions, (self._suspect,)),
             (profile.withheld, (self._withhold,)),
             ((0, 1), (self._gossip,)),
+            (profile.joins, (self._join,)),
+            (profile.stranded, (self._strand,)),
         )
         for counts, kinds in plans:
             for _ in range(rng.choice(counts)):
@@ -312,7 +314,21 @@ class Schedule:
                 return
             old = known.oid if known and rng.random() < 0.9 else ZERO_OID
             made = type(made)(made.ref, old, made.new)
-            node.submit(txn, ChangeKind.UPDATE, (made,), (pack(txn),) if rng.random() < 0.5 else ())
+            # The pack of a branch comes again and again, also after it was replaced.
+            node.submit(txn, ChangeKind.UPDATE, (made,), rng.choice(((), (), (pack(txn),), (pack(branch),))))
+
+    def _join(self) -> None:
+        node, rng = self.world.nodes[self._any()], self._rng
+        if node.open and node.paused_until <= self.world.now and (listed := sorted(node.register.packs)):
+            txn = TxnId(f"t{len(self._asked) + 1}")
+            self._asked[txn] = (node.name, node.life, self.world.now)
+            node.join(txn, rng.sample(listed, rng.choice((len(listed), rng.randint(1, len(listed))))))
+
+    def _strand(self) -> None:
+        name = self._any()
+        self._push(name)
+        pairs = [(name, other) for other in self._names if other != name]
+        self.world.after(self._rng.choice((0.005, 0.05)) * self._rng.random(), lambda: self._sever(pairs, both=True))
 
     def _read(self) -> None:
         node = self.world.nodes[self._any()]
@@ -380,6 +396,8 @@ class Schedule:
                 return f"not all are settled: {[(n.disk.record, n.coordinator, n.voter) for n in nodes]}"
             if disk.register.refs != first.refs or node.register != disk.register:
                 return f"{node.name} has other refs than {nodes[0].name}"
+            if disk.skipped and self.world.laws.anybody_has(disk.skipped, live):
+                return f"{node.name} does not get the skipped version {disk.skipped}"
             if node.coordinator.busy or node.coordinator.state not in (Doing.IDLE, Doing.OWNING):
                 return f"{node.name} is still busy: {node.coordinator!r}"
         return None
@@ -387,7 +405,7 @@ class Schedule:
     def _check_answers(self) -> None:
         for txn, (name, life, _) in self._asked.items():
             told = self.world.laws.told.get(txn, [])
-            if self.world.nodes[name].life == life and (not told or not told[-1].settled):
+            if self.world.nodes[name].life == life and (not told or not (told[-1].settled or txn in self.world.laws.skipped)):
                 raise Broken(f"{txn} of {name} has no settled answer: {told}")
         timing = self.world.timing
         for txn, at in self.world.laws.told_at.items():

@@ -11,10 +11,10 @@ from random import Random
 
 from node.protocol.effects import Decide, Effect, Reply, Send, Write
 from node.protocol.events import Written
-from node.protocol.ids import NodeId
+from node.protocol.ids import NodeId, TxnId
 from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Vote, VoteKind
 from tests.scenarios.cluster_node import Node
-from tests.scenarios.conditions import Conditions
+from tests.scenarios.conditions import Conditions, Lie
 from tests.scenarios.conditions import Fault as DiskFault
 from tests.scenarios.disk import Pending
 from tests.scenarios.envelope import Envelope, Message
@@ -83,6 +83,7 @@ class Weather(Conditions):
         self._apply_s = rng.choice((0.0, 0.0, 0.05))
         self._gather_s = rng.choice((None, None, 0.002, 0.03))
         self._unstaged = rng.choice(profile.unstaged)
+        self.far, self._lies = rng.choice(profile.far), rng.choice(profile.lies)
         self._against, self._aimed_at, self._down_s = profile.against, profile.aimed_at, profile.down_s
         self._grudges: list[Grudge] = []
         self._aims: dict[NodeId, tuple[tuple[type[Effect | Written | Pending], type[Message] | None], int]] = {}
@@ -212,7 +213,8 @@ class Weather(Conditions):
             message = replace(message, kind=VoteKind.YES, signature=b"forged")
             forger = self.rng.choice([name for name in world.voters.nodes if name != to] or [sender])
         elif isinstance(message, Prepare):
-            made = replace(message.change.requests[0], txn=f"{message.change.requests[0].txn}x", packs=())
+            first = message.change.requests[0]
+            made = replace(first, txn=TxnId(f"{first.txn}x"), packs=first.packs if first.replaces else ())
             message = replace(message, change=replace(message.change, requests=(made,)))
         elif isinstance(message, Commit):
             forged = replace(message.certificate.decision, signature=b"forged")
@@ -274,6 +276,22 @@ class Weather(Conditions):
 
     def answer_delay(self) -> float:
         return (0.01 if self.calm else self._network_s) * self.rng.random()
+
+    def download_delay(self, node: NodeId) -> float:
+        """Some downloads are long, and some nodes die at one of their next writes."""
+        if self.calm:
+            return self.direct_delay()
+        if (draw := self.rng.random()) < 0.15:
+            self.cut_power_soon(node)
+        elif draw < 0.25:
+            self._aims[node], self.fragile = ((Written, None), 1), True
+        return self.rng.choice((0.01, 0.1, 1.5)) * self.rng.random()
+
+    def backfill_delay(self) -> float:
+        return (0.1 if self.calm else self.rng.choice((0.1, 4.0))) * self.rng.random()
+
+    def lie(self) -> Lie | None:
+        return self.rng.choice(tuple(Lie)) if not self.calm and self.rng.random() < self._lies else None
 
     def may_stage(self, node: NodeId) -> bool:
         if self.calm or (node not in self.withheld and (not self._unstaged or self.rng.random() >= self._unstaged)):

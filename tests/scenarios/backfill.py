@@ -1,0 +1,69 @@
+"""K10 for a test node, like ``upkeep/backfill.py``: skipped history comes back, from the newest version down."""
+
+from dataclasses import replace
+from itertools import takewhile
+from typing import TYPE_CHECKING
+
+from node.protocol import catch_up
+from node.protocol.messages import HistoryEntry
+from tests.scenarios.conditions import Occasion
+from tests.scenarios.laws import Broken
+from tests.scenarios.values import REPOSITORY
+
+if TYPE_CHECKING:
+    from tests.scenarios.cluster_node import Node
+
+PAGE = 3
+PAUSE_S = 1.0
+
+
+class Backfill:
+    """Of a node until it dies."""
+
+    def __init__(self, node: "Node") -> None:
+        self._node = node
+        self._busy = False
+
+    def wake(self) -> None:
+        if not self._busy and self._node.disk.skipped:
+            self._busy = True
+            self._node.after(self._node.world.conditions.backfill_delay(), self._round)
+
+    def _round(self) -> None:
+        node = self._node
+        peers = (peer for peer in node.world.nodes.values() if peer is not node and node.reaches(peer))
+        if node.disk.failed or not any(self._of(peer) for peer in peers):
+            node.after(PAUSE_S, self._round)
+            return
+        self._busy = False
+        self.wake()
+
+    def _of(self, peer: "Node") -> bool:
+        node, world = self._node, self._node.world
+        history, version = node.disk.history, node.disk.skipped
+        above, rows = history[version], peer.disk.history[max(version - PAGE, 0) : version]
+        entries = list(filter(None, takewhile(bool, reversed(rows))))[::-1]
+        if len(peer.disk.history) < version or not entries:
+            return False
+        assert above is not None
+        if lies := world.conditions.lie() is not None:
+            entries[0] = _altered(entries[0])
+        try:
+            entries = catch_up.leading_to(REPOSITORY, above.change.base, entries)
+        except catch_up.HistoryRefused as error:
+            if not lies:
+                raise Broken(f"{node.name} refuses the skipped history of {peer.name}: {error}") from error
+            world.occasions[Occasion.FALSE_HISTORY] += 1
+            return False
+        for entry in entries:
+            world.laws.committed(entry.change)
+            if history[at := entry.change.base.version] is None:
+                history[at] = entry
+                world.occasions[Occasion.FILLED] += 1
+                world.tell(node.name, f"has the skipped version {at + 1} from {peer.name}")
+        return True
+
+
+def _altered(entry: HistoryEntry) -> HistoryEntry:
+    first, *others = entry.change.requests
+    return HistoryEntry(replace(entry.change, requests=(replace(first, actor="mallory"), *others)), None, 0)

@@ -1,0 +1,63 @@
+"""What a test node gets from a peer that is ahead, like ``service/peer_history.py``: history (R2), or a snapshot (K9).
+
+Pages and their proof are the real ones (``protocol/snapshot.py``). A peer may lie; then its snapshot must be refused.
+"""
+
+from collections.abc import Collection
+from dataclasses import replace
+from itertools import takewhile
+from typing import TYPE_CHECKING
+
+from node.protocol import snapshot
+from node.protocol.catch_up import HistoryRefused
+from node.protocol.ids import Position
+from node.protocol.messages import HistoryEntry, HistoryPage, SnapshotPage
+from node.protocol.snapshot import Snapshot
+from tests.scenarios.conditions import Lie, Occasion
+from tests.scenarios.laws import Broken
+from tests.scenarios.values import REPOSITORY
+
+if TYPE_CHECKING:
+    from tests.scenarios.cluster_node import Node
+
+
+def history_of(peer: "Node", since: int) -> HistoryPage:
+    """The page ends before a version that the peer has skipped. It is empty if a snapshot is the shorter way."""
+    world, register, rows = peer.world, peer.disk.register, peer.disk.history[since:]
+    entries = tuple(filter(None, takewhile(bool, rows)))
+    world.occasions[Occasion.HISTORY_MISSING] += len(entries) < len(rows)
+    far = len(rows) > world.conditions.far
+    return HistoryPage(REPOSITORY, () if far else entries, register.position, register.deleted_at_version)
+
+
+def snapshot_of(peer: "Node", here: Position, known_committed: Collection[Position]) -> Snapshot | None:
+    """The peer's present value, if it is proved and beyond ``here``."""
+    world, disk = peer.world, peer.disk
+    if disk.register.position.version <= here.version:
+        return None
+    entry = disk.history[-1]
+    assert entry is not None
+    honest = Snapshot(disk.register, entry)
+    false = _false(peer, honest)
+    try:
+        pages = (false or honest.page(0),)
+        return snapshot.proved(REPOSITORY, pages, lambda voters, proof: world.flaw(proof, voters), known_committed)
+    except HistoryRefused as error:
+        if false is not None:
+            world.occasions[Occasion.FALSE_SNAPSHOT] += 1
+        elif entry.change.value and (entry.certificate is not None or entry.change.position in known_committed):
+            raise Broken(f"a good snapshot of {peer.name} is refused: {error}") from error
+        return None
+
+
+def _false(peer: "Node", honest: Snapshot) -> SnapshotPage | None:
+    """``None``: the peer tells the truth, or has nothing to lie about."""
+    lie, doubt = peer.world.conditions.lie(), peer.disk.record.in_doubt
+    if lie is Lie.REF and honest.register.refs:
+        return replace(page := honest.page(0), refs=page.refs[1:])
+    if lie is Lie.PACK and honest.register.packs:
+        return replace(page := honest.page(0), listed=page.listed[1:])
+    if lie in (Lie.UNDECIDED, Lie.BORROWED) and doubt is not None:
+        entry = HistoryEntry(doubt, honest.entry.certificate if lie is Lie.BORROWED else None, 0)
+        return Snapshot(honest.register.applied(doubt), entry).page(0)
+    return None
