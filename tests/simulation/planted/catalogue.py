@@ -26,6 +26,7 @@ from tests.scenarios.cluster_node import Node
 from tests.scenarios.learner import Learner
 from tests.scenarios.membership import Membership
 from tests.scenarios.reader import Reader
+from tests.simulation.planted.packs import PACKS
 from tests.simulation.planted.planting import Mutation, Patch, replaced, rewritten
 from tests.simulation.weather import Weather
 
@@ -1049,4 +1050,4 @@ LIVENESS = (
     ),
 )
 
-CATALOGUE: tuple[Mutation, ...] = (*DISK, *VOTER, *COORDINATOR, *QUEUED_COMMITS, *READS, *REJOINING, *PROOF, *LIVENESS)
+CATALOGUE: tuple[Mutation, ...] = (*DISK, *VOTER, *COORDINATOR, *QUEUED_COMMITS, *READS, *REJOINING, *PROOF, *LIVENESS, *PACKS)

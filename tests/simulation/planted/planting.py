@@ -9,6 +9,7 @@ import textwrap
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from types import ModuleType
 from typing import Any
 
 
@@ -59,7 +60,7 @@ class Mutation:
             yield
 
 
-def rewritten(owner: type, name: str, *changes: tuple[str, str]) -> Patch:
+def rewritten(owner: type | ModuleType, name: str, *changes: tuple[str, str]) -> Patch:
     """``owner.name`` with pieces of its text replaced. Each piece must occur exactly once."""
 
     def make(original: Any) -> Any:

@@ -280,6 +280,38 @@ STORIES: dict[str, str] = {
         run 0.4
         answered t8 t9
     """,
+    # node-3 misses that the repository is deleted and created again. Then it joins the packs that it knows.
+    "joined too late": """
+        cluster 3
+        push node-1 t1 main - a pack
+        run 0.5
+        cut node-3
+        delete node-1 t2
+        run 0.5
+        create node-1 t3
+        run 0.5
+        heal
+        join node-3 t4
+        run 1
+    """,
+    # node-1 has a wrong value in memory, and proposes what follows from it. A restart cures it.
+    "spoilt coordinator": """
+        cluster 3
+        spoil node-1
+        push node-1 t1 main - a
+        run 1
+        crash node-1
+        start node-1
+    """,
+    # node-3 has a wrong value in memory, and learns a change that the others have decided.
+    "spoilt learner": """
+        cluster 3
+        spoil node-3
+        push node-1 t1 main - a
+        run 1
+        answered t1
+        crash node-3
+    """,
 }
 
 

@@ -36,6 +36,15 @@ QUICK = (
     "signatures_not_checked",
     "new_journal_votes_at_once",
     "doubt_not_settled",
+    "pushed_pack_not_listed",
+    "replaced_pack_stays_listed",
+    "change_names_no_value",
+    "snapshot_touches_promised",
+    "snapshot_touches_accepted",
+    "snapshot_of_any_value",
+    "snapshot_before_its_packs",
+    "skipped_history_stays_away",
+    "skipped_history_unproved",
 )
 BOUND = 600
 SECONDS_MAX = 15.0

@@ -1,0 +1,142 @@
+"""The part of the catalogue about packs and snapshots (K1, K6, K9, K10).
+
+P5 has no entry. While the voters of a repository never change, the rule before it is safe too, so no law can break.
+"""
+
+from node.protocol import batch, catch_up, snapshot
+from node.protocol.acceptor import SnapshotOp
+from node.protocol.clients import Clients
+from node.protocol.register import Register
+from node.protocol.replica import Replica
+from node.protocol.voter import Voter
+from tests.scenarios.backfill import Backfill
+from tests.scenarios.learner import Learner
+from tests.simulation.planted.planting import Mutation, replaced, rewritten
+
+_RAISED = "record.at(self.change.position)"
+
+PACKS = (
+    Mutation(
+        "pushed_pack_not_listed",
+        "K1",
+        "a push adds its packs to the list",
+        (rewritten(Register, "_after", ("in request.packs:", "in request.packs if request.replaces else ():")),),
+        profile="packs",
+    ),
+    Mutation(
+        "replaced_pack_stays_listed",
+        "K1",
+        "a change of packs takes the replaced ones off the list",
+        (rewritten(Register, "_after", ("packs[name] = None", "pass")),),
+        profile="packs",
+    ),
+    Mutation(
+        "replaced_pack_need_not_be_listed",
+        "K1",
+        "a change of packs is refused if one of them is not listed",
+        (rewritten(Register, "refuses", ("if name not in self.packs", "if False")),),
+        schedule="a node joins the packs of a repository that was deleted and created again: the deleted objects are back",
+        story="joined too late",
+    ),
+    Mutation(
+        "change_names_no_value",
+        "K6",
+        "every change carries the digest of the value that it leads to",
+        (rewritten(batch, "_change", ("register.value_after(Change(*parts))", "''")),),
+    ),
+    Mutation(
+        "other_value_gets_a_yes",
+        "K6",
+        "a voter that computes another value votes no",
+        (rewritten(Voter, "_look_at_prepare", ("change.value != self.register.value_after(change)", "False")),),
+        story="spoilt coordinator",
+    ),
+    Mutation(
+        "other_value_stays_in_service",
+        "K6",
+        "a node that computes another value for a committed change sets its replica aside",
+        (rewritten(Replica, "_commit", ("change.value != self.register.value", "False")),),
+        story="spoilt learner",
+    ),
+    Mutation(
+        "no_snapshots",
+        "K9",
+        "a node whose next changes name packs that are gone takes a snapshot",
+        (rewritten(Learner, "_page", ("self._skip(peers,", "self._skip(peers if node.world.conditions.far < 9 else [],")),),
+        profile="packs",
+    ),
+    Mutation(
+        "snapshot_touches_promised",
+        "K9",
+        "a snapshot does not change promised",
+        (
+            rewritten(
+                SnapshotOp, "on", (_RAISED, "AcceptorRecord(record.accepted_ballot, record.accepted, self.change.position)")
+            ),
+        ),
+        profile="packs",
+    ),
+    Mutation(
+        "snapshot_touches_accepted",
+        "K9",
+        "a snapshot does not change accepted",
+        (rewritten(SnapshotOp, "on", (_RAISED, "AcceptorRecord(record.promised, None, self.change.position)")),),
+        profile="packs",
+    ),
+    Mutation(
+        "skipped_doubt_stays",
+        "K9",
+        "a push in doubt whose version was skipped is unknown: no later version settles it",
+        (replaced(Clients, "_skipped", lambda *_: []),),
+        profile="packs",
+    ),
+    Mutation(
+        "skipped_doubt_is_aborted",
+        "K9",
+        "a push in doubt whose version was skipped is never aborted",
+        (rewritten(Clients, "_skipped", ("OutcomeKind.UNKNOWN", "OutcomeKind.ABORTED")),),
+        profile="packs",
+    ),
+    Mutation(
+        "snapshot_needs_no_certificate",
+        "K9",
+        "a certificate, or a known position, proves the last change of a snapshot",
+        (rewritten(snapshot, "proved", ("certificate is None and position not in known_committed", "False")),),
+        profile="packs",
+    ),
+    Mutation(
+        "snapshot_with_any_certificate",
+        "K9",
+        "the certificate of a snapshot is that of its last change",
+        (rewritten(snapshot, "proved", ('"it is of another change" if foreign else ', "")),),
+        profile="packs",
+    ),
+    Mutation(
+        "snapshot_of_any_value",
+        "K9",
+        "the last change of a snapshot proves its value",
+        (rewritten(snapshot, "proved", ("register.value != change.value", "False")),),
+        profile="packs",
+    ),
+    Mutation(
+        "snapshot_before_its_packs",
+        "K9",
+        "the packs of a snapshot are staged first",
+        (rewritten(Learner, "_take", ("if node.get(needs, ()):", "if False:")),),
+        profile="packs",
+    ),
+    Mutation(
+        "skipped_history_stays_away",
+        "K10",
+        "skipped history is downloaded afterwards",
+        (replaced(Backfill, "wake", lambda _: None),),
+        profile="packs",
+    ),
+    Mutation(
+        "skipped_history_unproved",
+        "K10",
+        "each base proves the change before it",
+        (replaced(catch_up, "leading_to", lambda _, __, entries: list(entries)),),
+        profile="packs",
+    ),
+)
