@@ -74,6 +74,11 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("POST", "/hooks"): ANYBODY,  # the body names the repositories
     ("DELETE", "/hooks/{hook}"): ANYBODY,  # its record names the maker
     ("POST", "/hooks/{hook}/test"): ANYBODY,
+    ("GET", "/snapshots"): ADMIN,
+    ("GET", "/snapshots/{member}"): ADMIN,
+    ("GET", "/snapshots/{owner}/{repo}"): ADMIN,
+    ("GET", "/snapshots/{owner}/{repo}/changes"): ADMIN,
+    ("GET", "/snapshots/{owner}/{repo}/packs/{pack}"): ADMIN,
     ("GET", "/scrub"): ADMIN,
     ("POST", "/scrub"): ADMIN,
     ("POST", "/scrub/{owner}/{repo}"): ADMIN,
@@ -112,7 +117,7 @@ class Door:
             name = _named(needs.on, request)
             who = request.state.who = await admitted(access, by, needs.right, name, request.scope, self._ceiling)
             self._ceiling.count(client_of(access, who, request.scope))
-            repository = name if needs.on is On.REPOSITORY else ""
+            repository = _named(On.REPOSITORY, request) if "repo" in request.path_params else ""
             note(access, who, f"{request.method} {path}", repository, request.scope, reads=request.method == "GET")
         elif path not in PROBES:
             self._ceiling.count(client_of(access, ANONYMOUS, request.scope))

@@ -28,6 +28,7 @@ from api.rest.hooks import HookRoutes
 from api.rest.rejoin import RejoinRoutes
 from api.rest.repair import RepairRoutes
 from api.rest.repositories import RepositoryRoutes
+from api.rest.snapshots import SnapshotRoutes
 from api.rest.transactions import TransactionRoutes
 from api.server.edge import Edge, explained
 from api.visits import Visits
@@ -77,6 +78,7 @@ def create_app(
         TransactionRoutes(service).router,
         AccessRoutes(service, config).router,
         HookRoutes(service, config).router,
+        SnapshotRoutes(service, config).router,
     ]
     if care is not None:
         routers.append(RepairRoutes(care).router)

@@ -6,13 +6,13 @@ every linearizable read passes through here.
 """
 
 import json
-from collections.abc import AsyncIterator
 
 from fastapi import Request, Response
 from starlette.types import Receive, Scope, Send
 
 from api.problems import problem
 from api.rest.bodies import read_body
+from api.streams import ByteStream
 from node.config import Config
 from node.ports.transport import DirectEndpoint
 
@@ -71,24 +71,3 @@ class Replicate:
             return await read_body(request, bytes_max=ENVELOPE_BYTES_MAX, timeout_s=timeout_s, arrived=arrived)
         finally:
             self._reading_bytes -= size
-
-
-class ByteStream(Response):
-    """Streams an iterator and always closes it. Starlette's own class also watches for the client's disconnect, in a second
-    task per answer; here the socket reports it."""
-
-    def __init__(self, chunks: AsyncIterator[bytes], status: int, content_type: str) -> None:
-        super().__init__(status_code=status, media_type=content_type)
-        del self.headers["content-length"]
-        self._chunks = chunks
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        try:
-            await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
-            async for chunk in self._chunks:
-                await send({"type": "http.response.body", "body": chunk, "more_body": True})
-            await send({"type": "http.response.body", "body": b"", "more_body": False})
-        finally:
-            close = getattr(self._chunks, "aclose", None)
-            if close is not None:
-                await close()

@@ -34,8 +34,8 @@ REGISTER = RepositoryName(SYSTEM, "access")
 
 RESERVED = frozenset(
     f"""{SYSTEM} operator anonymous everybody all read write admin
-    access drill health hooks livez openapi.json problems readyz rejoin repair replicate repos scrub tokens transactions
-    whoami robots.txt favicon.ico""".split()
+    access drill health hooks livez openapi.json problems readyz rejoin repair replicate repos scrub snapshots tokens
+    transactions whoami robots.txt favicon.ico""".split()
 )
 """No account or group has these names: they mean something else in records, in history or in addresses."""
 

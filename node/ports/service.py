@@ -16,6 +16,7 @@ from node.ports.hooks import Hooks
 from node.ports.journal import TransactionRecord
 from node.ports.objects import Stored
 from node.ports.overview import Overview
+from node.ports.snapshots import Snapshots
 from node.protocol.ids import ZERO_OID, NodeId, Oid, Position, RefName, TxnId
 from node.protocol.messages import HistoryEntry
 from node.protocol.names import RepositoryName
@@ -225,6 +226,9 @@ class Service(Protocol):
 
     @property
     def overview(self) -> Overview: ...
+
+    @property
+    def snapshots(self) -> Snapshots: ...
 
     async def edit_access(self, by: Credential, patch: Mapping[str, object]) -> Outcome | None:
         """Change accounts, groups and rights (``access/edit.py``). ``None``: everything is so already.

@@ -407,6 +407,9 @@ class SnapshotPage:
     """Small ones of ``listed`` that came after ``since``."""
 
 
+SUMMARY_PAGE = 256
+
+
 @dataclass(frozen=True, slots=True)
 class Summaries:
     """Asks which repositories changed in the receiver's journal after ``since``."""

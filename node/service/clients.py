@@ -29,6 +29,7 @@ from node.service.overview import NodeOverview
 from node.service.push import Pushes
 from node.service.read import Reads
 from node.service.shared_fetches import Fetches
+from node.service.snapshots import NodeSnapshots
 from node.service.status import NodeStatus
 from node.service.write import Writes
 from node.upkeep.healing import HEAL_S, Healing
@@ -63,6 +64,7 @@ class ClientService:
         self.overview = overview
         self.reads = reads = Reads(context, registry, healing)
         self.read, self.look = reads.read, reads.look
+        self.snapshots = NodeSnapshots(context, registry, reads)
         self.writes = writes = Writes(context, registry, records, disk, healing, reads, access)
         self.set_head, self.check_push = writes.set_head, writes.check
         pushes = Pushes(context, registry, distributor, disk, healing, reads, writes, access)

@@ -13,6 +13,7 @@ from node.ports.errors import NodeError, StorageError
 from node.protocol.ids import NodeId
 from node.protocol.incarnations import newest
 from node.protocol.messages import (
+    SUMMARY_PAGE,
     AcceptorPage,
     AcceptorRecords,
     DirectReply,
@@ -52,7 +53,6 @@ from node.upkeep.packing import Packing
 
 log = structlog.get_logger()
 
-SUMMARY_PAGE = 256
 RECORDS_PAGE = 64
 
 

@@ -58,6 +58,7 @@ COLUMNS = {
 """Who comes, and what they show."""
 
 PATHS = {"{owner}": "acme", "{repo}": "web", "{slug}": "busy", "{transaction_id}": "tx-9", "{hook}": "ci"}
+PATHS |= {"{member}": ME, "{pack}": "pack-0"}
 OK, NO, HIDDEN, ACCOUNT = 0, 403, 404, 401
 
 
@@ -100,6 +101,11 @@ TABLE = {
     ("POST", "/hooks"): ANYBODY,
     ("DELETE", "/hooks/{hook}"): ANYBODY,
     ("POST", "/hooks/{hook}/test"): ANYBODY,
+    ("GET", "/snapshots"): ROOTS,
+    ("GET", "/snapshots/{member}"): ROOTS,
+    ("GET", "/snapshots/{owner}/{repo}"): ROOTS,
+    ("GET", "/snapshots/{owner}/{repo}/changes"): ROOTS,
+    ("GET", "/snapshots/{owner}/{repo}/packs/{pack}"): ROOTS,
     ("GET", "/scrub"): ROOTS,
     ("POST", "/scrub"): ROOTS,
     ("POST", "/scrub/{owner}/{repo}"): ROOTS,
@@ -133,6 +139,7 @@ async def three_repositories() -> FakeService:
     for name in ("acme/web", "acme/open", "eve/secret"):
         await made.create(RepositoryName.parse(name), by=Credential(), head=None, key=None)
     made.access = FakeAccess(WORLD)
+    vars(made)["snapshots"] = Anything()
     return made
 
 
@@ -171,7 +178,7 @@ async def test_every_route_for_everybody(service: FakeService, tmp_path: Path, m
         except NotReached:
             status = OK
         else:
-            about = json.loads(answer.body).get("type", "") if answer.body else ""
+            about = json.loads(answer.body).get("type", "") if answer.status >= 400 and answer.body else ""
             refused = about in ("/problems/unauthenticated", "/problems/forbidden", "/problems/repository-absent")
             status = answer.status if refused else OK
         assert status == TABLE[method, path][who], f"{who}: {status}"
