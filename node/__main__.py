@@ -14,7 +14,7 @@ from typing import Annotated, Any, Literal
 import typer
 
 from node.command import client
-from node.command.line import access, broker, group, hook, repo, token, tx, user
+from node.command.line import access, backup, broker, group, hook, repo, token, tx, user
 from node.command.line.options import At, Json, NodeName, RepoName, Settings, confirm, home_of, url_of
 from node.command.local.home import FOLDER, Home
 from node.command.output import CommandError, Exit, Output
@@ -29,8 +29,9 @@ app = typer.Typer(
     pretty_exceptions_enable=False,
     rich_markup_mode="rich",
 )
-for each in (repo, user, group, token, access, hook, tx, broker):
+for each in (repo, user, group, token, access, hook, tx, broker, backup):
     app.add_typer(each.app, name=each.__name__.rpartition(".")[2])
+app.command()(backup.restore)
 
 Image = Annotated[str | None, typer.Option(envvar="GITQUORUM_RABBITMQ_IMAGE", hidden=True)]
 Access = Annotated[Literal["tokens", "open"], typer.Option(envvar="GITQUORUM_ACCESS", hidden=True)]

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from ssl import SSLCertVerificationError, SSLError
 from typing import Any, Protocol, TypeVar
 from urllib.parse import urlsplit
@@ -112,9 +112,7 @@ def request(
     Raises:
         NodeSilent: there was no answer.
     """
-    parts = urlsplit(base_url)
-    make = HTTPSConnection if parts.scheme == "https" else HTTPConnection
-    connection = make(parts.hostname or "", parts.port, timeout=timeout_s)
+    parts, connection = urlsplit(base_url), connection_to(base_url, timeout_s)
     who = {} if unknown else authorization(base_url)
     sent = False
     try:
@@ -123,13 +121,26 @@ def request(
         payload = None if body is None else json.dumps(body).encode()
         given = {"Accept": "application/json", **({"Content-Type": "application/json"} if body is not None else {})}
         connection.request(method, parts.path.rstrip("/") + path, payload, {**given, **who, **(headers or {})})
-        response = connection.getresponse()
-        raw = response.read(ANSWER_BYTES_MAX + 1)
-        return NodeAnswer(response.status, _decode(raw), response.getheader("Location"), response.getheader("Link"))
+        return answer_of(connection.getresponse())
     except (OSError, HTTPException) as error:
-        raise NodeSilent(f"{base_url} does not answer: {_plain(error)}", sent=sent) from error
+        raise silence(base_url, error, sent=sent) from error
     finally:
         connection.close()
+
+
+def connection_to(base_url: str, timeout_s: float) -> HTTPConnection:
+    parts = urlsplit(base_url)
+    make = HTTPSConnection if parts.scheme == "https" else HTTPConnection
+    return make(parts.hostname or "", parts.port, timeout=timeout_s)
+
+
+def silence(base_url: str, error: Exception, *, sent: bool) -> NodeSilent:
+    return NodeSilent(f"{base_url} does not answer: {_plain(error)}", sent=sent)
+
+
+def answer_of(response: HTTPResponse) -> NodeAnswer:
+    raw = response.read(ANSWER_BYTES_MAX + 1)
+    return NodeAnswer(response.status, _decode(raw), response.getheader("Location"), response.getheader("Link"))
 
 
 def _decode(raw: bytes) -> Any:

@@ -43,14 +43,14 @@ def import_(url: str, file: Path, output: Output, *, yes: bool) -> dict[str, Any
     _check_admin(url)
     before = records(url)
     there = {repo["repo_id"].lower() for repo in list_repos(url, REPOSITORIES_MAX)[0]}
-    possible, left_out = _possible(_living(wanted), there, before.keys() - _living(before).keys())
+    possible, left_out = possible_of(_living(wanted), there, before.keys() - _living(before).keys())
     if left_out:
         output.progress(f"left out, as they do not exist any more: {', '.join(left_out[:20])}{' …' * (len(left_out) > 20)}")
     patch = difference(_living(before), possible)
     if not patch:
         output.result({"patch": {}, "changed": False}, "everything is as the file says")
         return {}
-    steps = _steps(patch, before)
+    steps = steps_of(patch, before)
     _rehearse(steps, before)
     rows = [(name, setting, _short(value)) for name, each in patch.items() for setting, value in _leaves(name, each)]
     if not yes:
@@ -83,7 +83,7 @@ def _living(everything: dict[str, Record]) -> dict[str, Record]:
     return {name: record for name, record in everything.items() if record.get("kind") != "removed"}
 
 
-def _possible(
+def possible_of(
     wanted: dict[str, Record], there: AbstractSet[str], removed: AbstractSet[str]
 ) -> tuple[dict[str, Record], list[str]]:
     """(records without what cannot be had again, what that is): repositories that do not exist, and names that were removed."""
@@ -105,7 +105,7 @@ def _without(record: Record, removed: AbstractSet[str]) -> Record:
     return result
 
 
-def _steps(patch: Record, before: dict[str, Record]) -> list[Record]:
+def steps_of(patch: Record, before: dict[str, Record]) -> list[Record]:
     """One request if it fits. Otherwise lockouts come first, and accounts before the records that name them."""
     steps = list(portions(dict(sorted(patch.items(), key=lambda item: _turn(*item))), before))
     if len(steps) == 1:

@@ -1,0 +1,1 @@
+"""``gitquorum backup`` and ``restore``: snapshots of all repositories in a folder, and the way back into a cluster."""

@@ -1,0 +1,159 @@
+"""``gitquorum backup``: a snapshot of each repository, and the packs that the folder lacks.
+
+Each repository is as it was at one moment of the run; no two need share a moment. The access records are read before and after.
+A repository whose record has changed in between is read again: old refs must not get the rights of a later repository.
+
+A repository that cannot be read does not stop the others. The back-up names it, and the command fails.
+"""
+
+from collections.abc import Iterable
+from contextlib import closing, suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from node.access.records import REGISTER, tag_of
+from node.command.backup.folder import Backup, Damaged, Folder, Saved, writing
+from node.command.backup.pace import Pace, megabytes
+from node.command.backup.proof import saved_value
+from node.command.backup.prune import prune
+from node.command.backup.source import Source
+from node.command.output import CommandError, Exit, Output
+from node.protocol.ids import RepoId
+from node.protocol.register import Register
+
+SNAPSHOTS_MAX = 20
+"""Of one repository whose packs are replaced while they are copied."""
+ROUNDS_MAX = 5
+"""For repositories whose access records keep changing."""
+MISSED_IN_A_ROW_MAX = 10
+"""Then it is not the repositories: the node or the cluster is in trouble."""
+
+
+def backup(url: str, path: Path, keep: int | None, output: Output) -> dict[str, Any]:
+    """Raises ``CommandError``; also after a back-up that has missed a repository."""
+    with closing(Source(url)) as source, writing(path) as folder:
+        run = Run(source, folder, _latest(folder, output), output)
+        made = run.everything()
+        number = folder.add(made)
+        removed = prune(folder, keep) if keep and not made.missed else []
+    result = {
+        "folder": str(path),
+        "number": number,
+        "at": made.at,
+        "repositories": len(made.repositories),
+        "packs_copied": run.packs,
+        "bytes_copied": run.size_bytes,
+        "missed": made.missed,
+        "removed": removed,
+    }
+    told = f"back-up {number} in {path}: {len(made.repositories)} repositories; {run.packs} new packs"
+    output.result(result, f"{told}, {megabytes(run.size_bytes)}" + (f"; {len(removed)} old back-ups removed" * bool(removed)))
+    if made.missed:
+        raise CommandError(f"back-up {number} has missed {len(made.missed)} repositories: run it again, with another --node")
+    return result
+
+
+def _latest(folder: Folder, output: Output) -> dict[RepoId, Saved]:
+    for number in reversed(folder.numbers()):
+        try:
+            return folder.backup(number).repositories
+        except Damaged as error:
+            output.warning(f"{error}; check the folder with: gitquorum backup verify {folder.path}")
+    return {}
+
+
+class Run:
+    """One back-up under way. It keeps one snapshot in memory at a time, and a line for each repository."""
+
+    def __init__(self, source: Source, folder: Folder, before: dict[RepoId, Saved], output: Output) -> None:
+        self.packs = self.size_bytes = 0
+        self._source = source
+        self._folder = folder
+        self._output = output
+        self._pace = Pace(output)
+        self._saved = dict(before)
+        self._missed: dict[RepoId, str] = {}
+
+    def everything(self) -> Backup:
+        at = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+        known = self._source.repositories()
+        if lost := self._saved.keys() - known:
+            raise self._other_cluster(min(lost))
+        names = due = known - {REGISTER.key}
+        version = self._take_rights()
+        for _ in range(ROUNDS_MAX):
+            self._take_all(due)
+            since, version = version, self._take_rights()
+            changes = self._source.changes(REGISTER.key, since, version)
+            moved = {update.ref for change in changes for request in change.requests for update in request.updates}
+            if not (due := {name for name in names if tag_of(name) in moved}):
+                break
+        for name in sorted(due):
+            self._output.warning(f"the rights of {name} keep changing: a restore of this back-up leaves them out")
+        unsure = tuple(sorted(due | self._missed.keys()))
+        return Backup(at, self._source.signers, dict(sorted(self._saved.items())), self._missed, unsure)
+
+    def _take_rights(self) -> int:
+        self._take(REGISTER.key)
+        return self._saved[REGISTER.key].position.version if REGISTER.key in self._saved else 0
+
+    def _take_all(self, names: Iterable[RepoId]) -> None:
+        ordered, in_a_row = sorted(names), 0
+        for done, name in enumerate(ordered):
+            self._pace.tell(f"{done} of {len(ordered)} repositories")
+            try:
+                self._take(name)
+            except CommandError as error:
+                if (in_a_row := in_a_row + 1) == MISSED_IN_A_ROW_MAX or error.code is Exit.USAGE:
+                    raise
+                self._output.warning(f"missed {error}")
+                self._missed[name] = str(error)
+            else:
+                in_a_row = 0
+                self._missed.pop(name, None)
+
+    def _take(self, name: RepoId) -> None:
+        """If a pack is gone, it takes the newer snapshot and keeps the packs that it has. Large ones seldom change."""
+        before, failed = self._saved.get(name), None
+        had = None
+        if before:
+            with suppress(Damaged):  # it is copied again
+                had = saved_value(self._folder, name, before, self._source.signers)
+        for _ in range(SNAPSHOTS_MAX):
+            found = self._source.snapshot(name, had)
+            if found is None:
+                self._saved.pop(name, None)
+                return
+            register, content = found
+            if before and register.position != before.position and register.position.version <= before.position.version:
+                raise self._other_cluster(name)
+            if not (lacking := self._copy_packs(register)):
+                if content:
+                    self._saved[name] = Saved(register.position, self._folder.put([content], "snapshot"))
+                return
+            if lacking == failed:
+                raise CommandError(f"{name}: {lacking} is damaged on this node; repair it with: gitquorum verify {name}")
+            failed = lacking
+        raise CommandError(f"{name}: its packs are replaced faster than they can be copied")
+
+    def _copy_packs(self, register: Register) -> str:
+        """The name of the first one that cannot be had, or empty."""
+        for pack in register.needs(0).packs:
+            if self._folder.has(pack):
+                continue
+            self._pace.tell(f"{register.name}: {self.packs} packs copied so far, {megabytes(self.size_bytes)}")
+            if not self._source.copy(register.repository, pack, self._folder):
+                return pack.name
+            self.packs += 1
+            self.size_bytes += pack.size_bytes + pack.index_size_bytes
+        return ""
+
+    def _other_cluster(self, name: RepoId) -> CommandError:
+        """A cluster remembers what was deleted. So this one has lost its disks, and ``--keep`` would remove the last copy."""
+        path = self._folder.path
+        return CommandError(
+            f"{path} has a version of {name} that this cluster never had: back it up into a new folder; "
+            f"if it has lost data, first run: gitquorum restore {path}",
+            Exit.USAGE,
+        )

@@ -1,0 +1,205 @@
+"""The folder of back-ups. It knows files, checksums and the lock, and nothing of nodes.
+
+    gitquorum-backups-1          empty: says what this folder is, and in which format; the lock
+    backups/000007.json          one back-up: the public keys, and the snapshot of each repository
+    files/3f/3f9a….snapshot      a repository's value, last change and certificate
+    files/c0/c04e….pack, .idx    as git reads them
+    partial/                     what is being written
+
+Everything in ``files`` is named by its SHA-256, and gets that name only when it is whole and synced. A back-up gets its name
+last. So an interrupted one does not exist, and the next one uses its files.
+"""
+
+import errno
+import fcntl
+import os
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from hashlib import file_digest, sha256
+from pathlib import Path
+
+import msgspec
+
+from node.command.output import CommandError, Exit
+from node.ports.snapshots import Signers
+from node.protocol.change import PackRef
+from node.protocol.ids import Position, RepoId
+from node.storage.files import fsync
+
+MARK = "gitquorum-backups-1"
+
+
+class Damaged(Exception):
+    """A file of the folder is missing, or not what was written."""
+
+    def __init__(self, file: str, flaw: str) -> None:
+        super().__init__(f"{file} {flaw}")
+        self.file = file
+        self.flaw = flaw
+
+
+@dataclass(frozen=True, slots=True)
+class Saved:
+    """One repository in a back-up."""
+
+    position: Position
+    snapshot: str
+    """Its SHA-256."""
+
+
+@dataclass(frozen=True, slots=True)
+class Backup:
+    """What one run has saved."""
+
+    at: str
+    signers: Signers
+    repositories: dict[RepoId, Saved]
+    missed: dict[RepoId, str]
+    """What could not be read, and why. ``repositories`` has its snapshot of the back-up before, if there was one."""
+    unsure: tuple[RepoId, ...]
+    """Their access records may belong to another moment than their refs, so these records are never restored."""
+
+
+class _Sealed(msgspec.Struct, forbid_unknown_fields=True):
+    sha256: str
+    backup: msgspec.Raw
+
+
+def file_of(digest: str, kind: str) -> str:
+    return f"files/{digest[:2]}/{digest}.{kind}"
+
+
+def files_of(pack: PackRef) -> dict[str, int]:
+    """The pack and its index, with their sizes."""
+    return {file_of(pack.sha256, "pack"): pack.size_bytes, file_of(pack.index_sha256, "idx"): pack.index_size_bytes}
+
+
+def backup_file(number: int) -> str:
+    return f"backups/{number:06}.json"
+
+
+class Folder:
+    """Use it within ``writing`` or ``reading``. Files are named from its top."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    def numbers(self) -> list[int]:
+        """Of its back-ups, the oldest first."""
+        return sorted(int(file.stem) for file in self.path.glob("backups/*.json") if re.fullmatch("[0-9]+", file.stem))
+
+    def backup(self, number: int) -> Backup:
+        """Raises ``Damaged``."""
+        file = backup_file(number)
+        try:
+            with self._reading(file):
+                sealed = msgspec.json.decode((self.path / file).read_bytes(), type=_Sealed)
+            if sha256(sealed.backup).hexdigest() == sealed.sha256:
+                return msgspec.json.decode(sealed.backup, type=Backup)
+        except (msgspec.DecodeError, UnicodeError) as error:
+            raise Damaged(file, f"cannot be read: {error}") from error
+        raise Damaged(file, "does not have its checksum")
+
+    def files(self) -> Iterator[str]:
+        return (str(file.relative_to(self.path)) for file in self.path.glob("files/*/*"))
+
+    def has(self, pack: PackRef) -> bool:
+        """By names and sizes. Only ``check`` reads the bytes."""
+        found = ((self.path / file, size) for file, size in files_of(pack).items())
+        return all(path.is_file() and path.stat().st_size == size for path, size in found)
+
+    def check(self, file: str) -> int:
+        """Its size. Raises ``Damaged``."""
+        with self._reading(file), (self.path / file).open("rb") as opened:
+            if file_digest(opened, "sha256").hexdigest() != Path(file).stem:
+                raise Damaged(file, "does not have its checksum")
+            return opened.tell()
+
+    @contextmanager
+    def _reading(self, file: str) -> Iterator[None]:
+        try:
+            yield
+        except FileNotFoundError as error:
+            raise Damaged(file, "is missing") from error
+        except OSError as error:
+            raise Damaged(file, f"cannot be read: {error.strerror}") from error
+
+    def put(self, chunks: Iterable[bytes], kind: str, expected: str = "") -> str:
+        """Stores a file, unless it has another SHA-256 than ``expected``. Returns the one that it has."""
+        digest = self._write(chunks)
+        if expected in ("", digest):
+            target = self.path / file_of(digest, kind)
+            target.parent.mkdir(0o700, exist_ok=True)
+            self._partial.replace(target)
+        return digest
+
+    def add(self, backup: Backup) -> int:
+        """Makes a back-up visible, after all its files are durable. Returns its number."""
+        for folder in (*self.path.glob("files/*"), self.path / "files", self.path, self.path.resolve().parent):
+            fsync(folder)
+        number, content = max(self.numbers(), default=0) + 1, msgspec.json.encode(backup)
+        self._write([msgspec.json.encode(_Sealed(sha256(content).hexdigest(), msgspec.Raw(content)))])
+        self._partial.replace(self.path / backup_file(number))
+        fsync(self.path / "backups")
+        return number
+
+    @property
+    def _partial(self) -> Path:
+        return self.path / "partial" / "file"
+
+    def _write(self, chunks: Iterable[bytes]) -> str:
+        digest = sha256()
+        with open(self._partial, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
+            for chunk in chunks:
+                digest.update(chunk)
+                file.write(chunk)
+            file.flush()
+            os.fsync(file.fileno())
+        return digest.hexdigest()
+
+
+@contextmanager
+def writing(path: Path) -> Iterator[Folder]:
+    """Makes the folder if it is new or empty. No other command uses it meanwhile. Raises ``CommandError``."""
+    try:
+        path.mkdir(0o700, parents=True, exist_ok=True)
+        found = set(os.listdir(path)) - {"lost+found"}
+        if found and MARK not in found:
+            raise CommandError(f"{path} has other files, and no back-ups: name a new or an empty folder", Exit.USAGE)
+        with _locked(path, os.O_RDWR | os.O_CREAT, fcntl.LOCK_EX):
+            for name in ("backups", "files", "partial"):
+                (path / name).mkdir(0o700, exist_ok=True)
+            try:
+                yield Folder(path)
+            finally:
+                (path / "partial" / "file").unlink(missing_ok=True)
+    except OSError as error:
+        advice = "make room, and run it again" if error.errno in (errno.ENOSPC, errno.EDQUOT) else "check the folder"
+        raise CommandError(f"{path} cannot be written: {error.strerror}; earlier back-ups are whole; {advice}") from error
+
+
+@contextmanager
+def reading(path: Path) -> Iterator[Folder]:
+    """Writes nothing, so the disk may be read-only. Raises ``CommandError``."""
+    if not (path / MARK).is_file():
+        raise CommandError(f"{path} is no folder of back-ups: name the one that gitquorum backup wrote", Exit.NOT_FOUND)
+    with _locked(path, os.O_RDONLY, fcntl.LOCK_SH):
+        folder = Folder(path)
+        if not folder.numbers():
+            raise CommandError(f"no back-up in {path} was finished", Exit.NOT_FOUND)
+        yield folder
+
+
+@contextmanager
+def _locked(path: Path, flags: int, kind: int) -> Iterator[None]:
+    descriptor = os.open(path / MARK, flags, 0o600)
+    try:
+        try:
+            fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            raise CommandError(f"another gitquorum command uses {path}: try again when it ends", Exit.UNAVAILABLE) from error
+        yield
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,45 @@
+"""A snapshot as a node sends it and as the folder keeps it: one page a line. Nothing uses one before it is proved."""
+
+from collections.abc import Iterable
+
+import msgspec
+
+from node.command.backup.folder import Damaged, Folder, Saved, file_of
+from node.keys import read_public, verify_by
+from node.ports.snapshots import Signers
+from node.protocol.catch_up import HistoryRefused
+from node.protocol.ids import NodeId, RepoId
+from node.protocol.messages import SnapshotPage
+from node.protocol.register import Register
+from node.protocol.snapshot import proved
+
+_PAGE = msgspec.json.Decoder(SnapshotPage)
+
+
+def value_in(lines: Iterable[bytes], repository: RepoId, signers: Signers) -> Register:
+    """Raises ``HistoryRefused`` unless a quorum of these signers has committed exactly this value."""
+
+    def verify(node: NodeId, message: bytes, signature: bytes) -> bool:
+        return verify_by(map(read_public, signers.keys.get(node, ())), message, signature)
+
+    try:
+        pages = [_PAGE.decode(line) for line in lines]
+    except (msgspec.DecodeError, UnicodeError) as error:
+        raise HistoryRefused(f"it is no snapshot: {error}") from error
+    if not pages:
+        raise HistoryRefused("it is empty")
+    return proved(repository, pages, lambda voters, certificate: certificate.flaw(voters, verify)).register
+
+
+def saved_value(folder: Folder, repository: RepoId, saved: Saved, signers: Signers) -> Register:
+    """Raises ``Damaged``."""
+    file = file_of(saved.snapshot, "snapshot")
+    folder.check(file)
+    try:
+        with (folder.path / file).open("rb") as lines:
+            register = value_in(lines, repository, signers)
+    except HistoryRefused as error:
+        raise Damaged(file, f"is not proved: {error}") from error
+    if register.position != saved.position:
+        raise Damaged(file, f"is not version {saved.position.version}")
+    return register

@@ -1,0 +1,30 @@
+"""``--keep``: removes old back-ups, and then the files that no kept one names."""
+
+from node.command.backup.folder import Damaged, Folder, backup_file, file_of, files_of
+from node.command.backup.proof import saved_value
+from node.command.output import CommandError
+from node.storage.files import fsync
+
+
+def prune(folder: Folder, keep: int) -> list[int]:
+    """The numbers of the back-ups that it has removed. It removes nothing unless it knows all that the kept ones name."""
+    numbers = folder.numbers()
+    named: set[str] = set()
+    try:
+        for number in numbers[-keep:]:
+            backup = folder.backup(number)
+            for name, saved in backup.repositories.items():
+                if (file := file_of(saved.snapshot, "snapshot")) not in named:
+                    named.add(file)
+                    packs = saved_value(folder, name, saved, backup.signers).packs
+                    named.update(file for each in packs.values() for file in files_of(each.pack))
+    except Damaged as error:
+        said = f"back-up {numbers[-1]} is made, but no old one was removed: {error}"
+        raise CommandError(f"{said}; see: gitquorum backup verify {folder.path}") from error
+    for number in numbers[:-keep]:
+        (folder.path / backup_file(number)).unlink()
+    fsync(folder.path / "backups")  # else a power cut could bring one back without its files
+    for file in list(folder.files()):
+        if file not in named:
+            (folder.path / file).unlink()
+    return numbers[:-keep]

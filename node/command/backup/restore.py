@@ -1,0 +1,134 @@
+"""``gitquorum restore``: creates the repositories that a cluster lacks, and pushes their refs. Rights come last.
+
+Each repository begins a new history. The ``Idempotency-Key`` of its creation names the snapshot, so a later try knows it as
+its own. That try adds the refs that no change has named since. It never moves a ref, and never brings a deleted one back.
+"""
+
+import secrets
+from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+from node.access.records import SYSTEM
+from node.command.access.records import repository_key
+from node.command.backup.folder import Backup, Damaged, Folder, reading
+from node.command.backup.objects import objects_of
+from node.command.backup.pace import Pace
+from node.command.backup.proof import saved_value
+from node.command.backup.rights import Rights
+from node.command.backup.source import Source
+from node.command.client import request
+from node.command.importing.portions import portions, written
+from node.command.output import CommandError, Exit, Output
+from node.command.writes import settled
+from node.protocol.ids import RepoId
+from node.protocol.register import Register
+
+
+def restore(
+    url: str, path: Path, output: Output, *, number: int | None = None, only: Sequence[str] = (), trust_names: bool = False
+) -> dict[str, Any]:
+    """Raises ``CommandError``; after the result, if a repository has failed."""
+    with reading(path) as folder, closing(Source(url)) as source:
+        number = number or folder.numbers()[-1]
+        if number not in folder.numbers():
+            raise CommandError(f"{path} has no back-up {number}; see: gitquorum backup verify {path}", Exit.NOT_FOUND)
+        try:
+            backup = folder.backup(number)
+            rights = Rights(source, folder, backup)
+        except Damaged as error:
+            raise CommandError(f"nothing was restored: {error}; choose another back-up with --number") from error
+        names = sorted(set(map(repository_key, only))) or [name for name in backup.repositories if not _is_system(name)]
+        if absent := [name for name in names if name not in backup.repositories or _is_system(name)]:
+            raise CommandError(f"back-up {number} has no {absent[0]} to restore; try an earlier --number", Exit.NOT_FOUND)
+        output.progress(f"restoring back-up {number} of {backup.at}")
+        for name in backup.missed:
+            output.warning(f"this back-up has missed {name}: it has an older state of it, or none")
+        run = Run(source, folder, backup, output)
+        run.all(names, None if trust_names else rights)
+        said = "accounts and rights stay as they are" if only else rights.restore(run.own, run.others())
+    result = {"number": number, "restored": run.restored, "existing": run.existing, "failed": run.failed, "rights": said}
+    output.result(result, f"restored {len(run.restored)} repositories; {len(run.existing)} were there already\n{said}")
+    if run.failed:
+        raise CommandError(f"{len(run.failed)} repositories are not restored, for the reasons above; it is safe to try again")
+    return result
+
+
+def _is_system(name: str) -> bool:
+    return name.startswith(f"{SYSTEM}/")
+
+
+class Run:
+    """One restore under way."""
+
+    def __init__(self, source: Source, folder: Folder, backup: Backup, output: Output) -> None:
+        self.restored: list[str] = []
+        self.existing: list[str] = []
+        self.failed: dict[str, str] = {}
+        self._begun: set[str] = set()
+        """Created by this restore, or by an earlier try."""
+        self._source = source
+        self._folder = folder
+        self._backup = backup
+        self._output = output
+
+    @property
+    def own(self) -> set[str]:
+        """Repositories that are whole, and from this back-up."""
+        return self._begun - self.failed.keys()
+
+    def others(self) -> set[str]:
+        """The cluster's own repositories."""
+        names = (name for name in self._source.repositories() - self._begun if not _is_system(name))
+        return {name for name in names if name in self.existing or self._source.snapshot(name)}
+
+    def all(self, names: Sequence[RepoId], rights: Rights | None) -> None:
+        pace = Pace(self._output)
+        for done, name in enumerate(names):
+            pace.tell(f"{done} of {len(names)} repositories")
+            try:
+                (self.restored if self._one(name, rights.stranger(name) if rights else "") else self.existing).append(name)
+            except (CommandError, Damaged) as error:
+                if isinstance(error, CommandError) and error.code is Exit.UNAVAILABLE:
+                    raise CommandError(f"stopped at {name}: {error}; run it again to go on", error.code) from error
+                self.failed[name] = str(error)
+                self._output.warning(f"{name} is not restored: {error}")
+
+    def _one(self, name: RepoId, stranger: str) -> bool:
+        """Whether anything was written."""
+        saved = self._backup.repositories[name]
+        mark = f"restore-{saved.position.digest}-"
+        found = self._source.snapshot(name)
+        named = set() if found is None else self._named(found[0], mark)
+        if named is None:
+            return False
+        wanted = saved_value(self._folder, name, saved, self._backup.signers)
+        refs = {str(ref): str(value.oid) for ref, value in wanted.refs.items() if ref not in named}
+        if found and not refs:
+            return False
+        if stranger:
+            raise CommandError(f"{stranger} of this cluster could read it; if that is right, add --trust-names")
+        with objects_of(self._folder, wanted) as objects:
+            pack = objects.pack(set(refs.values())) if refs else None
+            if found is None:
+                self._create(wanted, mark)
+            for portion in portions(refs, wanted.head):
+                for _ in written(self._source.url, wanted.name, portion, pack, self._output):
+                    pack = None
+        return True
+
+    def _named(self, present: Register, mark: str) -> set[str] | None:
+        """The refs that were written since its creation. ``None``: no restore of this snapshot has created it."""
+        name, created = present.repository, present.deleted_at_version + 1
+        creation = next(self._source.changes(name, created - 1, created))
+        if not (creation.requests[0].key or "").startswith(mark):
+            return None
+        self._begun.add(name)
+        changes = self._source.changes(name, created, present.position.version)
+        return {update.ref for change in changes for each in change.requests for update in each.updates}
+
+    def _create(self, wanted: Register, mark: str) -> None:
+        body, key = {"repo_id": wanted.name, "head": wanted.head}, mark + secrets.token_hex(8)
+        settled(request(self._source.url, "POST", "/repos", body=body, headers={"Idempotency-Key": key}), "it was not created")
+        self._begun.add(wanted.repository)

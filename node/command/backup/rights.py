@@ -1,0 +1,85 @@
+"""What a restore does about accounts. Rights go by names, and on another cluster a name may be another person's.
+
+- **The cluster that was backed up** keeps its records, which are newer. It never gives a name to somebody else.
+- **A new cluster** gets the saved records. It has no repositories of its own, and at most one account: an admin, who stays.
+- **Any other cluster** keeps its records too. It gets no repository that would belong to one of its accounts or groups.
+"""
+
+import json
+from collections.abc import Set as AbstractSet
+
+from node.access.records import KEYS_TAG, REGISTER, name_of
+from node.command.access.records import Record, change, records
+from node.command.access.transfer import possible_of, steps_of
+from node.command.backup.folder import Backup, Folder
+from node.command.backup.objects import objects_of
+from node.command.backup.proof import saved_value
+from node.command.backup.source import Source
+from node.command.client import get
+from node.command.output import CommandError, Exit
+
+
+class Rights:
+    """The saved records, and those of the cluster when the restore begins. Raises ``Damaged`` and ``CommandError``."""
+
+    def __init__(self, source: Source, folder: Folder, backup: Backup) -> None:
+        self._url = source.url
+        self._unsure = backup.unsure
+        self._saved = _saved(folder, backup)
+        closed = get(source.url, "/whoami").body.get("access") == "tokens"
+        if self._saved and not closed:
+            raise CommandError("this cluster lets everybody read everything, and the saved one did not", Exit.USAGE)
+        self._same = _is_same(source, backup)
+        self._present = records(source.url) if closed else {}
+        self._removed = {name for name, record in self._saved.items() if record.get("kind") == "removed"}
+        possible, _ = possible_of(self._saved, self._saved.keys(), self._removed)
+        self._wanted = {name: self._saved[name] for name in self._removed} | possible
+        self._own = {name: record for name, record in self._present.items() if record != self._wanted.get(name)}
+        """Records that no earlier try of this restore has written."""
+
+    @property
+    def _is_new(self) -> bool:
+        return not self._same and len(self._own) <= 1 and all(record.get("admin") for record in self._own.values())
+
+    def stranger(self, repository: str) -> str:
+        """The account or group here that would own it, and may not be the one that owned it; or empty."""
+        owner = repository.partition("/")[0]
+        record = self._present.get(owner)
+        harmless = self._same or self._is_new or record is None or record.get("admin") or record["kind"] == "removed"
+        return "" if harmless else owner
+
+    def restore(self, restored: AbstractSet[str], others: AbstractSet[str]) -> str:
+        """Says what it has done. ``others``: repositories here that are not from the back-up."""
+        if not self._saved:
+            return "the back-up has no accounts"
+        if not self._is_new or others:
+            own = "accounts" if not self._is_new else f"repositories ({min(others)})"
+            return f"this cluster has {own} of its own, so no accounts or rights were restored"
+        patch = {
+            name: record
+            for name, record in self._wanted.items()
+            if name not in self._present and ("/" not in name or (name in restored and name not in self._unsure))
+        }
+        for step in steps_of(patch, {}):
+            change(self._url, step, "not all accounts and rights are restored", look="gitquorum user list")
+        said = [f"{len(patch)} accounts, groups, settings and hooks restored"]
+        said += (f"{name} exists here, so its saved tokens do not work" for name in self._own if name in self._saved)
+        said += (f"{name} lacks its settings: set them again" for name in self._unsure if name in restored & self._saved.keys())
+        return "; ".join(said)
+
+
+def _saved(folder: Folder, backup: Backup) -> dict[str, Record]:
+    if REGISTER.key not in backup.repositories:
+        return {}
+    register = saved_value(folder, REGISTER.key, backup.repositories[REGISTER.key], backup.signers)
+    oids = {name_of(tag): str(ref.oid) for tag, ref in register.refs.items() if tag != KEYS_TAG}
+    with objects_of(folder, register) as objects:
+        return dict(zip(oids, map(json.loads, objects.blobs(list(oids.values()))), strict=True))
+
+
+def _is_same(source: Source, backup: Backup) -> bool:
+    """Whether the cluster's records descend from the saved ones. A name or a key would not tell: both outlive the disks."""
+    saved, found = backup.repositories.get(REGISTER.key), source.snapshot(REGISTER.key)
+    if saved is None or found is None or found[0].position.version < (version := saved.position.version):
+        return False
+    return next(source.changes(REGISTER.key, version - 1, version)).position == saved.position

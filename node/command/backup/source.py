@@ -1,0 +1,143 @@
+"""Reads ``/snapshots`` of one node, over one connection. A node that is busy or silent is asked a few times."""
+
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from http import HTTPStatus
+from http.client import HTTPException, HTTPResponse
+from itertools import count
+from typing import TypeVar
+from urllib.parse import urlsplit
+
+import msgspec
+
+from node.command.backup.folder import Folder
+from node.command.backup.proof import value_in
+from node.command.client import NodeSilent, answer_of, authorization, connection_to, refuse, silence
+from node.command.output import CommandError, Exit
+from node.ports.snapshots import Signers
+from node.protocol.catch_up import HistoryRefused
+from node.protocol.change import Change, PackRef
+from node.protocol.ids import NodeId, RepoId
+from node.protocol.messages import SUMMARY_PAGE, SummaryPage
+from node.protocol.register import Register
+
+SILENCE_S = 30.0
+PAUSES_S = (0.0, 0.25, 1.0, 2.0)
+"""Before each further try. The first is for a connection that the node has closed because it was idle."""
+PIECE_BYTES = 256 * 1024
+
+Got = TypeVar("Got")
+
+
+class Source:
+    """Methods raise ``CommandError`` if the node refuses, and ``NodeSilent``."""
+
+    def __init__(self, url: str) -> None:
+        self.url = url
+        self._connection = connection_to(url, SILENCE_S)
+        self.signers = msgspec.json.decode(self._get("", "snapshots cannot be read", self._all), type=Signers)
+
+    def close(self) -> None:
+        self._connection.close()
+
+    def repositories(self) -> set[RepoId]:
+        """All that a majority of the members knows, deleted ones included: one node may have missed a creation."""
+        found: set[RepoId] = set()
+        needed, refusal = len(self.signers.keys) // 2 + 1, ""
+        for member in self.signers.keys:
+            try:
+                found.update(self._known(member))
+            except CommandError as error:
+                refusal = str(error)
+                continue
+            if not (needed := needed - 1):
+                return found
+        raise CommandError(f"a back-up needs a majority of the nodes: {refusal}", Exit.UNAVAILABLE)
+
+    def _known(self, member: NodeId) -> Iterator[RepoId]:
+        """A repository that changes meanwhile moves to the end of the list, so none is passed over."""
+        since, more = 0, True
+        while more:
+            page = msgspec.json.decode(self._get(f"/{member}?since={since}", member, self._all), type=SummaryPage)
+            yield from (each.repository for each in page.summaries)
+            since, more = page.sequence, len(page.summaries) == SUMMARY_PAGE
+
+    def snapshot(self, repository: RepoId, unless: Register | None = None) -> tuple[Register, bytes] | None:
+        """The present value, proved, and its bytes; ``unless`` and no bytes if it is still that. ``None``: there is none."""
+        try:
+            query = f"?unless={unless.position.digest}" if unless else ""
+            content = self._get(f"/{repository}{query}", repository, self._all)
+        except CommandError as error:
+            if error.code is Exit.NOT_FOUND:
+                return None
+            raise
+        if unless and not content:
+            return unless, b""
+        try:
+            return value_in(content.splitlines(), repository, self.signers), content
+        except HistoryRefused as error:
+            raise CommandError(f"{repository}: {error}; check the node with: gitquorum verify {repository}") from error
+
+    def changes(self, repository: RepoId, since: int, until: int) -> Iterator[Change]:
+        """After version ``since``, up to one that this node has shown."""
+        while since < until:
+            lines = self._get(f"/{repository}/changes?since={since}&limit={min(16, until - since)}", repository, self._all)
+            if not lines:
+                raise CommandError(f"{repository}: this node lacks version {since + 1}; ask another one", Exit.UNAVAILABLE)
+            for line in lines.splitlines():
+                yield msgspec.json.decode(line, type=Change)
+                since += 1
+
+    def copy(self, repository: RepoId, pack: PackRef, folder: Folder) -> bool:
+        """Whether the pack and its index have arrived whole. If not, they were replaced, or are damaged on this node."""
+
+        def store(answer: HTTPResponse) -> bool:
+            parts = (pack.size_bytes, "pack", pack.sha256), (pack.index_size_bytes, "idx", pack.index_sha256)
+            whole = all(folder.put(self._pieces(answer, size), kind, digest) == digest for size, kind, digest in parts)
+            return whole and not self._all(answer)
+
+        try:
+            return self._get(f"/{repository}/packs/{pack.name}", repository, store)
+        except CommandError as error:
+            if error.code is Exit.NOT_FOUND:
+                return False
+            raise
+
+    def _get(self, path: str, what: str, read: Callable[[HTTPResponse], Got]) -> Got:
+        for tries in count():
+            try:
+                return self._once(path, what, read)
+            except (CommandError, NodeSilent) as error:
+                if tries == len(PAUSES_S) or (isinstance(error, CommandError) and error.code is not Exit.UNAVAILABLE):
+                    raise
+            time.sleep(PAUSES_S[tries])
+        raise AssertionError("count() never ends")
+
+    def _once(self, path: str, what: str, read: Callable[[HTTPResponse], Got]) -> Got:
+        connection, answer = self._connection, None
+        target = f"{urlsplit(self.url).path.rstrip('/')}/snapshots{path}"
+        try:
+            self._heard(partial(connection.request, "GET", target, headers=authorization(self.url)))
+            answer = self._heard(connection.getresponse)
+            if answer.status not in (HTTPStatus.OK, HTTPStatus.NO_CONTENT):
+                raise refuse(self._heard(partial(answer_of, answer)), what)
+            return read(answer)
+        finally:
+            if answer is None or not answer.isclosed():
+                connection.close()
+
+    def _all(self, answer: HTTPResponse) -> bytes:
+        return self._heard(answer.read)
+
+    def _pieces(self, answer: HTTPResponse, size: int) -> Iterator[bytes]:
+        while size and (piece := self._heard(partial(answer.read, min(size, PIECE_BYTES)))):
+            yield piece
+            size -= len(piece)
+
+    def _heard(self, call: Callable[[], Got]) -> Got:
+        """Keeps errors of the network apart from those of the folder: both are ``OSError``."""
+        try:
+            return call()
+        except (OSError, HTTPException) as error:
+            raise silence(self.url, error, sent=True) from error

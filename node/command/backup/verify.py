@@ -1,0 +1,108 @@
+"""``gitquorum backup verify``: reads every byte of the folder, and proves every snapshot. It needs no cluster.
+
+The public keys come from the folder too. So this finds accidents; a forger is found by comparing ``keys`` with the cluster's.
+"""
+
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from node.command.backup.folder import Backup, Damaged, Folder, files_of, reading
+from node.command.backup.pace import Pace, megabytes
+from node.command.backup.proof import saved_value
+from node.command.output import CommandError, Output
+from node.protocol.ids import RepoId
+
+
+@dataclass(slots=True)
+class Harm:
+    """What is wrong with one file, and who needs it."""
+
+    flaw: str
+    backups: set[int] = field(default_factory=set)
+    repositories: set[str] = field(default_factory=set)
+
+
+def verify(path: Path, output: Output) -> dict[str, Any]:
+    """Raises ``CommandError`` after the result, if anything is damaged."""
+    with reading(path) as folder:
+        look = _Look(folder, Pace(output))
+        look.at_files()
+        backups = [shown for number in folder.numbers() if (shown := look.at_backup(number))]
+    damaged = [
+        {"file": file, "flaw": harm.flaw, "backups": sorted(harm.backups), "repositories": sorted(harm.repositories)}
+        for file, harm in sorted(look.harms.items())
+    ]
+    result = {"folder": str(path), "backups": backups, "files": len(look.good), "bytes": look.size_bytes, "damaged": damaged}
+    lines = [*map(_backup_line, backups), *(_harm_line(file, harm) for file, harm in sorted(look.harms.items()))]
+    whole = f"all is whole: {len(look.good)} files, {megabytes(look.size_bytes)}"
+    output.result(result, "\n".join(lines if damaged else [*lines, whole]))
+    if damaged:
+        advice = "remove them, and the next back-up copies again what the cluster still has"
+        raise CommandError(f"{len(damaged)} files in {path} are damaged: {advice}")
+    return result
+
+
+class _Look:
+    """Reads each file once, however many back-ups name it."""
+
+    def __init__(self, folder: Folder, pace: Pace) -> None:
+        self.harms: dict[str, Harm] = {}
+        self.good: set[str] = set()
+        self.size_bytes = 0
+        self._folder = folder
+        self._pace = pace
+        self._needs: dict[tuple[RepoId, str], list[str]] = {}
+        """By repository and snapshot: the damaged files that it needs."""
+
+    def at_files(self) -> None:
+        """Also those that no back-up names: the next one would trust them."""
+        for file in self._folder.files():
+            self._pace.tell(f"{len(self.good)} files read, {megabytes(self.size_bytes)}")
+            try:
+                self.size_bytes += self._folder.check(file)
+            except Damaged as error:
+                self._note(error)
+            else:
+                self.good.add(file)
+
+    def at_backup(self, number: int) -> dict[str, Any] | None:
+        try:
+            backup = self._folder.backup(number)
+        except Damaged as error:
+            self.harms[error.file] = Harm(error.flaw, {number}, {"all repositories"})
+            return None
+        for name, saved in backup.repositories.items():
+            self._pace.tell(f"back-up {number}: {name}")
+            if (name, saved.snapshot) not in self._needs:
+                self._needs[name, saved.snapshot] = self._damaged_of(backup, name)
+            for file in self._needs[name, saved.snapshot]:
+                self.harms[file].backups.add(number)
+                self.harms[file].repositories.add(name)
+        count, keys = len(backup.repositories), backup.signers.keys
+        return {"number": number, "at": backup.at, "repositories": count, "missed": backup.missed, "keys": keys}
+
+    def _damaged_of(self, backup: Backup, name: RepoId) -> list[str]:
+        try:
+            register = saved_value(self._folder, name, backup.repositories[name], backup.signers)
+        except Damaged as error:
+            return [self._note(error)]
+        needed = (file for each in register.packs.values() for file in files_of(each.pack))
+        return [self._note(Damaged(file, "is missing")) for file in needed if file not in self.good]
+
+    def _note(self, error: Damaged) -> str:
+        self.harms.setdefault(error.file, Harm(error.flaw))
+        return error.file
+
+
+def _backup_line(shown: dict[str, Any]) -> str:
+    missed = f"; it has missed {', '.join(shown['missed'])}" if shown["missed"] else ""
+    return f"back-up {shown['number']} of {shown['at']}: {shown['repositories']} repositories{missed}"
+
+
+def _harm_line(file: str, harm: Harm) -> str:
+    numbers = ", ".join(map(str, sorted(harm.backups)))
+    hurts = (
+        f"it hurts {', '.join(sorted(harm.repositories))} in back-up {numbers}" if numbers else "no back-up is known to need it"
+    )
+    return f"{file} {harm.flaw}: {hurts}"

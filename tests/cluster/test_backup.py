@@ -1,0 +1,275 @@
+"""``gitquorum backup``, ``backup verify`` and ``restore`` with a closed cluster whose disks are all lost."""
+
+import json
+import re
+import shutil
+import threading
+from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from node.command.backup import restore as restoring
+from node.command.backup.backup import backup
+from node.command.backup.folder import Folder, file_of, files_of
+from node.command.backup.proof import saved_value
+from node.command.backup.restore import restore
+from node.command.backup.source import Source
+from node.command.backup.verify import verify
+from node.command.client import acting_with, request
+from node.command.importing import portions
+from node.command.local.home import Home
+from node.command.output import CommandError, Exit
+from node.command.wallet import Wallet
+from node.protocol.change import PackRef
+from node.protocol.ids import RefName, RepoId
+from node.protocol.register import Register
+from tests.cluster.harness import NODES, Cluster, Work, free_port_range, git, refs_of, wait
+from tests.kit.command_cluster import Recorder
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(400)]
+
+CLIENTS = 10
+BUSY = ("acme/r0", "acme/r1", "acme/r2")
+
+
+class Site:
+    """A closed cluster, and its operator."""
+
+    def __init__(self, folder: Path) -> None:
+        folder.mkdir()
+        self.cluster = Cluster(folder, "direct", base_port=free_port_range(len(NODES)))
+        self.url = self.cluster.url(1)
+        self.wallet = Wallet(Home(self.cluster.home))
+
+    def up(self, admin: str) -> None:
+        options = ("--base-port", str(self.cluster.base_port), "--broker", "direct", "--admin", admin)
+        self.cluster.cli("up", *options, timeout_s=120, env={"GITQUORUM_ACCESS": "tokens"})
+
+    def do(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:
+        answer = request(self.url, method, path, body=body)
+        assert answer.ok, answer
+        return answer.body
+
+    def status_for(self, token: str, path: str) -> int:
+        return request(self.url, "GET", path, headers={"Authorization": f"Bearer {token}"}).status
+
+    def address(self, name: str, node: int = 1) -> str:
+        secret = self.wallet.secret(self.cluster.url(node))
+        return self.cluster.url(node, name).replace("://", f"://x:{secret}@")
+
+    def refs(self, name: str) -> dict[str, str]:
+        return refs_of(git("ls-remote", self.address(name), cwd=self.cluster.folder).out)
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Iterator[Site]:
+    made = Site(tmp_path / "site")
+    try:
+        made.up("ada")
+        with acting_with(made.wallet):
+            yield made
+    finally:
+        made.cluster.close()
+
+
+def saved(path: Path, name: str) -> Register:
+    folder = Folder(path)
+    last = folder.backup(folder.numbers()[-1])
+    return saved_value(folder, RepoId(name), last.repositories[RepoId(name)], last.signers)
+
+
+def state_at(site: Site, name: str, version: int) -> dict[str, str]:
+    """By the public history, which knows nothing of snapshots."""
+    refs: dict[str, str] = {}
+    since = 0
+    while since < version:
+        for change in site.do("GET", f"/repos/{name}/history?since={since}&limit={min(200, version - since)}")["changes"]:
+            refs |= {update["ref"]: update["new"] for each in change["requests"] for update in each["updates"]}
+            since += 1
+    return refs
+
+
+def fill(site: Site, tmp_path: Path) -> tuple[Work, dict[str, str]]:
+    """(the working copy of ``acme/Web``, the tokens by account)"""
+    people = {name: {"kind": "user"} for name in ("bob", "eve", "left")}
+    site.do("PATCH", "/access", {**people, "acme": {"kind": "group"}})
+    for name in (*BUSY, "acme/Web", "acme/empty", "bob/own", "acme/gone"):
+        site.do("POST", "/repos", {"repo_id": name, "head": "refs/heads/trunk"})
+    site.do("DELETE", "/repos/acme/gone")
+    work = Work.init(tmp_path / "web")
+    work.commit("too large for the journal", size=400_000)
+    work.git("tag", "-a", "-m", "first", "v1")
+    work.git("notes", "add", "-m", "noted")
+    branches = [f"HEAD:refs/heads/{name}" for name in ("trunk", "main", "a", "b")]
+    work.git("push", site.address("acme/Web"), *branches, "v1", "refs/notes/commits")
+    rules = {"grants": {"bob": "write", "left": "read"}, "protect": {"refs/heads/a": {"push": ["bob"]}}, "archived": True}
+    site.do("PATCH", "/access", {"acme/web": rules})
+    site.do("PATCH", "/access", {"left": None})
+    return work, {
+        name: site.do("POST", "/tokens", {"for": name, "name": "t", "may": "all"})["token"] for name in ("bob", "eve")
+    }
+
+
+def while_clients_push(site: Site, tmp_path: Path, path: Path) -> dict[str, dict[str, str]]:
+    """Makes a back-up; returns the refs that each busy repository had at the saved version."""
+    stop, pushes = threading.Event(), [0] * CLIENTS
+    copy, waited = Source.copy, list[int]()
+
+    def client(number: int) -> None:
+        work = Work.init(tmp_path / f"client-{number}")
+        while not stop.is_set():
+            work.commit()
+            address = site.address(BUSY[number % len(BUSY)], 1 + number // 4)
+            pushes[number] += work.git("push", address, f"HEAD:refs/heads/c{number}", ok=False).code == 0
+
+    def slowly(source: Source, name: RepoId, pack: PackRef, folder: Folder) -> bool:
+        if not waited:
+            waited.append(sum(pushes))
+            wait(lambda: sum(pushes) > waited[0] + CLIENTS, 90, "pushes go on during the back-up")
+        return copy(source, name, pack, folder)
+
+    def versions() -> list[int]:
+        return [site.do("GET", f"/repos/{name}")["version"] for name in BUSY]
+
+    with ThreadPoolExecutor(CLIENTS) as pool:
+        clients = [pool.submit(client, number) for number in range(CLIENTS)]
+        try:
+            wait(lambda: all(pushes), 90, "every client has pushed")
+            before = versions()
+            with patch.object(Source, "copy", slowly):
+                backup(site.cluster.url(2), path, None, Recorder())
+            after = versions()
+        finally:
+            stop.set()
+        for each in clients:
+            each.result()
+    assert after != before, "nobody has pushed meanwhile"
+    at = [saved(path, name).position.version for name in BUSY]
+    assert all(first <= moment <= last for first, moment, last in zip(before, at, after, strict=True))
+    return {name: state_at(site, name, version) for name, version in zip(BUSY, at, strict=True)}
+
+
+def test_a_cluster_that_has_lost_all_disks_comes_back(site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    path, output = tmp_path / "backups", Recorder()
+    _, tokens = fill(site, tmp_path)
+    expected = while_clients_push(site, tmp_path, path) | {"acme/Web": site.refs("acme/Web"), "acme/empty": {}}
+    rights = site.do("GET", "/access")["records"]
+    assert site.status_for(tokens["bob"], "/snapshots/acme/web") == 403
+    assert {each.stat().st_mode & 0o777 for each in (path, *path.rglob("*"))} == {0o700, 0o600}
+
+    site.cluster.cli("down")
+    assert "all is whole" in site.cluster.cli("backup", "verify", str(path)).out
+    shutil.rmtree(site.cluster.home)
+    site.up("new")
+    site.wallet = Wallet(Home(site.cluster.home))
+    with acting_with(site.wallet):
+        with pytest.raises(CommandError, match="that this cluster never had"):
+            backup(site.url, path, 1, output)
+
+        def interrupted(*arguments: Any) -> Iterator[None]:
+            yield from portions.written(*arguments)
+            raise KeyboardInterrupt
+
+        with monkeypatch.context() as changed:
+            changed.setattr(portions, "UPDATES_PER_REQUEST_MAX", 2)
+            changed.setattr(restoring, "written", interrupted)
+            with pytest.raises(KeyboardInterrupt):
+                restore(site.url, path, output, only=["acme/web"])
+            assert len(site.refs("acme/Web")) == 2
+            changed.setattr(restoring, "written", portions.written)
+            assert restore(site.url, path, output, only=["acme/web"])["restored"] == ["acme/web"]
+        done = site.cluster.cli("restore", str(path), "--json", timeout_s=120).json()
+        assert (done["restored"], done["existing"]) == (["acme/empty", *BUSY, "bob/own"], ["acme/web"])
+
+        for number, (name, refs) in enumerate(expected.items()):
+            copy = tmp_path / f"copy-{number}.git"
+            git("clone", "--quiet", "--mirror", site.address(name, 1 + number % 3), str(copy), cwd=tmp_path)
+            git("fsck", "--strict", "--full", cwd=copy)
+            assert Work(copy).refs() == refs
+        assert {site.do("GET", f"/repos/{name}")["head"] for name in ("acme/Web", "acme/empty")} == {"refs/heads/trunk"}
+        del rights["acme/web"]["grants"]["left"]
+        assert {name: each for name, each in site.do("GET", "/access")["records"].items() if name != "new"} == rights
+        assert [site.status_for(tokens[name], "/repos/acme/Web") for name in ("bob", "eve")] == [200, 404]
+
+        git("push", site.address("acme/r0"), ":refs/heads/c9", cwd=copy)
+        assert restore(site.url, path, output)["restored"] == []
+        assert "refs/heads/c9" not in site.refs("acme/r0"), "it was deleted after the restore"
+
+        site.do("DELETE", "/repos/bob/own")
+        site.do("PATCH", "/access", {"mallory": {"kind": "user"}})
+        with pytest.raises(CommandError, match="1 repositories are not restored"):
+            restore(site.url, path, output)
+        assert "bob of this cluster could read it" in output.said[-1]
+        assert restore(site.url, path, output, trust_names=True)["restored"] == ["bob/own"]
+
+
+def test_later_backups_copy_what_is_new_and_damage_is_named(
+    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    path, output = tmp_path / "backups", Recorder(as_json=True)
+    work, tokens = fill(site, tmp_path)
+    work.git("push", site.address("acme/r0"), "HEAD:refs/heads/trunk")
+    assert site.cluster.cli("backup", "--json", str(path)).json()["packs_copied"] > 2
+    assert backup(site.url, path, None, output)["packs_copied"] == 0
+    work.commit("more")
+    work.git("push", site.address("acme/r0"), "HEAD:refs/heads/trunk")
+    assert backup(site.url, path, None, output)["packs_copied"] == 1
+    assert re.search(r'"what": ?"GET /snapshots/[^"]*".*"repository": ?"acme/web"', site.cluster.log(1))
+
+    pack, index = files_of(saved(path, "acme/r0").needs(0).packs[-1])
+    snapshot = file_of(Folder(path).backup(3).repositories[RepoId("acme/web")].snapshot, "snapshot")
+    for file, numbers, hurt in (
+        (pack, [3], "acme/r0"),
+        (index, [3], "acme/r0"),
+        (snapshot, [1, 2, 3], "acme/web"),
+        ("backups/000002.json", [2], "all repositories"),
+    ):
+        good = (path / file).read_bytes()
+        (path / file).write_bytes(good[:-9] + bytes([good[-9] ^ 1]) + good[-8:])
+        capsys.readouterr()
+        with pytest.raises(CommandError, match="1 files"):
+            verify(path, output)
+        (found,) = json.loads(capsys.readouterr().out)["damaged"]
+        assert (found["file"], found["backups"], found["repositories"]) == (file, numbers, [hurt])
+        (path / file).write_bytes(good)
+    (path / pack).unlink()
+    assert backup(site.url, path, None, output)["packs_copied"] == 1
+
+    # A living cluster gets a deleted repository back, without the grants that went with it.
+    site.do("DELETE", "/repos/acme/Web")
+    assert restore(site.url, path, output)["restored"] == ["acme/web"]
+    assert site.status_for(tokens["bob"], "/repos/acme/Web") == 404
+
+    # While a private repository is copied, a public one takes its name; and then a pack is replaced.
+    copy, struck = Source.copy, []
+
+    def disturbed(source: Source, name: RepoId, pack: PackRef, folder: Folder) -> bool:
+        if name == "acme/r2" and not struck:
+            struck.append(name)
+            for each in ("acme/r0", "acme/r2"):
+                site.do("DELETE", f"/repos/{each}")
+                site.do("POST", "/repos", {"repo_id": each})
+            site.do("PATCH", "/access", {"acme/r0": {"public": True}})
+            work.git("push", site.address("acme/r2"), "HEAD~1:refs/heads/newer")
+        return copy(source, name, pack, folder)
+
+    work.commit("only in r2")
+    work.git("push", site.address("acme/r2"), "HEAD:refs/heads/trunk")
+    monkeypatch.setattr(Source, "copy", disturbed)
+    assert backup(site.url, path, 1, output)["removed"] == [1, 2, 3, 4]
+    assert struck
+    assert not saved(path, "acme/r0").refs, "private refs would be restored with public rights"
+    assert list(saved(path, "acme/r2").refs) == [RefName("refs/heads/newer")]
+    assert not (path / pack).exists()
+    verify(path, output)
+
+    # A pack that this node cannot give costs one repository, and no old back-up.
+    work.git("push", site.address("acme/r2"), "HEAD:refs/heads/newer")
+    monkeypatch.setattr(Source, "copy", lambda *_: False)
+    with pytest.raises(CommandError, match="back-up 6 has missed 1") as missed:
+        backup(site.url, path, 1, output)
+    assert (missed.value.code, Folder(path).numbers()) == (Exit.FAILED, [5, 6])

@@ -1,0 +1,122 @@
+"""The folder of back-ups, without a cluster: what it refuses, what an accident leaves, and what a forger cannot do."""
+
+import errno
+import os
+from dataclasses import replace
+from pathlib import Path
+
+import msgspec
+import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from node.command.backup.folder import Backup, Damaged, Folder, Saved, backup_file, file_of, reading, writing
+from node.command.backup.proof import saved_value
+from node.command.backup.prune import prune
+from node.command.output import CommandError
+from node.keys import public_text
+from node.ports.snapshots import Signers
+from node.protocol.certificate import Certificate, SignedVote, StatementKind
+from node.protocol.change import Change, ChangeKind, Request
+from node.protocol.ids import ORIGIN, Ballot, NodeId, RepoId, TxnId
+from node.protocol.messages import HistoryEntry
+from node.protocol.quorum import VoterSet
+from node.protocol.register import Register
+from node.protocol.snapshot import Snapshot
+
+NODE, NAME, KEY = NodeId("node-1"), RepoId("acme/web"), Ed25519PrivateKey.generate()
+SIGNERS = Signers("test", {NODE: (public_text(KEY),)})
+
+
+def snapshot(key: Ed25519PrivateKey = KEY, at_ms: int = 0) -> Snapshot:
+    before = Register(NAME, VoterSet.of([NODE]))
+    change = Change(NAME, ORIGIN, ChangeKind.CREATE, (Request(TxnId("tx-1"), "ada", NODE, at_ms),), NAME, before.voters)
+    change = replace(change, value=before.value_after(change))
+    blank = Certificate(NAME, before.voters.digest, 1, change.position, Ballot(1, NODE, 1), (), SignedVote(NODE, 1, b""))
+    vote, decision = (
+        SignedVote(NODE, 1, key.sign(blank.statement(kind, 1).encode()))
+        for kind in (StatementKind.YES_CHANGE, StatementKind.DECISION)
+    )
+    return Snapshot(before.applied(change), HistoryEntry(change, replace(blank, votes=(vote,), decision=decision), 0))
+
+
+def add(folder: Folder, made: Snapshot) -> Saved:
+    saved = Saved(made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot"))
+    folder.add(Backup("now", SIGNERS, {NAME: saved}, {}, ()))
+    return saved
+
+
+def test_a_folder_with_other_files_is_left_alone(tmp_path: Path) -> None:
+    (tmp_path / "thesis").touch()
+    with pytest.raises(CommandError, match="has other files"), writing(tmp_path):
+        pass
+    with pytest.raises(CommandError, match="is no folder of back-ups"), reading(tmp_path):
+        pass
+    assert os.listdir(tmp_path) == ["thesis"]
+
+
+def test_a_backup_excludes_every_other_command(tmp_path: Path) -> None:
+    with writing(tmp_path) as folder:
+        add(folder, snapshot())
+        for other in (writing, reading):
+            with pytest.raises(CommandError, match="another gitquorum command"), other(tmp_path):
+                pass
+    with reading(tmp_path), reading(tmp_path):
+        pass
+
+
+def test_a_full_disk_at_any_sync_leaves_only_what_is_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    left = [0]
+
+    def fsync(descriptor: int) -> None:
+        left[0] -= 1
+        if not left[0]:
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(os, "fsync", fsync)
+    visible = []
+    for number in range(1, 8):
+        left[0], path = number, tmp_path / str(number)
+        with pytest.raises(CommandError, match="make room"), writing(path) as folder:
+            add(folder, snapshot())
+        assert all(map(Folder(path).check, Folder(path).files()))
+        assert not os.listdir(path / "partial")
+        visible.append(Folder(path).numbers())
+    assert visible == [[]] * 6 + [[1]]
+
+
+def test_bytes_that_were_not_expected_get_no_name(tmp_path: Path) -> None:
+    with writing(tmp_path) as folder:
+        folder.put([b"half a pa"], "pack", "0" * 64)
+        assert not list(folder.files())
+
+
+def test_every_changed_byte_of_a_backup_is_noticed(tmp_path: Path) -> None:
+    with writing(tmp_path) as folder:
+        add(folder, snapshot())
+        file = tmp_path / backup_file(1)
+        good = file.read_bytes()
+        for at in range(len(good)):
+            file.write_bytes(good[:at] + bytes([good[at] ^ 1 << at % 8]) + good[at + 1 :])
+            with pytest.raises(Damaged, match=r"backups/000001\.json"):
+                folder.backup(1)
+
+
+def test_right_checksums_do_not_prove_a_snapshot(tmp_path: Path) -> None:
+    good = snapshot()
+    edited = replace(good, register=replace(good.register, name="acme/WEB"))
+    with writing(tmp_path) as folder:
+        assert saved_value(folder, NAME, add(folder, good), SIGNERS).value == good.register.value
+        for forged, words in ((edited, "not the value"), (snapshot(Ed25519PrivateKey.generate()), "signature of node-1")):
+            with pytest.raises(Damaged, match=words):
+                saved_value(folder, NAME, add(folder, forged), SIGNERS)
+
+
+def test_nothing_is_removed_while_a_kept_backup_is_damaged(tmp_path: Path) -> None:
+    with writing(tmp_path) as folder:
+        _, *kept = (file_of(add(folder, snapshot(at_ms=number)).snapshot, "snapshot") for number in range(3))
+        (tmp_path / kept[0]).rename(tmp_path / "aside")
+        with pytest.raises(CommandError, match="no old one was removed"):
+            prune(folder, 2)
+        assert folder.numbers() == [1, 2, 3]
+        (tmp_path / "aside").rename(tmp_path / kept[0])
+        assert (prune(folder, 2), set(folder.files())) == ([1], set(kept))
