@@ -32,7 +32,7 @@ def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
 def _packs_at_rest(folder: Path) -> int:
     before: set[Path] = set()
     for _ in range(RESTS_MAX):
-        if (now := set(folder.glob("objects/pack/*.pack"))) == before and now:
+        if (now := set(folder.glob("objects/pack/*.idx"))) == before and now:
             break
         before = now
         time.sleep(REST_S)

@@ -283,7 +283,7 @@ async def flip(scene: Scene) -> int:
 def _flip(scene: Scene, number: int, name: str) -> str:
     """Where; empty if there was nothing to be had."""
     bare = scene.field.nodes[number].place.data / f"{name}.git"
-    files = [path for path in bare.rglob("*") if path.is_file() and _damageable(path.relative_to(bare))]
+    files = [path for path in bare.rglob("*") if path.is_file() and _damageable(bare, path.relative_to(bare))]
     with suppress(FileNotFoundError, ValueError):  # it was just replaced, or is empty
         path = scene.rng.choice(sorted(files))
         path.chmod(0o600)
@@ -297,7 +297,9 @@ def _flip(scene: Scene, number: int, name: str) -> str:
     return ""
 
 
-def _damageable(path: Path) -> bool:
+def _damageable(bare: Path, path: Path) -> bool:
+    if path.suffix == ".pack" and not (bare / path).with_suffix(".idx").exists():
+        return False  # replaced and hidden: no git reads it
     if path.parts[0] == "objects":
         return path.suffix in (".pack", ".idx") or len(path.parts[-2]) == 2
     return path.parts[0] in ("refs", "packed-refs", "HEAD") and path.suffix != ".lock"
@@ -355,7 +357,7 @@ def _damage(scene: Scene, number: int, name: str) -> str:
         bare.rename(aside)
         shutil.rmtree(aside)
         return "the removal"
-    files = sorted(path for path in bare.rglob("*") if path.is_file() and _damageable(path.relative_to(bare)))
+    files = sorted(path for path in bare.rglob("*") if path.is_file() and _damageable(bare, path.relative_to(bare)))
     path = scene.rng.choice(files)
     with suppress(FileNotFoundError):  # it was just replaced
         if how == "removed":

@@ -107,7 +107,8 @@ def command_names(app: typer.Typer, before: str = "") -> Iterator[str]:
     ("said", "state"),
     [
         ("git version 2.39.5", "ok"),
-        ("git version 2.31.0 (Apple Git-1)", "ok"),
+        ("git version 2.34.0 (Apple Git-1)", "ok"),
+        ("git version 2.31.0", "note"),
         ("git version 2.30.2", "problem"),
         ("git version 1.8", "problem"),
         ("?", "problem"),

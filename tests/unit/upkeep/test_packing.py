@@ -8,6 +8,12 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
+from node.access.records import REGISTER
+from node.access.rules import Credential
+from node.command import dataloss
+from node.command.audit import audit
+from node.fakes.fakes import pack_of
+from node.hooks import events
 from node.protocol.change import Change, ChangeKind, PackRef
 from node.protocol.ids import NodeId
 from node.protocol.messages import Commit, Vote
@@ -16,9 +22,11 @@ from node.replica import applier
 from node.storage.git import joinery
 from node.upkeep import packing, strays
 from tests.kit import insides
-from tests.kit.joined import files_of, pack_files, push
+from tests.kit.access import user
+from tests.kit.joined import files_of, pack_files, push, replacing
 from tests.kit.runtime import A, B, C, Cluster, until
 from tests.kit.storage import MAIN, NAME, Thing, git, history
+from tests.kit.storage import register as nothing
 
 SOON: dict[str, Any] = {"join_packs": 4, "replaced_packs_keep_s": 0.05}
 
@@ -225,3 +233,25 @@ async def test_a_node_that_was_away_while_packs_were_deleted_catches_up(tmp_path
         cluster[C]._runtime = away
         cluster.network.down.discard(C)
         assert (await tidy(cluster, 1)).refs[MAIN].oid == tip.oid
+
+
+async def test_access_rights_are_joined_too_and_can_be_read_afterwards(tmp_path: Path) -> None:
+    async with Cluster((A,), disks=tmp_path, access="tokens", **SOON) as cluster:
+        service, names = cluster[A].service, [f"user-{number}" for number in range(6)]
+        for name in names:
+            await service.edit_access(Credential(operator=A), {name: user(name)})
+        await until(lambda: insides.context(cluster[A].runtime).report.packs_deleted > 0)
+        rights = await cluster.read(A, REGISTER)
+        wanted = {ref.oid for ref in rights.refs.values()}
+        assert set(await (await cluster[A].replica(REGISTER)).read_blobs(rights, wanted)) == wanted
+        assert len(rights.packs) < len(names) <= len(wanted)
+
+
+def test_a_join_is_no_event_no_loss_and_one_row_of_an_audit() -> None:
+    first, second, joined = (pack_of(bytes([number]))[0] for number in range(3))
+    change = replacing(nothing(), joined, first, second)
+    span = events.Movement(0, 1)
+    span.take(change)
+    assert (span.is_event, span.exists, span.pushes, span.by) == (False, True, 0, set())
+    assert dataloss._moved(change) == ()
+    assert [(row["what"], row["change"]) for row in audit._of_request(change, change.requests[0])] == [("packs", "2 joined")]
