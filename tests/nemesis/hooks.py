@@ -146,10 +146,16 @@ class Run:
         """Version and refs of each repository that was pushed to."""
         found = {name: self._ask("GET", f"/repos/{name}/refs?limit=1000") for name in self.names}
         return {
-            name: (each["version"], {ref["name"]: ref["oid"] for ref in each["refs"]})
+            name: (self._last_push(name, each["version"]), {ref["name"]: ref["oid"] for ref in each["refs"]})
             for name, each in found.items()
             if each["refs"]
         }
+
+    def _last_push(self, name: str, version: int) -> int:
+        """A join of packs is a version, and no event."""
+        while self._ask("GET", f"/repos/{name}/history?since={version - 1}&limit=1")["changes"][0]["kind"] == "pack":
+            version -= 1
+        return version
 
     def _allow(self, pushes: int, within_s: float) -> None:
         for _ in range(pushes):
@@ -200,10 +206,14 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
             receiver.come()
             back_at = time.monotonic()
             with suppress(AssertionError):  # said below
-                wait(lambda: all(judge.last[name] == version for name, (version, _) in truth.items()), 60, "all events")
+                wait(lambda: all(judge.last[name] >= version for name, (version, _) in truth.items()), 60, "all events")
             back_s = time.monotonic() - back_at
             logs = [path.read_text(errors="replace") for node in cluster.nodes for path in node.folder.glob("log*")]
-    wrong = [f"{name} is not as its events say" for name in truth if (judge.last[name], judge.refs[name]) != truth[name]]
+    wrong = [
+        f"{name} is not as its events say"
+        for name, (version, refs) in truth.items()
+        if judge.last[name] < version or judge.refs[name] != refs
+    ]
     wrong += [f"{trap.connections} connections to the trap"] * bool(trap.connections)
     wrong += ["a traceback in a node's log" for log in logs if "Traceback" in log]
     wrong += [f"never happened: {fault}" for fault in (*FATES, "sender killed", "away") if not judge.faults[fault]]
