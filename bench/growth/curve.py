@@ -2,6 +2,7 @@
 
 import os
 import sys
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -21,6 +22,8 @@ Points = Mapping[int, Point]
 LANES = 8
 TIMED_PUSHES = 100
 PUSH_TIMEOUT_S = 60.0
+FAILURES_MAX = 20
+"""Of one client. On a busy machine a vote may come too late."""
 
 
 @dataclass(frozen=True)
@@ -63,10 +66,15 @@ def push_ms(cluster: Lab, repository: str) -> float:
 def _pushes(cluster: Lab, repository: str, count: int) -> list[Pushed]:
     with closing(cluster.client(1, repository, PUSH_TIMEOUT_S)) as client:
         lane = Lane([client], f"lane-{token_hex(4)}")
-        for _ in range(count):
-            pushed = lane.once()
-            assert pushed.fate is Fate.ACKNOWLEDGED, pushed
-    return lane.pushed
+        done: list[Pushed] = []
+        while len(done) < count:
+            if (pushed := lane.once()).fate is Fate.ACKNOWLEDGED:
+                done.append(pushed)
+            else:
+                assert len(lane.pushed) - len(done) <= FAILURES_MAX, pushed
+                say(f"  a push is made again: {pushed.reason}")
+                time.sleep(1)
+    return done
 
 
 def on_disk(folder: Path) -> tuple[int, int]:

@@ -6,13 +6,13 @@ from contextlib import closing
 from http.client import HTTPConnection
 
 from api.git.pkt import FLUSH_PKT, pkt
-from bench.growth.curve import PUSH_TIMEOUT_S, Curve, Figure, Point, level, push_ms
+from bench.growth.curve import FAILURES_MAX, PUSH_TIMEOUT_S, Curve, Figure, Point, level, push_ms, say
 from bench.lab import Lab
 from node.command.drill.load import Lane
 from node.command.drill.push import CAPABILITIES, ZERO, Fate, meaning
 from node.ports.objects import EMPTY_PACK
 
-TAGS_AT_ONCE = 2000
+TAGS_AT_ONCE = 1000
 REST_S = 3.0
 """The nodes write the new refs to disk meanwhile."""
 
@@ -30,14 +30,29 @@ def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
 
 
 def _tag(cluster: Lab, repository: str, tip: str, numbers: range) -> None:
+    """A push whose outcome is unknown may still be committed. Then its repetition is refused, and the version has moved."""
+
+    def version() -> int:
+        return int(cluster.local(1, f"/repos/{repository}").get("version", 0))
+
+    before = version()
+    for _ in range(FAILURES_MAX):
+        fate, said = _push_tags(cluster, repository, tip, numbers)
+        if fate is Fate.ACKNOWLEDGED or version() > before > 0:
+            return
+        say(f"  tags are pushed again: {said}")
+        time.sleep(REST_S)
+    raise AssertionError("the tags are not taken")
+
+
+def _push_tags(cluster: Lab, repository: str, tip: str, numbers: range) -> tuple[Fate, str]:
     lines = [f"{ZERO} {tip} refs/tags/v{number}" for number in numbers]
     lines[0] += f"\0{CAPABILITIES} atomic"
     body = b"".join(pkt(line.encode()) for line in lines) + FLUSH_PKT + EMPTY_PACK
     with closing(HTTPConnection("127.0.0.1", cluster.node(1).port, timeout=PUSH_TIMEOUT_S)) as connection:
         headers = {"Content-Type": "application/x-git-receive-pack-request"}
         connection.request("POST", f"/{repository}.git/git-receive-pack", body, headers)
-        answer = connection.getresponse().read()
-    assert meaning(answer)[0] is Fate.ACKNOWLEDGED, answer[:300]
+        return meaning(connection.getresponse().read())
 
 
 CURVE = Curve("refs", (100, 1000, 10_000, 100_000), (Figure("push_ms", "a push, ms", level("push_ms", 1.2)),), measure)
