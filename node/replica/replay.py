@@ -89,7 +89,7 @@ async def set_aside(journal: Journal, repository: RepoId, error: Exception) -> N
 
 
 async def _sweep_one(store: ObjectStore, loaded: Loaded) -> Counter[str]:
-    """A deletion that was not synced may have left a folder under other capitals, which replay would not find."""
+    """A deletion that was not synced may have left folders under other capitals, beside the one that replay finds."""
     register, swept = loaded.register, Counter[str]()
     if register.deleted_at_version > loaded.synced:
         for name in await store.namesakes(register.repository):

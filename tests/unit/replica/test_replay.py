@@ -207,6 +207,7 @@ async def test_a_deleted_folder_goes_although_its_name_is_back_with_other_capita
         change = make(value)
         await journal.write(CommitOp(old.key, change), at_ms=1)
         value = value.applied(change)
+    await store.apply((change,), value, ())  # a power cut has kept the new folder, and brought back the old one
     await replay(CONFIG, journal, store)
     assert await store.namesakes(old.key) == [str(new)]
 
