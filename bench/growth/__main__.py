@@ -3,6 +3,9 @@
     .venv/bin/python -m bench.growth [--only idle] [--sizes 1000,100000] [--json]
     .venv/bin/python -m bench.growth --draw
 
+The cluster lies below ``TMPDIR``. 100,000 idle repositories are 1.3 million files; ``TMPDIR=/dev/shm`` makes and removes them
+without the disk, in several GB of memory.
+
 For "as it was", copy this folder into a checkout of the old commit, and run there:
 
     PYTHONPATH=$PWD python -m bench.growth --as was --docs THIS_CHECKOUT/docs
@@ -20,10 +23,13 @@ from typing import Any
 from bench.growth import idle, missed, pushes, refs
 from bench.growth.curve import Curve, Points, say
 from bench.growth.picture import svg
-from bench.lab import lab, machine, tell
+from bench.lab import Lab, lab, machine, tell
 
 ROOT = Path(__file__).parents[2]
 CURVES = {"pushes": pushes.CURVE, "idle": idle.CURVE, "refs": refs.CURVE, "missed": missed.CURVE}
+
+BUSY = 2.5
+"""Load for each core. Three nodes and their clients make less on two cores."""
 
 Runs = dict[str, dict[str, Any]]
 """Of one curve, by "was" and "is": the commit, the machine and the points."""
@@ -33,10 +39,11 @@ def main() -> int:
     options = _options()
     file, names = options.docs / "growth.json", options.only or list(CURVES)
     for name in () if options.draw else names:
-        run = _measure(name, options.sizes or CURVES[name].sizes)
-        kept = _read(file)
-        kept.setdefault(name, {})[options.label] = run
-        file.write_text(json.dumps(kept, indent=1, sort_keys=True) + "\n")
+        with lab() as cluster:  # removing it may take minutes, so the results are written first
+            run = _measure(cluster, name, options.sizes or CURVES[name].sizes)
+            kept = _read(file)
+            kept.setdefault(name, {})[options.label] = run
+            file.write_text(json.dumps(kept, indent=1, sort_keys=True) + "\n")
     results = {name: runs for name, runs in _read(file).items() if name in names}
     for name, runs in results.items():
         _draw(options.docs, name, runs)
@@ -44,16 +51,14 @@ def main() -> int:
     return 0
 
 
-def _measure(name: str, sizes: Sequence[int]) -> dict[str, Any]:
+def _measure(cluster: Lab, name: str, sizes: Sequence[int]) -> dict[str, Any]:
     began, points = time.monotonic(), {}
     say(f"{name}: {', '.join(f'{size:,}' for size in sizes)}")
-    with lab() as cluster:
-        for size, point in zip(sizes, CURVES[name].measure(cluster, sizes), strict=True):
-            points[str(size)] = {key: round(value, 3) for key, value in point.items()}
-            say(f"  {size:,} after {time.monotonic() - began:.0f} s: {points[str(size)]}")
-        seen = machine()
+    for size, point in zip(sizes, CURVES[name].measure(cluster, sizes), strict=True):
+        points[str(size)] = {key: round(value, 3) for key, value in point.items()}
+        say(f"  {size:,} after {time.monotonic() - began:.0f} s: {points[str(size)]}")
     commit = subprocess.run(["git", "rev-parse", "--short", "HEAD"], cwd=ROOT, capture_output=True, text=True, check=True)
-    return {"commit": commit.stdout.strip(), "points": points, **seen}
+    return {"commit": commit.stdout.strip(), "points": points, **machine()}
 
 
 def _read(file: Path) -> dict[str, Runs]:
@@ -76,7 +81,9 @@ def table(curve: Curve, runs: Runs) -> str:
         f"As it {label}: commit `{run['commit']}`, {run['cores']} cores, load {run['load_average'][0]}."
         for label, run in sorted(runs.items(), reverse=True)
     )
-    return "\n".join([head, "|---" * (len(curve.figures) + 2) + "|", *body, "", " ".join(where)])
+    busy = any(run["load_average"][0] > BUSY * run["cores"] for run in runs.values())
+    warning = ["**Other work overloaded the machine, so times say little.**"] if busy else []
+    return "\n".join([head, "|---" * (len(curve.figures) + 2) + "|", *body, "", *where, *warning])
 
 
 def _number(value: float) -> str:

@@ -86,8 +86,8 @@ CURVE = Curve(
     (
         Figure("start_s", "a start, s", level("start_s")),
         Figure("killed_s", "after kill -9, s"),
-        Figure("processor_s", "processor, s"),
-        Figure("read_mb", "read, MB"),
+        Figure("processor_s", "processor, s", level("processor_s")),
+        Figure("read_mb", "read, MB", level("read_mb")),
         Figure("memory_mb", "memory, MB", level("memory_mb")),
         Figure("journal_kb", "journal, kB each", lambda points, size: 1.5),
         Figure("files", "files and folders, each", lambda points, size: 10),

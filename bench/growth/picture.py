@@ -7,20 +7,22 @@ from bench.growth.curve import Curve, Figure, Points
 
 Line = Mapping[int, float]
 
-WIDTH, HEIGHT, LEGEND = 300, 230, 30
+WIDTH, HEIGHT, LEGEND, ACROSS = 300, 230, 30, 3
 LEFT, RIGHT, TOP, BOTTOM = 45, 272, 34, 185
 STYLES = {"goal": ("#1a7f37", "5 4"), "as it was": ("#bc4c00", "none"), "as it is": ("#0969da", "none")}
 
 
 def svg(curve: Curve, was: Points, now: Points) -> str:
     figures = [figure for figure in curve.figures if figure.goal]
-    size = f'width="{max(WIDTH * len(figures), 330)}" height="{HEIGHT + LEGEND}"'
+    height = HEIGHT * math.ceil(len(figures) / ACROSS)
+    size = f'width="{WIDTH * min(len(figures), ACROSS) + 20}" height="{height + LEGEND}"'
     lines = [f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">']
     lines.append(f'<rect {size} fill="white"/>')
     for number, figure in enumerate(figures):
-        lines += [f'<g transform="translate({WIDTH * number},0)">', *_chart(curve.axis, figure, was, now), "</g>"]
+        row, column = divmod(number, ACROSS)
+        lines += [f'<g transform="translate({WIDTH * column},{HEIGHT * row})">', *_chart(curve.axis, figure, was, now), "</g>"]
     for number, name in enumerate(reversed(STYLES)):
-        x, y = LEFT + 100 * number, HEIGHT + 12
+        x, y = LEFT + 100 * number, height + 12
         lines += [f'<path d="M{x} {y}h20" {_stroke(name)}/>', f'<text x="{x + 25}" y="{y + 4}">{name}</text>']
     return "\n".join([*lines, "</svg>\n"])
 
