@@ -612,5 +612,7 @@ class ReplicaHost:
         op = SnapshotOp(self.repository, snapshot.entry.change, snapshot.register)
         writing = self._write_with(op, snapshot.entry.certificate, store.inline(needs.packs))
         await asyncio.wait([writing])
+        if self._context.journal.failed:
+            return  # O4: the next start may find the snapshot in the journal
         if writing.exception() or writing.result()[0] is not WriteVerdict.DONE:
             await store.discard(needs)

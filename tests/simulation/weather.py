@@ -278,13 +278,15 @@ class Weather(Conditions):
         return (0.01 if self.calm else self._network_s) * self.rng.random()
 
     def download_delay(self, node: NodeId) -> float:
-        """Some downloads are long, and some nodes die at one of their next writes."""
+        """Some downloads are long, and some nodes die at one of their next writes, or its fsync fails."""
         if self.calm:
             return self.direct_delay()
         if (draw := self.rng.random()) < 0.15:
             self.cut_power_soon(node)
         elif draw < 0.25:
             self._aims[node], self.fragile = ((Written, None), 1), True
+        elif draw < 0.3:
+            self.failing.add(node)
         return self.rng.choice((0.01, 0.1, 1.5)) * self.rng.random()
 
     def backfill_delay(self) -> float:

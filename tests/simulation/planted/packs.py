@@ -126,6 +126,13 @@ PACKS = (
         profile="packs",
     ),
     Mutation(
+        "snapshot_packs_dropped_after_eio",
+        "K9, O4",
+        "the packs of a snapshot stay after a failed fsync: the next start may find it in the journal",
+        (rewritten(Learner, "_taken", ("if not self._node.disk.failed:", "if True:")),),
+        profile="packs",
+    ),
+    Mutation(
         "skipped_history_stays_away",
         "K10",
         "skipped history is downloaded afterwards",

@@ -8,6 +8,7 @@ import pytest
 
 from node.ports.errors import HistorySkipped
 from node.protocol import snapshot
+from node.protocol.acceptor import Op, SnapshotOp
 from node.protocol.change import ChangeKind, Request
 from node.protocol.events import Submitted
 from node.protocol.ids import NodeId, RefName
@@ -240,3 +241,28 @@ async def test_a_snapshot_with_a_wrong_ref_is_not_taken(monkeypatch: pytest.Monk
             await until(lambda: len(lies) > 20, every_s=0.1)
             assert (await cluster[C].replica()).register.position.version == 3
         await level(cluster)
+
+
+@simulated
+async def test_a_snapshot_keeps_its_packs_when_the_fsync_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The next start may find the snapshot in the journal."""
+    async with Cluster() as cluster:
+        await away(cluster, 3 * FAR)
+        journal, discarded = cluster[C].journal, list[object]()
+        plain = journal.write
+
+        def write(op: Op, **others: Any) -> Any:
+            if isinstance(op, SnapshotOp):
+                journal.fail("EIO")
+            return plain(op, **others)
+
+        async def discard(needs: object) -> None:
+            discarded.append(needs)
+
+        monkeypatch.setattr(journal, "write", write)
+        monkeypatch.setattr(cluster[C].store, "discard", discard)
+        await cluster[C].start()
+        await until(lambda: bool(journal.failed), every_s=0.05)
+        await cluster.settle(0.5)
+        await cluster[C].crash()
+        assert not discarded
