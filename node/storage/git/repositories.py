@@ -433,13 +433,12 @@ class Repositories:
         with self._index_of(name, folder):
             return (rewrite_index if anew else write_index)(git, folder, self.left_out.get(name, frozenset()))
 
-    def leave_out(self, git: Git, name: str, packs: frozenset[str]) -> None:
-        """K4: afterwards no index over all packs names these, durably. If git cannot write one, there is none."""
+    def leave_out(self, name: str, packs: frozenset[str]) -> None:
+        """K4: afterwards no index over all packs names these, durably. One that does is removed; the next ``NEW_PACKS``
+        bring a new one. git does not write one now: a start looks for git's locks only in repositories that are unsynced."""
         folder = self.need(name)
         with self._index_of(name, folder):
             self.left_out[name] = packs
-            if packs & named_in_index(folder):
-                write_index(git, folder, packs)
             if packs & named_in_index(folder):
                 (folder / INDEX_OVER_PACKS).unlink()
             fsync(folder / INDEX_OVER_PACKS)

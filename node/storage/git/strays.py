@@ -1,6 +1,6 @@
 """``ports.Strays``: takes packs out of a repository while git processes read it (K4).
 
-    left out   the index over all packs is written without it. A git that has the older one looks nowhere else
+    left out   no index over all packs names it any more. A git that has an older one looks nowhere else
     hidden     its ``.idx`` is renamed. A git that has listed it fails to open it, and takes another pack. Peers still get it
     deleted    its files are gone. A git that has opened the index would open the pack only when it needs it
 
@@ -61,7 +61,7 @@ class DiskStrays:
 
     async def leave_out(self, name: str, strays: AbstractSet[str]) -> None:
         async with self.kept(name):
-            await self._threads.finish(self._repositories.leave_out, self._git, name, frozenset(strays))
+            await self._threads.finish(self._repositories.leave_out, name, frozenset(strays))
 
     async def outlast_gits(self, name: str) -> None:
         earlier = self._git.reading(self._repositories.path(name))

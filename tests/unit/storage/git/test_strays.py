@@ -57,7 +57,7 @@ async def test_each_step_leaves_a_repository_that_is_whole_and_not_suspected(joi
     objects = joined.objects
     for step in (lambda: joined.strays.leave_out(REPOSITORY, joined.old), joined.hide, joined.delete):
         await step()
-        assert named_in_index(joined.folder) == set(joined.after.packs)
+        assert not named_in_index(joined.folder) & joined.old
         assert git("-C", joined.folder, "fsck", "--strict", "--no-progress") == ""
         assert not await objects.suspicion(REPOSITORY)
     assert pack_files(joined.folder) == files_of(joined.after)
