@@ -8,6 +8,8 @@ its first block. It starts again and finishes. At last a bit of a block is flipp
 
 import argparse
 import os
+import re
+import signal
 import sqlite3
 import subprocess
 import sys
@@ -47,7 +49,7 @@ def main() -> int:
 def measure(cluster: Lab, pushes: int) -> tuple[dict[str, object], dict[str, bool]]:
     file = cluster.node(1).data / FOLDER_NAME / FILE_NAME
     push(cluster, pushes)
-    changes = pushes + 1
+    changes = version(cluster)
     due = (changes - NEWEST_PLAIN) // ROWS_MAX
     pages, audited, before = list(history(cluster, changes)), audit(cluster), space(file)
     cluster.kill(1)
@@ -57,8 +59,9 @@ def measure(cluster: Lab, pushes: int) -> tuple[dict[str, object], dict[str, boo
         cluster.kill(1)
         at_kill = blocks(file)
         cluster.start(1)
-        wait(lambda: blocks(file) == due, TIMEOUT_S, "all blocks are made")
-    cluster.wait_well()
+        wait(lambda: blocks(file) >= due, TIMEOUT_S, "all blocks are made")
+    cluster.wait_well(TIMEOUT_S)
+    due = blocks(file)
     after, old = space(file), due * ROWS_MAX
     plain_bytes = sum(size for table, size in before.items() if "history" in table) / changes
     old_bytes = plain_bytes - (sum(before.values()) - sum(after.values())) / old
@@ -67,8 +70,9 @@ def measure(cluster: Lab, pushes: int) -> tuple[dict[str, object], dict[str, boo
         "a_third": 3 * old_bytes <= plain_bytes,
         "same_history": list(history(cluster, changes)) == pages,
         "same_audit": audit(cluster) == audited,
-        "flip_repaired": flip_is_repaired(cluster, file, due),
     }
+    sys.stderr.write(f"compressed at versions {changes} to {version(cluster)}: {checks}; now a bit is flipped\n")
+    checks["flip_repaired"] = flip_is_repaired(cluster, file, due)
     return result | {"bytes_plain": round(plain_bytes), "bytes_old": round(old_bytes)}, checks
 
 
@@ -83,22 +87,28 @@ def push(cluster: Lab, pushes: int) -> None:
 
 def flip_is_repaired(cluster: Lab, file: Path, due: int) -> bool:
     audited = audit(cluster)
-    cluster.kill(1)
+    cluster.signal(1, signal.SIGTERM)  # after a kill this edit would remove the log, and the node would rejoin
+    wait(lambda: not cluster.alive(1), TIMEOUT_S, "node-1 has stopped")
     with closing(sqlite3.connect(file)) as db, db, db.blobopen("history_blocks", "packed", 1) as blob:
         blob[1000] ^= 1
-    assert audit(cluster, code=1) != audited
+    assert b"changes are missing" in audit(cluster, code=1)
     with patch.dict(os.environ, GITQUORUM_HISTORY_DAYS="0.00001"):
         cluster.start(1)
-    cluster.wait_well()
+    cluster.wait_well(TIMEOUT_S)
     assert request(cluster.node(1).url, "POST", "/scrub", body={}).ok
     wait(lambda: cluster.local(1, "/scrub").get("repaired") and blocks(file) == due, TIMEOUT_S, "the block is made again")
     return audit(cluster) == audited
 
 
+def version(cluster: Lab) -> int:
+    return int(request(cluster.node(1).url, "GET", f"/repos/{NAME}").body["version"])
+
+
 def history(cluster: Lab, changes: int) -> Iterator[bytes]:
-    for since in range(0, changes, PAGE):
+    """All pages but the last, without the newest version that each begins with: a join of packs may raise it at any time."""
+    for since in range(0, changes - PAGE, PAGE):
         with urlopen(f"{cluster.node(1).url}/repos/{NAME}/history?since={since}&limit={PAGE}", timeout=60) as answer:
-            yield answer.read()
+            yield re.sub(rb'"version": ?\d+', b"", answer.read(), count=1)
 
 
 def audit(cluster: Lab, code: int = 0) -> bytes:
