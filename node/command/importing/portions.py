@@ -59,13 +59,26 @@ def written(url: str, name: str, refs: dict[str, str], pack: Path | None, output
 def _push(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output: Output) -> bool:
     """Whether it is committed, for certain. Otherwise it is aborted, and nothing was written."""
     try:
-        push(url, name, refs, pack, output)
+        _push_patiently(url, name, refs, pack, output)
     except CommandError as error:
         outcome = _outcome(url, str(error)) if error.code is Exit.UNKNOWN else "aborted"
         if error.code not in (Exit.UNKNOWN, Exit.UNAVAILABLE) or not outcome:
             raise
         return outcome == "committed"
     return True
+
+
+def _push_patiently(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output: Output) -> None:
+    """Without a pack, an earlier push has brought the objects. A slow node may still be writing that push's files."""
+    give_up_at = time.monotonic() + SETTLED_S
+    while True:
+        try:
+            return push(url, name, refs, pack, output)
+        except CommandError as error:
+            if pack or "missing necessary objects" not in str(error) or time.monotonic() > give_up_at:
+                raise
+        output.progress("the node is still writing the last push; waiting")
+        time.sleep(PAUSE_S)
 
 
 def _outcome(url: str, said: str) -> str:

@@ -1,0 +1,40 @@
+"""What a back-up and a restore do about a node that lacks something."""
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from node.command.importing import portions
+from node.command.output import CommandError
+from node.ports.errors import PeerUnreachable, ReadUnavailable
+from node.protocol.ids import NodeId
+from node.protocol.quorum import VoterSet
+from node.service.snapshots import NodeSnapshots
+from tests.kit.command_cluster import Recorder
+from tests.unit.command.backup.test_folder import NODE, snapshot
+
+
+def test_refs_wait_for_the_objects_that_an_earlier_push_has_brought(monkeypatch: pytest.MonkeyPatch) -> None:
+    missing = CommandError("refs/tags/v1: missing necessary objects")
+    monkeypatch.setattr(portions, "PAUSE_S", 0)
+    monkeypatch.setattr(portions, "push", Mock(side_effect=[missing, missing, None, missing]))
+    assert len(list(portions.written("", "acme/web", {"refs/tags/v1": "1" * 40}, None, Recorder()))) == 1
+    with pytest.raises(CommandError, match="missing"):
+        list(portions.written("", "acme/web", {"refs/tags/v1": "1" * 40}, Path("too-small.pack"), Recorder()))
+
+
+async def test_a_node_without_the_last_certificate_takes_it_from_a_peer() -> None:
+    made = snapshot()
+    register = replace(made.register, voters=VoterSet.of([NODE, NodeId("node-2"), NodeId("node-3")]))
+    context: Any = Mock()
+    context.config.me = NODE
+    context.journal.history = AsyncMock(return_value=(replace(made.entry, certificate=None),))
+    away, other = PeerUnreachable("away"), Mock(entries=(snapshot(at_ms=1).entry,))
+    context.peers.ask = AsyncMock(side_effect=[away, Mock(entries=(made.entry,)), away, other])
+    snapshots = NodeSnapshots(context, Mock(), Mock())
+    assert (await snapshots.proof(register)).entry == made.entry
+    with pytest.raises(ReadUnavailable, match="certificate of version 1"):
+        await snapshots.proof(register)
