@@ -222,7 +222,7 @@ class ObjectStore(Protocol):
         ...
 
     async def materialise(self, register: Register) -> None:
-        """Make refs and HEAD on disk equal to ``register``, whatever they are now; for replay at start."""
+        """Make refs and HEAD on disk equal to ``register``, whatever they are now. All changes up to it are discarded."""
         ...
 
     async def sync(self, name: str) -> str:

@@ -163,7 +163,7 @@ class DiskStage:
     def let_go(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
         """These packs are absent, so ``change`` does not hold them."""
         for pack in packs:
-            self._strike(change, pack.sha256)
+            self._strike(pack.sha256, change.position.digest)
 
     def keep(self, sha256: Digest) -> None:
         """The pack was received or asked for. It is removed later if no change names it."""
@@ -183,18 +183,25 @@ class DiskStage:
 
     def release(self, *changes: Change | Needs) -> None:
         """These changes are applied, or can never be."""
+        self._release([(pack.sha256, change.position.digest) for change in changes for pack in change.packs])
+
+    def release_up_to(self, repository: RepoId, version: int) -> None:
+        """The value at ``version`` is placed as a whole. So no change up to it is ever applied by itself."""
+        self._release([hold for hold, (key, at, _) in self._held.items() if key == repository and at <= version])
+
+    def _release(self, holds: Iterable[tuple[Digest, str]]) -> None:
         at = time.monotonic() + CONDEMNED_S
-        for change, pack in [(each, pack) for each in changes for pack in each.packs]:
-            if self._strike(change, pack.sha256):
-                self._condemned[pack.sha256] = min(at, self._condemned.get(pack.sha256, at))
-                self.small.release(pack.sha256)
+        for sha256, holder in holds:
+            if self._strike(sha256, holder):
+                self._condemned[sha256] = min(at, self._condemned.get(sha256, at))
+                self.small.release(sha256)
         self._schedule()
 
-    def _strike(self, change: Change | Needs, sha256: Digest) -> bool:
+    def _strike(self, sha256: Digest, holder: str) -> bool:
         """Whether the pack has no holders left."""
         holders = self._holders.get(sha256, set())
-        holders.discard(digest := change.position.digest)
-        self._held.pop((sha256, digest), None)
+        holders.discard(holder)
+        self._held.pop((sha256, holder), None)
         if not holders:
             self._holders.pop(sha256, None)
         return not holders

@@ -192,6 +192,7 @@ class DiskObjects:
 
     async def materialise(self, register: Register) -> None:
         await self._threads.finish(self._repositories.materialise, register)
+        self._stage.release_up_to(register.repository, register.position.version)
 
     async def sync(self, name: str) -> str:
         await self._threads.finish(self._repositories.sync, name)

@@ -8,16 +8,20 @@ from pathlib import Path
 
 import pytest
 
+from node.fakes.journal import MemoryJournal
 from node.ports.errors import Busy, DiskRefused, NoAnswer, PackRefused
 from node.protocol.change import PackRef
-from node.protocol.ids import Digest
+from node.protocol.ids import Digest, NodeId
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
 from node.protocol.names import RepositoryName
+from node.replica.materialise import place
 from node.storage.git import stage as stage_module
 from node.storage.git.packfile import describe_small
 from node.storage.git.process import GitLimits
 from node.storage.git.stage import SmallPacks
 from node.storage.git.store import DiskObjects
+from node.storage.git.sweep import staged
+from tests.kit.runtime import until
 from tests.kit.storage import MAIN, NAME, chunked, created, history, moved, pack_of, receive
 
 
@@ -287,6 +291,24 @@ async def test_a_small_pack_leaves_memory_a_while_after_its_change(
     assert objects.inline(received.packs)
     await asyncio.sleep(0.01)
     assert not objects.inline(received.packs)
+
+
+async def test_a_value_that_is_written_whole_releases_the_changes_up_to_it(
+    objects: DiskObjects, source: DiskObjects, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """[after a rejoin or a snapshot their packs stayed on the stage until the next start, replaced or deleted ones too]"""
+    monkeypatch.setattr(stage_module, "CONDEMNED_S", -1.0)
+    monkeypatch.setattr(stage_module, "REAP_S", 0.0)
+    values, packs = [await created(objects)], []
+    for _ in range(3):
+        pack, holder = await large(source)
+        await objects.stage_downloaded(pack, holder.read)
+        change = moved(values[-1], {}, [pack])
+        assert await objects.missing(change) == ()
+        values.append(values[-1].applied(change))
+        packs.append(pack)
+    await place(MemoryJournal(NodeId("node-1")), objects, values[2], 0)
+    await until(lambda: staged(objects.path(str(NAME)).parents[1]) == {packs[2].sha256}, 5.0, 0.01)
 
 
 async def test_a_discarded_pack_can_be_claimed_again_for_a_while(objects: DiskObjects, source: DiskObjects) -> None:
