@@ -326,8 +326,10 @@ class MemoryJournal:
             yield name, row.record, row.register.voters if row.register else None, bool(row.aside)
 
     async def _turn(self) -> None:
-        """Lets other tasks run first, as a real write would."""
+        """Lets other tasks run first, as a real write would. It hurries no slow write that is under way."""
         await asyncio.sleep(0)
+        while self.write_s and (slow := [write.future for write in self._queue if not write.later and not write.future.done()]):
+            await asyncio.wait(slow)
         self._work_off()
         if self.failure is not None:
             raise self.failure
