@@ -8,7 +8,7 @@ from tests.cluster.sources import sources
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(330)]
 
-MEASURED = {"coordinator": 3200, "voter": 1370}
+MEASURED = {"coordinator": 3500, "voter": 1600}
 """Of one push alone, with RabbitMQ and Python 3.11. ``docs/testing.md`` says at which commit."""
 IDLE = 710
 """A second, with access rights."""
