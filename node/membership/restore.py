@@ -91,18 +91,21 @@ class Restoring:
                 await self._skip(holders)
             if self._register.position.version == version:
                 raise CatchUpFailed(f"no history after version {version}")
-            if self._register.position.version >= self._deleted_at_version:
+            if self._register.position.version >= self._deleted_at_version and not await self._unsorted(synced):
                 synced = await self._apply(synced)
         if synced < self._register.position.version:
             await self._apply(synced)
+
+    async def _unsorted(self, synced: int) -> bool:
+        """Whether a folder may have packs from before a deletion, or from after it. Only the last value says which stay."""
+        return synced < self._register.deleted_at_version and bool(await self._context.store.namesakes(self._repository))
 
     async def _apply(self, synced: int) -> int:
         """Apply what was learned. Returns the version up to which all is on stable storage. A file of the wrong kind, or
         objects that no node has, do not keep the node out: once it is a member, the scrub repairs and the replica downloads."""
         context = self._context
-        partial = self._register.position.version < self._wanted.committed.version
         try:
-            done = await replay_one(context.config, context.journal, context.store, self._repository, synced, partial=partial)
+            done = await replay_one(context.config, context.journal, context.store, self._repository, synced)
         except WrongKind as error:
             log.error("not replayed, the repository is damaged", repository=self._repository, error=str(error))
             await set_aside(context.journal, self._repository, error)

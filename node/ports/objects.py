@@ -166,10 +166,6 @@ class ObjectStore(Protocol):
         until it is applied or discarded (O4)."""
         ...
 
-    async def holds(self, name: str, packs: Sequence[PackRef]) -> bool:
-        """Whether repository ``name`` itself holds one of ``packs``. Staged packs do not count."""
-        ...
-
     async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]]) -> None:
         """Check small packs and hold them in memory until the journal has them (bounded). Raises ``PackRefused``."""
         ...

@@ -21,25 +21,22 @@ class ObjectsMissing(Exception):
         self.packs = tuple(packs)
 
 
-async def place(journal: Journal, store: ObjectStore, register: Register, since: int, *, partial: bool = False) -> None:
+async def place(journal: Journal, store: ObjectStore, register: Register, since: int) -> None:
     """Write the packs that came after version ``since``, and the refs of ``register``. The caller runs ``store.sync``.
 
-    If there was a deletion since, the folder may be the deleted repository's: all packs that are not listed go. A ``partial``
-    register is older than what a rejoining node may have in its folder. Then a folder that holds a listed pack is left alone.
+    If there was a deletion since, the folder may be the deleted repository's: all packs that are not listed go.
 
     Raises:
         ObjectsMissing: neither packs nor refs were written.
         StorageError: if the journal or the disk refuses.
     """
+    if since < register.deleted_at_version:
+        await store.clear(register)
     if register.exists:
         needs = register.needs(since)
-        if since < register.deleted_at_version and not (partial and await store.holds(register.name, needs.packs)):
-            await store.clear(register)
         small = [inline for pack in needs.packs if (inline := await journal.inline_pack(pack)) is not None]
         kept = {inline.sha256 for inline in small}
         if absent := [pack for pack in await store.missing(needs) if pack.sha256 not in kept]:
             raise ObjectsMissing(register.packs[absent[0].name].version, absent)
         await store.lay(register, needs, small)
-    elif since < register.deleted_at_version:
-        await store.clear(register)
     await store.materialise(register)

@@ -128,15 +128,13 @@ async def _packs_in_use(journal: Journal) -> set[str] | None:
         return None
 
 
-async def replay_one(
-    config: Config, journal: Journal, store: ObjectStore, repository: RepoId, synced: int, *, partial: bool = False
-) -> bool:
+async def replay_one(config: Config, journal: Journal, store: ObjectStore, repository: RepoId, synced: int) -> bool:
     """Write what was committed after version ``synced`` to disk, durably. False if objects are missing."""
     register = (await journal.load(repository, config.voters)).register
     if register.exists and store.strays is not None:
         await store.strays.drop_torn(register.name, register.packs)
     try:
-        await place(journal, store, register, synced, partial=partial)
+        await place(journal, store, register, synced)
     except ObjectsMissing as error:
         names = [pack.name for pack in error.packs]
         log.error("objects are missing, not applied", repository=repository, version=error.version, packs=names)

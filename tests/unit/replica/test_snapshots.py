@@ -16,6 +16,7 @@ from node.protocol.messages import Download, History, SnapshotPage, SnapshotWant
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
 from node.protocol.set_aside import Cause, SetAside
+from node.replica import catch_up
 from node.service.peer_history import PeerHistory
 from node.service.peers import PeerService
 from node.upkeep import backfill
@@ -179,6 +180,28 @@ async def test_a_snapshot_across_a_deletion_leaves_nothing_of_the_old(name: Repo
         await cluster[C].start()
         await level(cluster, name)
         assert {key: len(each.packs) for key, each in cluster[C].store.repositories.items()} == {str(name): 1}
+
+
+@simulated
+async def test_a_rejoin_in_several_pages_leaves_nothing_of_a_deleted_repository(monkeypatch: pytest.MonkeyPatch) -> None:
+    """[one common pack made the old folder pass for the new one, so git on this node saw objects that no other had]"""
+    monkeypatch.setattr(catch_up, "HISTORY_PAGE", 3)
+    async with Cluster() as cluster:
+        await away(cluster, 0)
+        old = cluster[C].copy_disk()
+        await cluster[C].start()
+        await cluster.settle()
+        await cluster.delete()
+        await cluster.create()
+        await pushes(cluster, 1, 1)
+        assert (await cluster.push(A, 9, 1, content=b"pack 9")).kind is OutcomeKind.COMMITTED
+        await cluster.settle()
+        await cluster[C].crash()
+        cluster[C].journal, cluster[C].store = old
+        await cluster[C].start()
+        await level(cluster)
+        assert cluster[C].journal.identity.incarnation == 2
+        assert {each.pack for each in cluster[C].store.repositories[str(NAME)].packs.values()} == {b"pack 1", b"pack 9"}
 
 
 @simulated
