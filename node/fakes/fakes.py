@@ -531,6 +531,10 @@ class FakeObjects:
         self.rescued[name] = self.repositories.pop(name)
         return name
 
+    async def keep_copy(self, name: str, listed: Collection[str], label: str) -> str:
+        """No pack is ever removed here."""
+        return ""
+
     async def close(self) -> None:
         return None
 

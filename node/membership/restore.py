@@ -46,6 +46,8 @@ class Restoring:
         try:
             loaded = await self._load()
             self._register = loaded.register
+            if self._lossy:
+                await self._keep_copy()
             await self._learn_history(loaded.synced)
             return await self._take_over()
         except HistoryRefused as error:
@@ -72,6 +74,13 @@ class Restoring:
                 if damage.repository == self._repository:
                     journal.repaired(damage)
             return await journal.load(self._repository, members)
+
+    async def _keep_copy(self) -> None:
+        """The folder may have the last copy of pushes that are given up. Their packs would be removed as strays (K4)."""
+        store, label = self._context.store, f"before-loss-{self._context.journal.identity.incarnation}"
+        for name in await store.namesakes(self._repository):
+            if kept := await store.keep_copy(name, self._register.packs, label):
+                log.warning("repository kept aside", repository=name, kept=kept)
 
     async def _learn_history(self, synced: int) -> None:
         """R2, a page at a time; each is applied before the next is asked for, so that only one page is in memory."""

@@ -253,6 +253,10 @@ class ObjectStore(Protocol):
         """Put a folder that the journal does not know out of service. Returns its new place."""
         ...
 
+    async def keep_copy(self, name: str, listed: Collection[str], label: str) -> str:
+        """If the folder has a pack that is not ``listed``: keep a copy out of service, once for a label. Returns its place."""
+        ...
+
     async def close(self) -> None:
         """End downloads, processes and threads. Work that a thread has begun is finished."""
         ...

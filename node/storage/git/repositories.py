@@ -18,7 +18,7 @@ import shutil
 import stat
 import threading
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from functools import lru_cache
@@ -288,6 +288,19 @@ class Repositories:
             place.parent.mkdir(exist_ok=True)
             self._put_aside(found, place)
             self._remove(name)  # what this class remembers of it
+            return str(place)
+
+    def keep_copy(self, name: str, listed: Collection[str], label: str) -> str:
+        """Links the files into ``.rescued``, once for a label, if a pack is not ``listed``. Returns the new place, or empty."""
+        with self._lock(name):
+            found = self.need(name)
+            place = self._data_dir / RESCUED / f"{found.parent.name}--{found.name}-{label}"
+            if place.exists() or all(pack.stem in listed for pack in found.glob("objects/pack/pack-*.pack")):
+                return ""
+            place.parent.mkdir(exist_ok=True)
+            made = self._data_dir / QUARANTINE / f".copy-{secrets.token_hex(8)}"
+            shutil.copytree(found, made, symlinks=True, copy_function=os.link)
+            self._put_aside(made, place)
             return str(place)
 
     def _put_aside(self, folder: Path, place: Path) -> None:

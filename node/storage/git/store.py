@@ -223,6 +223,9 @@ class DiskObjects:
     async def keep_aside(self, name: str) -> str:
         return await self._threads.finish(self._repositories.keep_aside, name)
 
+    async def keep_copy(self, name: str, listed: Collection[str], label: str) -> str:
+        return await self._threads.finish(self._repositories.keep_copy, name, listed, label)
+
     async def size_bytes(self, name: str) -> int:
         return await self._threads.run(self._repositories.size_bytes, name)
 

@@ -1,15 +1,22 @@
 """Replay at start over a journal that is damaged in places: the node starts, nothing whole is removed, the rest is replayed."""
 
 from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
 from pathlib import Path
 from shutil import rmtree
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
+from node.fakes.fakes import LoopClock
+from node.membership.restore import Restoring
 from node.ports.errors import DamagedPart
 from node.protocol.acceptor import CommitOp
+from node.protocol.ids import NO_BALLOT, ORIGIN
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
+from node.protocol.rejoin import Restore
 from node.protocol.set_aside import Cause
 from node.replica.materialise import place
 from node.replica.replay import replay
@@ -233,3 +240,19 @@ async def test_a_deletion_is_not_applied_again_where_packs_of_what_came_after_it
     await place(journal, store, value, 0)
     assert sorted(path.name for path in folder.glob("pack-*")) == packs
     assert refs_by_git(store.path(str(NAME))) == refs_of(value)
+
+
+async def test_an_accepted_loss_keeps_a_copy_of_packs_that_no_journal_knows(journal: SqliteJournal, store: DiskObjects) -> None:
+    """[they were strays, and went ten minutes later]"""
+    value = await pushed(journal, store, NAME)
+    context: Any = SimpleNamespace(config=CONFIG, journal=journal, store=store, clock=LoopClock())
+    wanted = Restore(NAME.key, CONFIG.voters, NO_BALLOT, None, value.position, ())
+    rescued = store.path(str(NAME)).parents[1] / ".rescued"
+    assert await Restoring(context, wanted, lossy=True).restore() == ""
+    assert not rescued.exists()
+    await journal.lives.forget(NAME.key)
+    for _ in range(2):
+        assert await Restoring(context, replace(wanted, committed=ORIGIN), lossy=True).restore() == ""
+    (copy,) = rescued.iterdir()
+    assert refs_by_git(copy) == refs_of(value)
+    assert len(list(copy.glob("objects/pack/*.pack"))) == 1
