@@ -42,7 +42,8 @@ class StrayRemoval:
     async def round(self, repository: RepoId) -> float | None:
         """Takes each stray one step further. Returns in how many seconds there is more to do. Raises ``NodeError``."""
         replica = await self._registry.get(repository)
-        await replica.place()
+        if not await replica.place(patient=True):  # else a join that waits for the disk would leave its strays unseen
+            raise NotNow("its last changes are not placed yet")
         if not (before := replica.placed_register).exists:
             return None
         began_at, files = self._context.clock.now(), await self._strays.survey(before.name)
