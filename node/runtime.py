@@ -124,16 +124,16 @@ class Runtime:
         hook_key = sender.delivery.key_fingerprint
         self.status = status = NodeStatus(context, self.membership, disk, self.care, access, lasting, certificate, hook_key)
         records, distributor = Records(context), Distributor(context)
-        self._packing = packing = Packing(context, registry, Joining(context, registry, distributor), self._tasks)
-        self.serving = PeerService(
-            context, disk, registry, records, distributor, packing, self.membership, self.anti_entropy, sender, self._tasks
-        )
         usage = Usage(context, self._tasks)
         self._overview = overview = NodeOverview(context, registry, records, disk, usage)
         self.service = ClientService(
             context, registry, records, distributor, disk, self.healing, access, status, sender, overview
         )
-        packing.queueing = lambda: self.service.writes.gate.load.waiting > 0
+        joining = Joining(context, registry, distributor)
+        self._packing = packing = Packing(context, registry, joining, self.service.writes.gate, self._tasks)
+        self.serving = PeerService(
+            context, disk, registry, records, distributor, packing, self.membership, self.anti_entropy, sender, self._tasks
+        )
         self.traces = Traces(context)
         if config.otlp_url:
             context.transactions.on_end = self.traces.add

@@ -5,12 +5,13 @@ The others step in much later, one after another. K8: one join at a time, and it
 """
 
 import asyncio
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import Protocol
 
 import structlog
 
+from node.counts import Load
 from node.latest import Latest
 from node.ports.errors import NodeError, RepositoryAbsent
 from node.protocol.ids import NodeId, RepoId
@@ -48,11 +49,18 @@ class _Plan:
     pause_s: float = RETRY_S
 
 
-class Packing:
-    """Of one node. ``queueing`` says whether pushes wait for their turn."""
+class Pushes(Protocol):
+    """Where they wait for their turn."""
 
-    def __init__(self, context: Context, registry: Registry, joining: Joining, tasks: Tasks) -> None:
-        self.queueing: Callable[[], bool] = lambda: False
+    @property
+    def load(self) -> Load: ...
+
+
+class Packing:
+    """Of one node."""
+
+    def __init__(self, context: Context, registry: Registry, joining: Joining, pushes: Pushes, tasks: Tasks) -> None:
+        self._pushes = pushes
         self._context = context
         self._registry = registry
         self._joining = joining
@@ -128,7 +136,7 @@ class Packing:
                 self._tasks.spawn(self._round(repository, removal))
         if self._joins is None and self._plans:
             repository, plan = min(self._plans.items(), key=lambda item: item[1].at)
-            if plan.at + (GIVE_WAY_S_MAX if self.queueing() else 0) <= now:
+            if plan.at + (GIVE_WAY_S_MAX if self._pushes.load.waiting else 0) <= now:
                 self._joins = repository
                 self._tasks.spawn(self._join(repository, plan))
 

@@ -3,7 +3,7 @@
 import asyncio
 import errno
 import os
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
 import pytest
@@ -13,9 +13,12 @@ from node.fakes.journal import MemoryJournal
 from node.peers.heartbeats import Heartbeats
 from node.peers.lives import SeenLives
 from node.ports.errors import DiskFailed, DiskFull, DiskRefused
+from node.protocol.change import Needs
 from node.protocol.ids import NodeId, RefName
+from node.protocol.messages import InlinePack
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
+from node.protocol.register import Register
 from node.storage import files
 from node.storage.files import write_all, write_anew
 from node.storage.git import repositories
@@ -86,20 +89,20 @@ async def test_a_sync_that_met_a_full_disk_gets_everything_anew_before_it_is_tri
         await cluster.push(A, 1, content=b"x")
         await cluster.settle(2)
         placed: list[str] = []
-        apply, materialise = store.apply, store.materialise
+        lay, materialise = store.lay, store.materialise
 
-        async def noted_apply(*args: object) -> None:
-            placed.append("apply")
-            await apply(*args)  # type: ignore[arg-type]
+        async def noted_lay(register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
+            placed.extend(f"pack {pack.pack.decode()}" for pack in packs)
+            await lay(register, needs, packs)
 
-        async def noted_materialise(register: object) -> None:
-            placed.append("materialise")
-            await materialise(register)  # type: ignore[arg-type]
+        async def noted_materialise(register: Register) -> None:
+            placed.append("refs")
+            await materialise(register)
 
-        store.apply, store.materialise = noted_apply, noted_materialise  # type: ignore[method-assign, assignment]
+        store.lay, store.materialise = noted_lay, noted_materialise
         store.failures.clear()
         await cluster.settle(30)
-        assert placed == ["apply", "materialise"]
+        assert placed == ["pack x", "refs"]
         await cluster[A].journal.flush()
         assert not await cluster[A].journal.unsynced()
         assert not cluster[A].service.state().failed

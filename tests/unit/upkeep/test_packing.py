@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ from node.access.records import REGISTER
 from node.access.rules import Credential
 from node.command import dataloss
 from node.command.audit import audit
+from node.counts import Load
 from node.fakes.fakes import pack_of
 from node.hooks import events
 from node.protocol.change import Change, ChangeKind, PackRef
@@ -210,7 +212,7 @@ async def test_hidden_packs_wait_for_their_time_and_the_scrub_finds_old_strays(t
 async def test_a_join_gives_way_to_a_queue_of_pushes_but_not_for_ever(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """K8."""
     async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
-        insides.packing(cluster[A].runtime).queueing = lambda: True
+        insides.packing(cluster[A].runtime)._pushes = SimpleNamespace(load=Load(1, 1, 1, 0))
         await cluster.create()
         await pushes(cluster, (A,) * 4)
         await asyncio.sleep(0.5)
