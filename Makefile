@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status test test-all test-simulation test-planted test-exhaustive test-nemesis test-crash lint format bench lock setup system watchers browser clean
+.PHONY: help up down status test test-all test-simulation test-planted test-exhaustive test-nemesis test-crash lint format bench lock setup system watchers browser backend clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -30,7 +30,7 @@ PYTEST = $(PY) -m pytest -n $(WORKERS) --dist loadgroup --no-loadscope-reorder
 test: setup watchers browser ## set up, run the tests of every kind but the slow ones, in some minutes; it says what it left out
 	$(PYTEST) -m "not slow" $(TESTS)
 
-test-all: setup watchers browser ## set up, run every test
+test-all: setup watchers browser backend ## set up, run every test
 	$(PYTEST) $(TESTS)
 
 SCHEDULES = 100000
@@ -61,7 +61,7 @@ test-crash: setup ## a crash at every step, and power cuts (root); CUTS=500 SEED
 	$(PY) -m tests.crash.steps --workers 2
 	if [ "$$(id -u)" = 0 ]; then $(PY) -m tests.crash.powercut --cuts $(or $(CUTS),500) --seed $(or $(SEED),1); fi
 
-bench: setup ## pushes and clones against git http-backend, as one table; needs nginx and fcgiwrap
+bench: setup backend ## pushes and clones against git http-backend, as one table
 	$(PY) -m bench.compare
 
 setup: system .venv/.installed ## git, rabbitmq-server if permitted, .venv with locked dependencies
@@ -71,6 +71,9 @@ system:
 
 watchers: system
 	@tools/watchers
+
+backend: system
+	@tools/backend
 
 browser: system
 	@tools/browser
