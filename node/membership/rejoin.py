@@ -11,6 +11,7 @@ from typing import Any
 import structlog
 
 from node.membership.restore import Restoring
+from node.membership.roll_call import call_roll
 from node.ports.errors import DamagedPart, StorageError, TransportError
 from node.protocol.effects import Note, Wake
 from node.protocol.events import Tick
@@ -183,6 +184,7 @@ class Rejoining:
                     await context.journal.lives.forget(damage.repository)
                     context.journal.repaired(damage)
             await self._registry.place_all()
+            await call_roll(context)
             await self._seen.keep_all()
             founders = tuple({journal for _, record in self._heard.values() for journal in record.founders})
             await context.journal.lives.clear_rejoining(

@@ -82,7 +82,7 @@ async def _mend_early_packs(config: Config, journal: Journal, store: ObjectStore
         await store.mend_small(loaded.register.name, small)
 
 
-async def set_aside(journal: Journal, repository: RepoId, error: Exception) -> None:
+async def set_aside(journal: Journal, repository: RepoId, error: Exception | str) -> None:
     """Set the repository aside, for the scrub to repair."""
     with suppress(JournalDamaged):  # then loading its row reports the damage
         await journal.set_aside(repository, SetAside(Cause.DAMAGED, str(error)))

@@ -5,7 +5,7 @@ after the other is struck, so that whatever an earlier one had only seemed to ho
 
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from itertools import cycle
 from pathlib import Path
 from threading import Event, Thread
@@ -99,14 +99,15 @@ def struck(cluster: Cluster, pushes: Pushes, node: int, place: str, strike: Stri
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("place", ["", ".journal"])
-def test_a_journal_that_is_gone_casts_no_vote_and_comes_back_by_itself(
-    direct: Cluster, work: Work, tmp_path: Path, place: str
-) -> None:
-    pushes = Pushes(direct, work, direct.create())
-    nodes = cycle(NODES)
-    for strike in STRIKES:
-        for kill in (False, True):
-            struck(direct, pushes, next(nodes), place, strike, tmp_path / "old", kill=kill)
+def test_a_journal_that_is_gone_casts_no_vote_and_comes_back_by_itself(work: Work, tmp_path: Path, place: str) -> None:
+    """On a cluster of its own: each rejoin would learn the repositories of all earlier tests."""
+    with closing(Cluster(tmp_path / "cluster", "direct")) as cluster:
+        cluster.up()
+        pushes = Pushes(cluster, work, cluster.create())
+        nodes = cycle(NODES)
+        for strike in STRIKES:
+            for kill in (False, True):
+                struck(cluster, pushes, next(nodes), place, strike, tmp_path / "old", kill=kill)
 
 
 @pytest.mark.slow

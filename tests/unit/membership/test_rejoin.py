@@ -87,6 +87,30 @@ async def test_a_wiped_node_learns_everything_again_and_votes() -> None:
 
 
 @simulated
+async def test_files_that_go_during_a_rejoin_are_fetched_again_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """R4.4: ``rm -rf`` has taken the journal, and comes to the repository when it is learned already."""
+    async with Cluster() as cluster:
+        await cluster.create(A)
+        await pushed(cluster, 3)
+        await cluster.settle(2)
+        await cluster[B].crash()
+        cluster[B].wipe()
+        restore, removed = Restoring.restore, []
+
+        async def restore_and_lose(self: Restoring) -> str:
+            problem = await restore(self)
+            removed.append(cluster[B].store.repositories.pop(str(NAME)))
+            return problem
+
+        monkeypatch.setattr(Restoring, "restore", restore_and_lose)
+        await cluster[B].start()
+        await until(lambda: standing(cluster, B) == "member", 20.0)
+        await cluster.settle(3)
+        assert len(removed) == 1
+        assert cluster[B].store.repositories == cluster[A].store.repositories
+
+
+@simulated
 async def test_while_it_rejoins_a_node_answers_nothing() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
