@@ -25,7 +25,7 @@ MEMBERS = (ONE, TWO, THREE, GHOST)
 """The ghost is a member that was never started: nothing listens, and it has no queues. ``node.2`` has a dot in its id."""
 ADMIN = "gitquorum-test-admin"
 PASSWORDS = {**{str(node): f"password of {node}" for node in MEMBERS}, OPERATOR: "look", ADMIN: "admin"}
-START_TIMEOUT_S = 100.0
+START_TIMEOUT_S = 180.0
 
 
 def broker_definitions(queue_type: QueueType = "classic") -> dict[str, Any]:

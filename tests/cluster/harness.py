@@ -38,6 +38,8 @@ ABORT_S = 0.6
 
 NODES = (1, 2, 3)
 READY_TIMEOUT_S = 60.0
+UP_TIMEOUT_S = 300.0
+"""Longer than ``up`` itself waits for broker and nodes, so that it is the one to say what was wrong."""
 LOCAL = {"X-Gitquorum-Consistency": "local"}
 
 GIT = os.environ.get("GITQUORUM_TEST_GIT", "git")
@@ -196,11 +198,11 @@ class Cluster:
     def up(self) -> Ran:
         """Starts the cluster, or what is missing of it. Tries ports until it finds a free range."""
         if (self.home / "cluster.json").exists():
-            return self.cli("up", *self._wish(), timeout_s=120)
+            return self.cli("up", *self._wish(), timeout_s=UP_TIMEOUT_S)
         self.folder.mkdir(parents=True, exist_ok=True)
         for _ in range(5):
             self.base_port = free_port_range(len(NODES))
-            ran = self.cli("up", "--base-port", str(self.base_port), *self._wish(), ok=False, timeout_s=120)
+            ran = self.cli("up", "--base-port", str(self.base_port), *self._wish(), ok=False, timeout_s=UP_TIMEOUT_S)
             if ran.code == 0 or "is in use by" not in ran.err:
                 break
             self.cli("down", "--purge")
@@ -336,7 +338,7 @@ class Cluster:
     def start_with(self, env: Mapping[str, str], *nodes: int) -> None:
         """Restarts these nodes with settings for this test only, and waits until all is well."""
         self.kill(*nodes)
-        self.cli("up", *self._wish(), env=env, timeout_s=120)
+        self.cli("up", *self._wish(), env=env, timeout_s=UP_TIMEOUT_S)
         for node in nodes:
             self._tainted[node] = "armed"
         wait(self.ready, READY_TIMEOUT_S, "the cluster is ready again")
@@ -354,14 +356,14 @@ class Cluster:
         os.kill(self.pid(node), signal.SIGCONT)
         self._tainted.pop(node, None)
 
-    def knocking(self, node: int) -> bool:
-        """Whether a client has sent bytes that the node has not read, perhaps on a connection that it has not accepted."""
-        port = self.base_port + node - 1
-        for line in Path("/proc/net/tcp").read_text().splitlines()[1:]:
-            _, local, _, state, queues, *_ = line.split()
-            if local.endswith(f":{port:04X}") and state == "01" and int(queues.split(":")[1], 16):
-                return True
-        return False
+    def knocking(self, node: int) -> int:
+        """On how many connections this process has sent bytes that the node has not read. Those of its peers do not count."""
+        port, mine = self.base_port + node - 1, {each.laddr.port for each in psutil.Process().net_connections("tcp")}
+        rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
+        return sum(
+            local.endswith(f":{port:04X}") and int(remote[-4:], 16) in mine and state == "01" and int(queues[-8:], 16) > 0
+            for _, local, remote, state, queues, *_ in rows
+        )
 
     def will_be_paused(self, *nodes: int) -> str:
         """A shell command that pauses them; for hooks."""

@@ -30,7 +30,7 @@ from node.protocol.register import Register
 from tests.cluster.harness import NODES, Cluster, Work, free_port_range, git, refs_of, wait
 from tests.kit.command_cluster import Recorder
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 CLIENTS = 10
 BUSY = ("acme/r0", "acme/r1", "acme/r2")

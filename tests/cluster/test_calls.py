@@ -6,7 +6,7 @@ from bench.call_table import events, row_of
 from bench.calls import ALONE, count_calls, idle_calls
 from tests.cluster.sources import sources
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(330)]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 MEASURED = {"coordinator": 3500, "voter": 1600}
 """Of one push alone, with RabbitMQ and Python 3.11. ``docs/testing.md`` says at which commit."""

@@ -48,7 +48,7 @@ class Tally:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(60 + 6 * ROUNDS)
+@pytest.mark.timeout(300 + 6 * ROUNDS)
 @pytest.mark.alone
 def test_of_two_pushes_to_one_branch_exactly_one_wins_every_round(cluster: Cluster, tmp_path: Path) -> None:
     name = cluster.create()

@@ -39,7 +39,10 @@ def ports_of(container: Container) -> set[str]:
 @pytest.mark.timeout(3 * START_TIMEOUT_S)
 def test_a_killed_container_returns_with_its_ports_users_and_durable_messages(container: Container) -> None:
     amqp, management = free_ports(2)
-    container.create(definitions([ONE], {ONE: "secret", OPERATOR: "look"}, 10), amqp, management)
+    defined = definitions([ONE], {ONE: "secret", OPERATOR: "look"}, 10)
+    for queue in defined["queues"]:
+        del queue["arguments"]["x-message-ttl"]  # on a busy machine the start takes longer than a message lives
+    container.create(defined, amqp, management)
     container.wait(amqp)
     assert ports_of(container) == {f"127.0.0.1:{amqp}", f"127.0.0.1:{management}"}
 

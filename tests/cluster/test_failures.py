@@ -142,7 +142,7 @@ def test_a_push_through_a_node_that_wakes_up_behind_is_taken(cluster: Cluster, w
         pack = work.pack(new, seen)
         with ThreadPoolExecutor(1) as pool:
             pushed = pool.submit(push, cluster.url(2), name, [(ZERO, new, f"refs/heads/b{number}")], pack)
-            wait(lambda: cluster.knocking(2), 5, "the push waits at the frozen node")
+            wait(lambda: cluster.knocking(2) == 1, 10, "the push waits at the frozen node")
             cluster.resume(2)
             report = pushed.result()
         assert (report.unpack, report.refs) == ("ok", {f"refs/heads/b{number}": "ok"})

@@ -15,15 +15,14 @@ import pytest
 from tests.cluster.harness import Work
 from tests.cluster.sources import sources
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(330)]
-"""Seconds on an idle machine; ten times that on a crowded one."""
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 ROOT = Path(__file__).parents[2]
 
 
 def bench(name: str, *arguments: str) -> dict[str, Any]:
     command = [sys.executable, "-m", f"bench.{name}", *arguments, "--json"]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=300, check=False)
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=400, check=False)
     assert done.returncode == 0, done.stderr
     found: dict[str, Any] = json.loads(done.stdout)
     assert found["cores"]

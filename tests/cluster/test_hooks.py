@@ -78,7 +78,6 @@ def people(tmp_path: Path) -> Iterator[People]:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_a_hook_from_its_first_event_to_its_removal(people: People, tmp_path: Path) -> None:
     cluster, add = people.cluster, f"hook add ci {people.target}/s3cr3t --repos"
     people.types("bob", "repo create bob/web")

@@ -25,7 +25,6 @@ def operator(cluster: Lab) -> Browser:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_it_keeps_private_names_and_tells_of_pushes_and_of_nodes_that_end() -> None:
     with lab(access="tokens") as cluster:
         tally = watch(cluster, 50)

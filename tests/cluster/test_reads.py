@@ -87,7 +87,7 @@ def test_a_node_that_wakes_up_behind_shows_strong_readers_what_it_missed(cluster
                 pool.submit(get, cluster, 3, path, *headers)
                 for headers in ((LOCAL,), (), (LOCAL, {"X-Gitquorum-Min-Version": str(version)}))
             ]
-            wait(lambda: cluster.knocking(3), 5, "the reads wait at the frozen node")
+            wait(lambda: cluster.knocking(3) == 3, 10, "the reads wait at the frozen node")
             cluster.resume(3)
             local, strong, mine = (each.result() for each in asked)
             while strong.status == 503:  # it suspects everybody for a moment: its own heartbeats had no answer in time

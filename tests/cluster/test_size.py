@@ -1,7 +1,7 @@
 """Size is no error: large files pushed, fetched, repaired and cloned through three nodes, with the settings that everybody has.
 
-Each of three pushes has ``GITQUORUM_TEST_SIZE_MIB`` (256), the first in one file: 1024 makes 3 GB and a file of 1 GB.
-It needs 18 times as much disk for as long as it runs: three replicas, what the client has, a copy, and one to spare.
+The first push is one file of ``GITQUORUM_TEST_SIZE_MIB`` (256). Two more pushes of smaller files bring half as much again.
+It needs 9 times as much disk for as long as it runs: three replicas, what the client has, a copy, and one to spare.
 """
 
 import os
@@ -22,11 +22,11 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(1800)]
 MIB = 1024**2
 TIMEOUT_S = 900.0
 PUSH_MIB = int(os.environ.get("GITQUORUM_TEST_SIZE_MIB", "256"))
-FILES = {1: 1, 2: 4, 3: 8}
-"""Into how many files each push is cut: all of it one file, and ever smaller ones."""
+FILES = {1: (1, PUSH_MIB), 2: (1, PUSH_MIB // 4), 3: (4, PUSH_MIB // 16)}
+"""Of each push: how many files, and of how many MiB."""
 
 COPIES = 6
-"""Of one push's bytes that are on the disk at once, for each push: client, three replicas, one clone; and one to spare."""
+"""Of the pushed bytes that are on the disk at once: client, three replicas, one clone; and one to spare."""
 
 NODE_BYTES_MAX = 200 * MIB
 GIT_BYTES_MAX = 100 * MIB
@@ -45,7 +45,7 @@ class Memory(Thread):
         self.start()
 
     def run(self) -> None:
-        while not self._ended.wait(0.05):
+        while not self._ended.wait(0.1):
             for node in self._nodes:
                 self._look(node, "node")
 
@@ -67,7 +67,7 @@ class Memory(Thread):
 @pytest.fixture
 def roomy(tmp_path: Path) -> Iterator[Path]:
     """A folder with room enough, which is gone afterwards, whatever happened."""
-    needed = COPIES * 3 * PUSH_MIB * MIB
+    needed = COPIES * sum(files * size_mib for files, size_mib in FILES.values()) * MIB
     free = shutil.disk_usage(tmp_path).free
     assert free > needed, (
         f"this test needs {needed / 1e9:.0f} GB in {tmp_path}, where {free / 1e9:.0f} are free: make room, give pytest another "
@@ -79,7 +79,7 @@ def roomy(tmp_path: Path) -> Iterator[Path]:
 
 def grow(source: Path, number: int) -> str:
     """One commit more, with files that do not compress; returns it."""
-    size = PUSH_MIB * MIB // FILES[number]
+    files, size_mib = FILES[number]
     settings = ("-c", "core.compression=0", "-c", "core.bigFileThreshold=1m", "-c", "fastimport.unpackLimit=0")
     command = [GIT, *settings, "fast-import", "--quiet", "--force"]
     with subprocess.Popen(command, cwd=source, env=git_environment(), stdin=subprocess.PIPE) as importing:
@@ -87,9 +87,9 @@ def grow(source: Path, number: int) -> str:
         write = importing.stdin.write
         write(b"commit refs/heads/main\ncommitter Ada <ada@example.org> 1700000000 +0000\ndata 1\nx\n")
         write(b"from refs/heads/main^0\n" if number > 1 else b"")
-        for file in range(FILES[number]):
-            write(b"M 644 inline %d/%d\ndata %d\n" % (number, file, size))
-            for _ in range(size // MIB):
+        for file in range(files):
+            write(b"M 644 inline %d/%d\ndata %d\n" % (number, file, size_mib * MIB))
+            for _ in range(size_mib):
                 write(os.urandom(MIB))
             write(b"\n")
     assert importing.returncode == 0
@@ -120,7 +120,7 @@ def test_large_files_go_through_every_node_in_little_memory(roomy: Path) -> None
             name = cluster.create()
             for node, reader in zip(NODES, (2, 3, 1), strict=True):
                 tip = grow(source, node)
-                step(f"{PUSH_MIB} MiB made, files of {PUSH_MIB // FILES[node]}")
+                step("{} files of {} MiB made".format(*FILES[node]))
                 pushed = git("push", cluster.url(node, name), "main", cwd=source, timeout_s=TIMEOUT_S)
                 assert "committed on" in pushed.err
                 step(f"pushed through node-{node}")

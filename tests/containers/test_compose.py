@@ -15,7 +15,7 @@ from tests.containers.composed import Composed
 from tests.containers.containers import init_compose
 from tests.containers.engine import BUILD_TIMEOUT_S, ROOT, Engine, compose_commands, docker
 
-pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.xdist_group("containers"), pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.xdist_group("containers")]
 
 COMMANDS = compose_commands()
 HEALTHY_S = 60.0

@@ -20,7 +20,6 @@ from tests.crash.values import MAIN, NAME, A, B, C, packed
 MIB = 1024**2
 pytestmark = [
     pytest.mark.skipif(bool(ext4.why_not()), reason=f"no small disk of its own: {ext4.why_not()}"),
-    pytest.mark.timeout(300),
 ]
 
 

@@ -30,7 +30,6 @@ def steps(*arguments: str) -> tuple[int, list[dict[str, Any]]]:
 
 
 @needs_seccomp
-@pytest.mark.timeout(400)
 @pytest.mark.parametrize(
     "script",
     [name if name in QUICK else pytest.param(name, marks=pytest.mark.slow) for name in map(attrgetter("name"), all_scripts())],

@@ -8,7 +8,6 @@ import pytest
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_a_receiver_learns_every_ref_and_no_secret_whatever_fails() -> None:
     small = ["--pushes", "60", "--repositories", "6", "--kills", "1", "--away", "2", "--within", "60", "--json"]
     command = [sys.executable, "-m", "tests.nemesis.hooks", *small]

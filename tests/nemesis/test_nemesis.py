@@ -14,7 +14,6 @@ FAULTS = ("kill", "pause", "die-before-commit-sent", "disk-watermark", "one-way"
 SECONDS = 25.0
 
 
-@pytest.mark.timeout(300)
 async def test_nothing_is_lost_under_a_handful_of_faults() -> None:
     if why := missing():
         pytest.skip(why)

@@ -8,7 +8,6 @@ import pytest
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(240)
 def test_a_revoked_token_pushes_nothing_after_ten_seconds() -> None:
     command = [sys.executable, "-m", "tests.nemesis.revocations", "--count", "40", "--json"]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=220)

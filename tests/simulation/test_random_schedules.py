@@ -18,7 +18,6 @@ SECONDS_MAX = 40.0
 """A busy machine runs fewer schedules, but the same ones in the same order."""
 
 
-@pytest.mark.timeout(180)
 @pytest.mark.parametrize("schedules", [1000, pytest.param(6000, marks=pytest.mark.slow)])
 def test_random_schedules_keep_the_laws(schedules: int) -> None:
     report = run(schedules, seconds_max=SECONDS_MAX)

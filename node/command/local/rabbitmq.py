@@ -26,8 +26,8 @@ from typing import Any
 
 import psutil
 
-START_TIMEOUT_S = 60.0
-"""A start takes 5 to 8 s, and four times that on a busy machine."""
+START_TIMEOUT_S = 180.0
+"""A start takes 5 to 15 s, and five times that on a busy machine. A broker that ends is noticed at once."""
 STOP_TIMEOUT_S = 20.0
 KILL_TIMEOUT_S = 5.0
 

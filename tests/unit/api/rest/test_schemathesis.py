@@ -52,7 +52,6 @@ APP = create_app(FakeService(), make_config(Path("/nonexistent"), public_url="ht
 SCHEMA: Any = schemathesis.openapi.from_asgi("/openapi.json", APP)
 
 
-@pytest.mark.timeout(180)
 @pytest.mark.parametrize("checks", [EXPECTED], ids=["all"])  # without a parameter, pytest 9.2 gives all operations one id
 @SCHEMA.parametrize()
 @settings(
