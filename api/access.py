@@ -63,6 +63,8 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", f"{_ONE}/history"): Needs(Right.READ, On.REPOSITORY),
     ("GET", f"{_ONE}/replicas"): Needs(Right.READ, On.REPOSITORY),
     ("GET", f"{_ONE}/access"): Needs(Right.ADMIN, On.REPOSITORY),
+    ("GET", f"{_ONE}/sweep"): Needs(Right.READ, On.REPOSITORY),
+    ("POST", f"{_ONE}/sweep"): Needs(Right.ADMIN, On.REPOSITORY),
     ("PATCH", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
     ("DELETE", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
     ("GET", "/transactions/{transaction_id}"): ANYBODY,  # its record names the repository

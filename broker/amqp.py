@@ -71,6 +71,12 @@ class AmqpTransport:
         self._mailbox = None
         await asyncio.gather(self._publisher.link.stop(), self._consumer.stop())
 
+    async def renew_copies(self, *, empty: bool) -> None:
+        try:
+            await self._consumer.renew_inspect(empty=empty)
+        except LinkLost as error:
+            raise PeerUnreachable(f"{self._consumer.link.place}: {error}") from error
+
     def post(self, to: NodeId, letters: Sequence[Letter]) -> None:
         if not self.up:
             raise PeerUnreachable(self.detail)

@@ -47,6 +47,14 @@ class Consumer:
         self._acknowledge()
         await self.link.stop()
 
+    async def renew_inspect(self, *, empty: bool) -> None:
+        """A node's user may delete the queue, but not purge it. The bindings of all nodes go with it. Raises ``LinkLost``."""
+        if not self.link.up:
+            raise LinkLost(self.link.problem)
+        if empty and self._topology.inspect is not None:
+            await _delete(self.link.session, INSPECT_QUEUE)
+        await self._declare_inspect(self.link.session)
+
     async def _set_up(self, session: Session) -> None:
         channel = await session.channel()
         channel.add_on_cancel_callback(session.guard(lambda _frame: session.lose("a queue was deleted")))

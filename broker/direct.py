@@ -237,6 +237,9 @@ class DirectTransport:
             task.cancel()
         await asyncio.gather(*self._sending, return_exceptions=True)
 
+    async def renew_copies(self, *, empty: bool) -> None:
+        """There are none."""
+
     def post(self, to: NodeId, letters: Sequence[Letter]) -> None:
         if not self.up:
             raise PeerUnreachable("stopped")

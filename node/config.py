@@ -316,6 +316,15 @@ class Config(BaseSettings):
     join_bytes: int = Field(default=4 * 1024**2, ge=1, description="Size of its small packs together at which they are joined.")
     join_quiet_packs: int = Field(default=20, ge=1, description="More packs than these are joined when a repository is quiet.")
     join_quiet_s: Positive = Field(default=120.0, description="Time without a change after which a repository is quiet.")
+    sweep_days: float = Field(
+        default=14.0, gt=0, le=36_500, description="A sweep keeps what any ref has reached within so many days."
+    )
+    sweep_share: float = Field(
+        default=0.25,
+        ge=0,
+        lt=1,
+        description="A repository is swept unasked if that frees this share of its bytes, and 1 MiB. 0: this node begins none.",
+    )
     replaced_packs_keep_s: Positive = Field(
         default=600.0,
         description="How long replaced packs stay on disk, for nodes that are behind. Below 5 s a page may miss an object.",

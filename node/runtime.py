@@ -49,10 +49,10 @@ from node.upkeep.audit import Examiner
 from node.upkeep.backfill import Backfill
 from node.upkeep.follower import Follower
 from node.upkeep.healing import Healing
-from node.upkeep.joining import Joining
 from node.upkeep.old_history import OldHistory
 from node.upkeep.packing import Packing
 from node.upkeep.repair import Repair
+from node.upkeep.replacing import Replacing
 from node.upkeep.scrub import Scrub
 from node.upkeep.usage import Usage
 
@@ -129,8 +129,8 @@ class Runtime:
         self.service = ClientService(
             context, registry, records, distributor, disk, self.healing, access, status, sender, overview
         )
-        joining = Joining(context, registry, distributor)
-        self._packing = packing = Packing(context, registry, joining, self.service.writes.gate, self._tasks)
+        replacing = Replacing(context, registry, distributor)
+        self._packing = packing = Packing(context, registry, replacing, self.service.writes.gate, self._tasks)
         self.serving = PeerService(
             context, disk, registry, records, distributor, packing, self.membership, self.anti_entropy, sender, self._tasks
         )
@@ -174,7 +174,7 @@ class Runtime:
         spawn(lasting("the repairs", self.care.run_repairs))
         spawn(lasting("the download of skipped history", self._backfill.run))
         spawn(lasting("the compression of old history", self._old_history.run))
-        spawn(lasting("the joining of packs", self._packing.run))
+        spawn(lasting("the upkeep of packs", self._packing.run))
         spawn(lasting("the webhooks", self.hooks.run))
         if self._context.config.otlp_url:
             spawn(lasting("the traces", self.traces.run))

@@ -1,4 +1,4 @@
-"""``/repos``: create, list, show, delete; refs, replicas and history of a repository.
+"""``/repos``: create, list, show, sweep, delete; refs, replicas and history of a repository.
 
 A thin layer: it checks the request, calls the ``Service``, and translates the result into HTTP. Reads of one repository begin
 with ``Service.read``, so all of them have the requested consistency. The list is always ``local``.
@@ -41,12 +41,15 @@ from api.rest.schemas import (
     EditRepository,
     HistoryAnswer,
     Listed,
+    Marked,
     RefPage,
     RefState,
     Replicas,
     ReplicaState,
     Repository,
     RepositoryPage,
+    SweepRepository,
+    SweepState,
     Unsettled,
 )
 from api.rest.tagged import TaggedRoute
@@ -55,6 +58,7 @@ from node.config import Config
 from node.ports.service import Consistency, Service
 from node.protocol.change import ChangeKind
 from node.protocol.ids import RefName
+from node.protocol.joining import size_of
 from node.protocol.names import RepositoryName, check_repo_id, check_writable_ref
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
@@ -75,6 +79,16 @@ EDIT_BODY = {
         "head": {"type": "string", "pattern": "^refs/heads/.", "maxLength": 1024, "description": "The new default branch."}
     },
     "example": {"head": "refs/heads/develop"},
+}
+
+SWEEP_BODY = {
+    "title": "SweepRepository",
+    "type": "object",
+    "additionalProperties": False,
+    "properties": {
+        "now": {"type": "boolean", "description": "Keep only what refs reach now, not what they reached within sweep_days."}
+    },
+    "example": {"now": False},
 }
 
 
@@ -141,10 +155,24 @@ class RepositoryRoutes:
                 headers={202: ("Location",), 200: (VERSION_HEADER, DIGEST_HEADER)},
             ),
         )
+        add(
+            f"{one}/sweep",
+            self.sweep,
+            methods=["POST"],
+            operation_id="sweepRepository",
+            dependencies=nothing,
+            openapi_extra=body_of(SWEEP_BODY),
+            responses=documented(
+                {200: Marked, 202: Unsettled},
+                ("bad-name", "repository-absent", "read-unavailable", *BODY_PROBLEMS, *WRITE_PROBLEMS),
+                headers={202: ("Location",), 200: (VERSION_HEADER, DIGEST_HEADER)},
+            ),
+        )
         for path, endpoint, name, model, dependencies in (
             (one, self.show, "showRepository", Repository, nothing),
             (f"{one}/refs", self.refs, "listRefs", RefPage, page),
             (f"{one}/replicas", self.replicas, "listReplicas", Replicas, nothing),
+            (f"{one}/sweep", self.swept, "showSweep", SweepState, nothing),
             (f"{one}/history", self.history, "listHistory", HistoryAnswer, [Depends(only("since", "limit"))]),
         ):
             add(
@@ -221,6 +249,24 @@ class RepositoryRoutes:
                 raise_aborted(outcome)
             case OutcomeKind.REJECTED:
                 raise problem("invalid-request", f"{name} stays as it is: {outcome.reason}.")
+
+    async def sweep(self, request: Request, name: Name) -> Response:
+        """Begin to remove the objects that no ref reaches. Pushes go on. ``GET`` on this path says when it has ended."""
+        check_media_type(request)
+        body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
+        outcome = await self._service.mark(name, by=by(request), now=decode_json(body, SweepRepository).now)
+        note(request, outcome)
+        match outcome.kind:
+            case OutcomeKind.COMMITTED:
+                assert outcome.change is not None
+                keeps_from = outcome.change.requests[0].keeps_from
+                return answer(Marked(**self._committed(name, outcome), keeps_from=keeps_from), 200, _version(outcome))
+            case OutcomeKind.UNKNOWN:
+                return unsettled(name, outcome)
+            case OutcomeKind.ABORTED:
+                raise_aborted(outcome)
+            case OutcomeKind.REJECTED:
+                raise problem("invalid-request", f"{name} is not swept: {outcome.reason}.")
 
     def _committed(self, name: RepositoryName, outcome: Outcome) -> dict[str, Any]:
         nodes = committed_on(outcome)
@@ -324,6 +370,19 @@ class RepositoryRoutes:
         ]
         position = register.position
         shown = Replicas(repo_id=register.name, version=position.version, digest=position.digest, replicas=states)
+        return answer(shown, headers=read_headers(register, fresh.consistency))
+
+    async def swept(self, request: Request, name: Name, fresh: Fresh) -> Response:
+        """Whether a sweep is running, and how large the repository is."""
+        register = await self._read(request, name, fresh)
+        packs = register.needs(0).packs
+        shown = SweepState(
+            repo_id=register.name,
+            marked=register.marked,
+            running=bool(register.marked_packs),
+            packs=len(packs),
+            size=sum(map(size_of, packs)),
+        )
         return answer(shown, headers=read_headers(register, fresh.consistency))
 
     async def history(

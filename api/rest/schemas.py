@@ -99,7 +99,7 @@ class Health(BaseModel):
     last_repair: str = Field(
         default="", description="What was damaged last on this node's disk and is repaired, and when; or empty."
     )
-    maintenance: str = Field(default="", description="What joining packs has done and saved since the start; or empty.")
+    maintenance: str = Field(default="", description="What joins and sweeps have done and saved since the start; or empty.")
     encrypted: bool | None = Field(
         default=None, description="Whether data_dir lies on an encrypted disk (LUKS, fscrypt). null: the node cannot tell."
     )
@@ -160,6 +160,24 @@ class Edited(CommittedChange):
 
     model_config = _example({**_COMMITTED, "head": "refs/heads/develop", "version": 8})
     head: str
+
+
+class Marked(CommittedChange):
+    """A sweep has begun."""
+
+    model_config = _example({**_COMMITTED, "keeps_from": 31, "version": 43})
+    keeps_from: int = Field(description="What a ref has reached at this version, or at a later one, stays.")
+
+
+class SweepState(BaseModel):
+    """The last sweep of a repository."""
+
+    model_config = _example({"repo_id": "alice/project", "marked": 43, "running": False, "packs": 1, "size": 123456})
+    repo_id: str
+    marked: int = Field(description="The version at which it began; 0 if there was none.")
+    running: bool = Field(description="Its pack is not committed yet. Afterwards each node deletes the old files by itself.")
+    packs: int
+    size: int = Field(description="Bytes of the packs that the repository has now, with their indexes.")
 
 
 class Deleted(CommittedChange):
@@ -399,7 +417,7 @@ class Entry(BaseModel):
     version: int
     digest: str
     base_digest: str
-    kind: Literal["create", "update", "delete", "pack"]
+    kind: Literal["create", "update", "delete", "pack", "mark", "sweep"]
     committed_at: datetime = Field(description="When this node learned of the decision.")
     requests: list[Submission]
     certificate: CertificateState | None = Field(description="Absent where this node inferred the commit from a later one.")
@@ -667,6 +685,12 @@ class EditRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     """Body of ``PATCH /repos/…``."""
 
     head: str
+
+
+class SweepRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    """Body of ``POST /repos/…/sweep``."""
+
+    now: bool = False
 
 
 def at(ms: int) -> datetime:

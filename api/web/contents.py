@@ -77,8 +77,7 @@ async def make(look: Look, kind: str, rev: Rev, path: str = "", **options: Any) 
     """Raises ``Busy``, ``ReadRefused``, ``FetchBroke``."""
     contents, register = look.service.contents, look.register
     folder = await contents.folder(register)
-    copy = register.deleted_at_version, folder.repairs
-    job = Job(kind, str(folder.path), register.name, copy, rev.word, rev.oid, path, **options)
+    job = Job(kind, str(folder.path), register.name, folder.copy, rev.word, rev.oid, path, **options)
     made = await _unless_gone(look, job)
     await contents.check(register)
     if made.unreadable:

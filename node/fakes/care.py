@@ -28,6 +28,9 @@ class MemoryCare:
     async def keys(self, after: str, limit: int) -> Sequence[RepoId]:
         return [repository for repository in sorted(self._journal._rows) if repository > after][:limit]
 
+    async def marked(self, limit: int) -> Sequence[RepoId]:
+        return [name for name, row in self._journal._rows.items() if row.register and row.register.marked][:limit]
+
     async def aside(self, cause: Cause | None = None) -> Sequence[RepoId]:
         rows = sorted(self._journal._rows.items())
         return [name for name, row in rows if row.aside and cause in (None, row.aside.cause)]
@@ -48,6 +51,9 @@ class MemoryCare:
 
     async def compress(self, repository: RepoId, before_ms: int) -> int | None:
         return None
+
+    async def erase_deleted(self) -> bool:
+        return True
 
     async def reindex(self) -> None:
         return None

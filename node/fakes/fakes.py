@@ -36,6 +36,7 @@ from node.protocol.messages import (
     Status,
 )
 from node.protocol.names import RepositoryName
+from node.protocol.refs import RefTable
 from node.protocol.register import Register
 
 LATENCY_S = 0.001
@@ -182,6 +183,9 @@ class FakeTransport:
             task.cancel()
         await asyncio.gather(*self._posting, return_exceptions=True)
 
+    async def renew_copies(self, *, empty: bool) -> None:
+        """There are none."""
+
     def post(self, to: NodeId, letters: Sequence[Letter]) -> None:
         if not self.up or to in self._network.brokerless:
             raise PeerUnreachable("no broker")
@@ -309,6 +313,9 @@ class FakeQuarantine:
     ) -> str:
         self._store.check("judge")
         return ""
+
+    async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:
+        self._store.check("complete")
 
     async def promote(self) -> None:
         self._store.check("promote")

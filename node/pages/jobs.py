@@ -31,7 +31,7 @@ class Job(msgspec.Struct, frozen=True):
     kind: str
     folder: str
     repository: str
-    copy: tuple[int, int]
+    copy: tuple[int, ...]
     """The last deletion of this name, and the number of repairs."""
     rev: str
     oid: str

@@ -97,6 +97,9 @@ class GatedTransport:
     async def stop(self) -> None:
         await self._inner.stop()
 
+    async def renew_copies(self, *, empty: bool) -> None:
+        await self._inner.renew_copies(empty=empty)
+
     def post(self, to: NodeId, letters: Sequence[Letter]) -> None:
         if self._gate.open:
             self._inner.post(to, letters)

@@ -24,6 +24,10 @@ class JournalCare(Protocol):
         """Every repository in the journal, in order, also deleted ones and those with only a promise."""
         ...
 
+    async def marked(self, limit: int) -> Sequence[RepoId]:
+        """K3: repositories that have a mark, the last changed first."""
+        ...
+
     async def aside(self, cause: Cause | None = None) -> Sequence[RepoId]:
         """Repositories whose replicas are set aside, for this cause or for any."""
         ...
@@ -46,6 +50,10 @@ class JournalCare(Protocol):
 
     async def compress(self, repository: RepoId, before_ms: int) -> int | None:
         """K7: compress one block of changes from before that time. Returns the bytes saved, or ``None`` if it made no block."""
+        ...
+
+    async def erase_deleted(self) -> bool:
+        """K3: afterwards no file has the small packs of changes that are marked as synced. False: try again later."""
         ...
 
     async def reindex(self) -> None:

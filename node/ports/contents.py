@@ -12,10 +12,11 @@ from node.protocol.register import Register
 
 @dataclass(frozen=True, slots=True)
 class Folder:
-    """A repository on this disk. ``repairs`` changes when it was repaired: what was read before may be wrong."""
+    """A repository on this disk."""
 
     path: Path
-    repairs: int
+    copy: tuple[int, ...]
+    """Changes when it is deleted, repaired or swept: what was read before may be wrong, or gone."""
 
 
 class Contents(Protocol):

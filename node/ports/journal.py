@@ -69,7 +69,7 @@ class TransactionRecord:
     txn: TxnId
     repository: RepoId
     kind: str
-    """create, update, delete or pack."""
+    """The value of a ``ChangeKind``."""
     node: NodeId
     """The node that received the request."""
     actor: str

@@ -11,6 +11,7 @@ from node.protocol.change import Change, Needs, PackRef, RefUpdate
 from node.protocol.ids import Digest, Oid, RefName, RepoId, TxnId
 from node.protocol.messages import InlinePack
 from node.protocol.names import RepositoryName
+from node.protocol.refs import RefTable
 from node.protocol.register import Register
 
 EMPTY_PACK = bytes.fromhex("5041434b0000000200000000029d08823bd8a8eab510ad6ac75c823cfd3ed31e")
@@ -25,7 +26,7 @@ class Ground(NamedTuple):
     """What a push stands on."""
 
     recent: Sequence[Digest] = ()
-    """The sha256 of the packs of its last changes, the newest first. None is from before a deletion."""
+    """The sha256 of the packs of its last changes, the newest first. None is from before a deletion or a mark."""
     place: Callable[[], Awaitable[None]] = _placed
     """F2: awaited before the repository's objects are read from its files."""
 
@@ -62,6 +63,15 @@ class Quarantine(Protocol):
         Raises:
             Busy: too many pushes are under way.
             PreReceiveBroke: the program cannot be run, or took too long.
+        """
+        ...
+
+    async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:
+        """K3: replaces the packs by one with everything that ``tips`` reach and ``refs`` do not; by none if that is nothing.
+        What the client left out is copied from the repository. Also after ``promote``.
+
+        Raises:
+            PackRefused: an object is missing.
         """
         ...
 

@@ -1,4 +1,4 @@
-"""Joining packs on this node's disk (K2), and removing those that were replaced (K4)."""
+"""Joining (K2) and sweeping (K3) packs on this node's disk, and removing those that were replaced (K4)."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from collections.abc import Set as AbstractSet
@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from node.protocol.change import PackRef
+from node.protocol.ids import Oid
 from node.protocol.register import Register
 
 GIT_VERSION_MIN = (2, 34)
@@ -21,6 +22,18 @@ class Joinery(Protocol):
 
     async def check(self, name: str, joined: PackRef, replaced: Sequence[PackRef]) -> None:
         """K2: git makes the named index of the staged pack, and it lists exactly the objects of the replaced packs."""
+        ...
+
+    async def sweep(self, name: str, packs: Sequence[PackRef], roots: Collection[Oid]) -> PackRef:
+        """Like ``join``, with only those objects that ``roots`` reach."""
+        ...
+
+    async def check_swept(self, swept: PackRef, roots: Collection[Oid]) -> None:
+        """K3: git makes the named index of the staged pack, and it lists exactly what ``roots`` reach."""
+        ...
+
+    async def reached_bytes(self, name: str, roots: Collection[Oid]) -> int:
+        """How much of the repository's packs is taken by what ``roots`` reach."""
         ...
 
 

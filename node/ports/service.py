@@ -261,6 +261,10 @@ class Service(Protocol):
         """Change the default branch. REJECTED if that branch does not exist. ``head`` is a valid name."""
         ...
 
+    async def mark(self, name: RepositoryName, *, by: Credential, now: bool) -> Outcome:
+        """K3: begin a sweep; the nodes finish it. ``now``: it keeps only what refs reach now. Raises ``ReadRefused`` too."""
+        ...
+
     def check_push(self, name: RepositoryName) -> None:
         """For the refs that a client asks for before it pushes: raises ``Busy`` if the push itself would find no room now."""
         ...

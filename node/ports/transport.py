@@ -57,6 +57,15 @@ class Transport(Protocol):
         """Disconnect, end every task."""
         ...
 
+    async def renew_copies(self, *, empty: bool) -> None:
+        """K3: the broker keeps copies of messages for people. ``empty`` removes them all. It then copies no more for a node
+        until that node calls this.
+
+        Raises:
+            PeerUnreachable: it was not done.
+        """
+        ...
+
     def post(self, to: NodeId, letters: Sequence[Letter]) -> None:
         """Send these requests, or these replies, in as few envelopes as possible. Returns at once. A letter that is too large
         to be sent is logged and left out.

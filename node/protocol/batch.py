@@ -1,18 +1,18 @@
 """Group commit: combines the requests that wait for one repository into one change, in order (C1).
 
 Requests that fail by themselves (stale old values, names, conflicts) are rejected here, before any prepare, and leave the
-batch. After the prepare the batch has one outcome. Creations, deletions and joined packs get a change of their own.
+batch. After the prepare the batch has one outcome. Creations, deletions and upkeep get a change of their own.
 """
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
-from node.protocol.change import REQUESTS_PER_CHANGE_MAX, Change, ChangeKind, RefUpdate, Request
+from node.protocol.change import REQUESTS_PER_CHANGE_MAX, UPKEEP, Change, ChangeKind, RefUpdate, Request
 from node.protocol.events import Submitted
 from node.protocol.ids import RefName, TxnId
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
 from node.protocol.refs import Draft
-from node.protocol.register import Register
+from node.protocol.register import MARKED_MEANWHILE, Register
 
 CHANGE_BYTES_MAX = 6 * 1024 * 1024
 """Ref updates of one batch, roughly, as JSON: a prepare, or a promise with the change, must fit in one envelope."""
@@ -113,7 +113,7 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
     if request is None:
         return
     change = _change(register, asked.kind, (request,), asked.name)
-    if asked.kind is ChangeKind.PACK and (reason := register.refuses(change)):
+    if asked.kind in UPKEEP and (reason := register.refuses(change)):
         batch.rejected.append((pending, reason))
     else:
         batch.change = change
@@ -128,6 +128,9 @@ def _lay(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
         return None
     if asked.after not in (None, register.deleted_at_version):
         batch.rejected.append((pending, "the repository was deleted and created again meanwhile: push again"))
+        return None
+    if asked.request.marked != register.marked and (asked.request.updates or asked.request.packs):
+        batch.rejected.append((pending, MARKED_MEANWHILE))
         return None
     fitting, refused = _sift(draft, asked.request, asked.judged_head)
     if refused and (asked.atomic or not fitting):

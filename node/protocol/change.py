@@ -38,6 +38,15 @@ class ChangeKind(Enum):
     """A tombstone: a version, never an absence."""
     PACK = "pack"
     """K1: new packs take the place of others. No ref moves."""
+    MARK = "mark"
+    """K3: a sweep begins. Of the packs that are listed now, only what refs reach will stay."""
+    SWEEP = "sweep"
+    """K3: one pack with what stays takes the place of all marked ones."""
+
+
+UPKEEP = frozenset({ChangeKind.PACK, ChangeKind.MARK, ChangeKind.SWEEP})
+"""Changes that move no ref."""
+REPLACING = frozenset({ChangeKind.PACK, ChangeKind.SWEEP})
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +109,11 @@ class Request:
     key: str | None = None
     """The client's ``Idempotency-Key``. It is part of history, so every node can recognise a repeated request."""
     replaces: tuple[str, ...] = ()
-    """In a change of kind ``PACK``: the names of the packs that go."""
+    """In a join or a sweep: the names of the packs that go."""
+    marked: int = 0
+    """K3: ``Register.marked`` when its objects were examined."""
+    keeps_from: int = 0
+    """In a mark: what a ref has reached at this version, or at a later one, stays."""
 
     def __post_init__(self) -> None:
         check_txn_id(self.txn)
@@ -160,10 +173,12 @@ class Change(_Remembered):
             raise ValueError("a creation, and nothing else, carries a name and a voter set")
         if creates and RepositoryName.parse(self.name).key != self.repository:
             raise ValueError("the name belongs to another register")
-        packs = self.kind is ChangeKind.PACK
+        replacing, marks = self.kind in REPLACING, self.kind is ChangeKind.MARK
         for request in self.requests:
-            if packs != bool(request.replaces) or (packs and len(self.requests) > 1):
-                raise ValueError("a change of packs, and nothing else, replaces packs; it has one request")
+            if replacing != bool(request.replaces) or ((replacing or marks) and len(self.requests) > 1):
+                raise ValueError("a join or a sweep, and nothing else, replaces packs; like a mark, it has one request")
+            if marks != (request.keeps_from > 0) or (marks and (request.updates or request.head or request.packs)):
+                raise ValueError("a mark, and nothing else, says what is kept; it changes neither refs nor packs")
 
     @property
     def position(self) -> Position:
@@ -206,6 +221,8 @@ class Change(_Remembered):
             lines += (f"pack {p.name} {p.sha256} {p.size_bytes} {p.index_sha256} {p.index_size_bytes}" for p in request.packs)
             if request.replaces:
                 lines.append(f"replaces {json.dumps(request.replaces)}")
+            if request.marked or request.keeps_from:
+                lines.append(f"marked {request.marked} {request.keeps_from}")
         if self.value:
             lines.append(f"value {self.value}")
         return digest_of(*lines)

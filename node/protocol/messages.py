@@ -181,6 +181,8 @@ class Stage:
     """K2: the one pack is joined from these, and the receiver checks that too."""
     version: int = 0
     """A version that lists them."""
+    marked: int = 0
+    """K3: the pack is not joined from them, but has what stays after this mark."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -391,6 +393,7 @@ class Outline:
     name: str
     head: RefName
     deleted_at_version: int
+    marked: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,13 +7,15 @@ voters at one base give the same answer: no voter can refuse a found change for 
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
-from node.protocol.change import Change, ChangeKind, Needs, PackRef
+from node.protocol.change import REPLACED_MAX, UPKEEP, Change, ChangeKind, Needs, PackRef, Request
 from node.protocol.ids import ORIGIN, Digest, NodeId, Position, RefName, RepoId, digest_of
 from node.protocol.quorum import VoterSet
 from node.protocol.refs import EMPTY, Draft, Ref, RefTable, value_of
 from node.protocol.table import Table
 
 DEFAULT_HEAD = RefName("refs/heads/main")
+
+MARKED_MEANWHILE = "a sweep of the repository has begun meanwhile: try again"
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,12 +49,21 @@ class Register:
     """Version of the last deletion: packs of changes up to it are gone, and not needed."""
     packs: Table[str, Listed] = field(default_factory=lambda: NO_PACKS)
     """By name. They hold everything that the refs reach."""
+    marked: int = 0
+    """K3: the version of the last mark. Packs that came before it wait for the sweep."""
 
     @property
     def value(self) -> Digest:
         """K6: a digest of all but the position."""
         facts = f"{self.exists} {self.name} {self.head} {self.deleted_at_version} {self.refs.sum:x} {self.packs.sum:x}"
-        return digest_of("gitquorum-value-v1", self.repository, self.voters.digest, facts)
+        return digest_of(
+            "gitquorum-value-v1", self.repository, self.voters.digest, f"{facts} {self.marked}" if self.marked else facts
+        )
+
+    @property
+    def marked_packs(self) -> tuple[str, ...]:
+        """K3: the names of the packs that wait for the sweep, in order."""
+        return tuple(sorted(name for name, each in self.packs.items() if each.version < self.marked)) if self.marked else ()
 
     def needs(self, since: int) -> Needs:
         """The packs that came after version ``since``, the oldest first."""
@@ -76,7 +87,9 @@ class Register:
             head = change.requests[0].head or DEFAULT_HEAD
             return Register(self.repository, change.voters, at, True, change.name, head, EMPTY, self.deleted_at_version)
         if change.kind is ChangeKind.DELETE:
-            return replace(self, position=at, exists=False, refs=EMPTY, deleted_at_version=version, packs=NO_PACKS)
+            return replace(self, position=at, exists=False, refs=EMPTY, deleted_at_version=version, packs=NO_PACKS, marked=0)
+        if change.kind is ChangeKind.MARK:
+            return replace(self, position=at, marked=version)
         head = self.head
         refs: dict[RefName, Ref | None] = {}
         packs: dict[str, Listed | None] = {}
@@ -89,7 +102,9 @@ class Register:
             for pack in request.packs:
                 packs[pack.name] = Listed(pack, version)
         table, listed = self.refs.changed(refs), self.packs.changed(packs)
-        return Register(self.repository, self.voters, at, self.exists, self.name, head, table, self.deleted_at_version, listed)
+        return Register(
+            self.repository, self.voters, at, self.exists, self.name, head, table, self.deleted_at_version, listed, self.marked
+        )
 
     def refuses(self, change: Change) -> str | None:
         """Why ``change`` cannot follow this value, or ``None``. A voter checks this before its yes (V2)."""
@@ -100,11 +115,12 @@ class Register:
             return "the voter set of a repository never changes" if known and change.voters != self.voters else None
         if not self.exists:
             return "repository does not exist"
-        if change.kind is ChangeKind.PACK:
-            gone = [name for name in change.requests[0].replaces if name not in self.packs]
-            return f"{gone[0]} is no pack of this repository any more" if gone else None
+        if change.kind in UPKEEP:
+            return self._refuses_upkeep(change.kind, change.requests[0])
         draft = Draft(self.refs, self.head)
         for request in change.requests:
+            if request.marked != self.marked and (request.updates or request.packs):
+                return MARKED_MEANWHILE
             for update in request.updates:
                 if reason := draft.refuses(update):
                     return f"{update.ref}: {reason}"
@@ -113,6 +129,22 @@ class Register:
                 return reason
             draft.point_head(request.head)
         return None
+
+    def _refuses_upkeep(self, kind: ChangeKind, request: Request) -> str | None:
+        if request.marked != self.marked:
+            return MARKED_MEANWHILE
+        if kind is ChangeKind.MARK:
+            if not self.deleted_at_version < request.keeps_from <= self.position.version:
+                return f"{request.keeps_from} is no version of this repository"
+            return (
+                f"it has more than {REPLACED_MAX} packs: let them be joined first" if len(self.packs) > REPLACED_MAX else None
+            )
+        if kind is ChangeKind.SWEEP:
+            return None if request.replaces == self.marked_packs else "other packs wait for the sweep by now"
+        if gone := [name for name in request.replaces if name not in self.packs]:
+            return f"{gone[0]} is no pack of this repository any more"
+        waiting = [name for name in request.replaces if self.packs[name].version < self.marked]
+        return f"{waiting[0]} waits for the sweep" if waiting else None
 
     def __repr__(self) -> str:
         return f"<Register {self.repository} {self.position} {'exists' if self.exists else 'absent'} {len(self.refs)} refs>"

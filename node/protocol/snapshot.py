@@ -40,7 +40,9 @@ class Snapshot:
         refs = islice(value.refs.items(), number * REFS_PER_PAGE, (number + 1) * REFS_PER_PAGE)
         listed = islice(value.packs.values(), number * PACKS_PER_PAGE, (number + 1) * PACKS_PER_PAGE)
         more = len(value.refs) > (number + 1) * REFS_PER_PAGE or len(value.packs) > (number + 1) * PACKS_PER_PAGE
-        outline = Outline(self.entry, value.voters, value.exists, value.name, value.head, value.deleted_at_version)
+        outline = Outline(
+            self.entry, value.voters, value.exists, value.name, value.head, value.deleted_at_version, value.marked
+        )
         rows = tuple((name, ref.oid, ref.peeled) for name, ref in refs)
         return SnapshotPage(value.position.version, None if number else outline, rows, tuple(listed), more)
 
@@ -88,6 +90,7 @@ def proved(
         refs,
         outline.deleted_at_version,
         packs,
+        outline.marked,
     )
     if register.value != change.value:
         raise HistoryRefused(f"the snapshot is not the value of version {position.version}")

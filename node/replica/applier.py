@@ -25,7 +25,7 @@ import structlog
 from node.ports.errors import DiskFailed, DiskFull, NodeError, StorageError
 from node.ports.journal import Loaded
 from node.protocol.acceptor import AcceptorRecord, WriteVerdict
-from node.protocol.change import Change, ChangeKind
+from node.protocol.change import REPLACING, Change, ChangeKind
 from node.protocol.ids import Digest, RepoId
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
@@ -87,7 +87,7 @@ class Applier:
         self.deleted_at_version = 0
         """Version of the last known deletion: packs of changes up to it are gone everywhere, and not needed."""
         self.recent: deque[Digest] = deque(maxlen=RECENT_MAX)
-        """Packs of the last changes, the newest first; none from before a deletion."""
+        """Packs of the last changes, the newest first; none from before a deletion or a mark."""
         self._context = context
         self._repository = replica.repository
         self._packs = packs
@@ -143,7 +143,7 @@ class Applier:
         self._waiting.append((change, after))
         if change.kind is ChangeKind.UPDATE:
             self.recent.extendleft([pack.sha256 for pack in change.packs])
-        elif change.kind is not ChangeKind.PACK:
+        elif change.kind not in REPLACING:
             self.recent.clear()
         version = after.position.version
         accepted_here = self._unwritten and self._unwritten[-1][0] == version
@@ -355,7 +355,7 @@ class Applier:
         """After a failure: a lost pack may be on no node any more, if a change that waits replaces it."""
         written = min((version for version, commit in self._unwritten if not commit.done() or unwritten(commit)), default=inf)
         for change, after in self._waiting:
-            if change.kind is ChangeKind.PACK and self._loaded.position.version < after.position.version < written:
+            if change.kind in REPLACING and self._loaded.position.version < after.position.version < written:
                 self._gap, self._loaded = True, after
 
     async def _close_gap(self) -> None:

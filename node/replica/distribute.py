@@ -53,9 +53,10 @@ class Distributor:
         *,
         replaces: tuple[str, ...] = (),
         version: int = 0,
+        marked: int = 0,
     ) -> str:
         """O3: copy large packs to a quorum, before the vote. Returns empty, or what went wrong. See also ``Stage``."""
-        message = Stage(name.key, packs, (self._config.me,), replaces, version)
+        message = Stage(name.key, packs, (self._config.me,), replaces, version, marked)
         suspected = self._peers.suspected
         peers = [node for node in self._config.voters.others(self._config.me) if node not in suspected]
         needed = self._config.write_quorum - 1

@@ -21,7 +21,7 @@ from node.ports.journal import Loaded
 from node.protocol.acceptor import AcceptOp, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.catch_up import Step
 from node.protocol.certificate import Certificate
-from node.protocol.change import Change, ChangeKind
+from node.protocol.change import REPLACING, Change
 from node.protocol.effects import (
     Aborted,
     Alarm,
@@ -289,6 +289,10 @@ class ReplicaHost:
         accepted = self.voter.record.in_doubt
         return needed.union(self.register.packs, (pack.name for pack in (accepted.packs if accepted else ())))
 
+    async def is_swept(self) -> bool:
+        """``Packs.is_swept``."""
+        return await self.packs.is_swept(self.placed_register, lambda: self.register)
+
     @property
     def recent_packs(self) -> Sequence[Digest]:
         """``Applier.recent``, for a plain pack (G4)."""
@@ -499,10 +503,10 @@ class ReplicaHost:
     def _apply(self, effect: Apply) -> None:
         context, me, change, certificate = self._context, self._context.config.me, effect.change, effect.certificate
         context.transactions.committed(change.requests)
-        if joined := change.kind is ChangeKind.PACK and not effect.snapshot:
-            context.report.joined(change, self._applier.register)
+        if change.kind in REPLACING and not effect.snapshot:
+            context.report.replaced(change, self._applier.register)
         mine = certificate is not None and certificate.ballot.node == me
-        context.moves.changed(effect.register, mine=mine, replaced=joined or effect.snapshot)
+        context.moves.changed(effect.register, None if effect.snapshot else change.kind, mine=mine)
         if certificate is not None:
             self._certified = certificate.position
             if certificate.ballot.node == me:

@@ -3,6 +3,7 @@
 import asyncio
 from dataclasses import dataclass
 
+from node.protocol.change import REPLACING, ChangeKind
 from node.protocol.ids import RepoId
 from node.protocol.register import Register
 
@@ -17,6 +18,12 @@ class Move:
     register: Register
     changed: bool = False
     checked: bool = False
+    walked: bool = False
+    """The scrub has let git look for every object."""
+    marked: bool | None = None
+    """Whether this node decided a mark; ``None``: there was none."""
+    swept: bool = False
+    """A sweep may have ended."""
     replaced: bool = False
     """Packs may have left its list."""
     mine: bool = False
@@ -34,17 +41,25 @@ class Moves:
         self._moves: dict[RepoId, Move] = {}
         self._came = asyncio.Event()
 
-    def changed(self, register: Register, *, mine: bool, replaced: bool) -> None:
+    def changed(self, register: Register, kind: ChangeKind | None, *, mine: bool) -> None:
+        """``kind`` is ``None`` for a snapshot, which may have skipped any."""
         move = self._moves[register.repository] if register.repository in self._moves else self._new(register)
         move.register, move.changed, move.mine = register, True, mine
-        if replaced:
-            move.replaced, move.filled = True, None
+        if kind is not ChangeKind.UPDATE:
+            if kind is None or kind in REPLACING:
+                move.replaced, move.filled = True, None
+            if kind is ChangeKind.MARK:
+                move.marked = mine
+            move.swept |= kind is ChangeKind.SWEEP or (kind is None and register.marked > 0)
         if move.filled is None and register.packs.count >= self._packs_full:
             move.filled = mine
 
     def checked(self, register: Register) -> None:
         """Its files were compared with ``register``: by the scrub, or for the first git since the start."""
         (self._moves.get(register.repository) or self._new(register)).checked = True
+
+    def walked(self, register: Register) -> None:
+        (self._moves.get(register.repository) or self._new(register)).walked = True
 
     def _new(self, register: Register) -> Move:
         move = Move(register)

@@ -4,12 +4,13 @@ Small packs come with messages or are in the journal. Large ones are downloaded 
 checksum. A failed transfer resumes from another node.
 """
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 
 from node.ports.errors import NodeError, PackRefused, TransportError
 from node.protocol.change import Change, Needs, PackRef
 from node.protocol.ids import Digest, NodeId, RepoId
 from node.protocol.messages import Download, InlinePack
+from node.protocol.register import Register
 from node.replica.context import Context
 
 
@@ -23,6 +24,17 @@ class Packs:
     def __init__(self, context: Context, repository: RepoId) -> None:
         self._context = context
         self._repository = repository
+        self._swept = 0
+        """The last mark after which the folder was seen without marked packs."""
+
+    async def is_swept(self, placed: Register, committed: Callable[[], Register]) -> bool:
+        """K3: whether git, if it starts now, finds no object that a sweep takes away. Raises ``StorageError``."""
+        marked, strays = placed.marked, self._context.store.strays
+        if marked not in (0, self._swept) and strays is not None and not placed.marked_packs:
+            shown = (await strays.survey(placed.name)).shown
+            if committed().marked == marked and all(name in committed().packs for name in shown):
+                self._swept = marked
+        return committed().marked == marked and marked in (0, self._swept)
 
     async def stage(self, packs: tuple[PackRef, ...], holders: tuple[NodeId, ...], inline: tuple[InlinePack, ...] = ()) -> str:
         """Make these packs durable, or hold them in memory if they are small. Returns empty, or what went wrong."""

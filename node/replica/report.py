@@ -7,7 +7,7 @@ import structlog
 
 from node.counts import Histogram
 from node.logs import Throttle
-from node.protocol.change import Change
+from node.protocol.change import Change, ChangeKind
 from node.protocol.joining import size_of
 from node.protocol.messages import Prepare, Refused, Vote, VoteKind
 from node.protocol.outcome import Outcome
@@ -37,8 +37,8 @@ class Report:
         """Prepares, by peer."""
         self.votes: Counter[tuple[str, str]] = Counter()
         self.vote_seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
-        self.joins = self.packs_replaced = self.bytes_saved = self.packs_deleted = 0
-        """Since the start. The first three count the joins of all nodes that this one has applied."""
+        self.joins = self.sweeps = self.packs_replaced = self.bytes_saved = self.packs_deleted = 0
+        """Since the start. All but the last count what any node did and this one has applied."""
         self._debug = debug
         self._throttle = Throttle("voted")
 
@@ -55,18 +55,21 @@ class Report:
             about = {"transaction": outcome.txn, "repository": repository, "reason": outcome.reason}
             log.debug("transaction ended", outcome=outcome.kind.value, ms=round(submitted_ms), **about)
 
-    def joined(self, change: Change, before: Register) -> None:
+    def replaced(self, change: Change, before: Register) -> None:
         (request,) = change.requests
         replaced = [before.packs[name].pack for name in request.replaces if name in before.packs]
-        self.joins += 1
+        self.joins += change.kind is ChangeKind.PACK
+        self.sweeps += change.kind is ChangeKind.SWEEP
         self.packs_replaced += len(replaced)
         self.bytes_saved += max(0, sum(map(size_of, replaced)) - sum(map(size_of, request.packs)))
 
     @property
     def maintenance(self) -> str:
-        """For /health, in one line; empty if there was no join."""
-        joins = f"{self.joins:,} join{'s' * (self.joins > 1)} replaced {self.packs_replaced:,} packs"
-        return f"{joins} and saved {self.bytes_saved // 1000:,} kB; {self.packs_deleted:,} are deleted" if self.joins else ""
+        """For /health, in one line; empty if there was no join and no sweep."""
+        counts = (self.joins, "join"), (self.sweeps, "sweep")
+        done = " and ".join(f"{count:,} {what}{'s' * (count > 1)}" for count, what in counts if count)
+        saved = f"saved {self.bytes_saved // 1000:,} kB; {self.packs_deleted:,} are deleted"
+        return done and f"{done} replaced {self.packs_replaced:,} packs and {saved}"
 
     def heard(self, peer: str, reply: Vote | Refused, after_ms: float) -> None:
         """A peer's first reply to a prepare."""

@@ -15,7 +15,7 @@ from node.ports.errors import StorageError
 from node.ports.journal import Journal, TransactionRecord
 from node.ports.surroundings import Clock
 from node.protocol.acceptor import AcceptOp
-from node.protocol.change import Change, ChangeKind, Request
+from node.protocol.change import UPKEEP, Change, ChangeKind, Request
 from node.protocol.ids import Ballot, NodeId, RepoId, TxnId
 from node.protocol.messages import HistoryEntry, Refused, Vote
 from node.protocol.outcome import Outcome, OutcomeKind, VoterReport
@@ -27,7 +27,7 @@ BALLOTS_MAX = 1024
 """The latest ballots of this node whose votes are timed."""
 ANSWERED_MAX = 200
 
-_PACK = ChangeKind.PACK.value
+_UPKEEP = frozenset(kind.value for kind in UPKEEP)
 
 log = structlog.get_logger()
 
@@ -131,7 +131,7 @@ class Transactions:
         record = self._end(running.record, dict(running.watch.phases_ms), times.heard if times else {}, outcome)
         if times and len(times.heard) < outcome.voters and _awaits_a_vote(record):
             times.incomplete.append(record)
-        if record.kind == _PACK:
+        if record.kind in _UPKEEP:
             return record  # no client's write
         self._report.ended(record.repository, outcome, running.watch.phases_ms)
         if outcome.kind is OutcomeKind.COMMITTED:

@@ -66,7 +66,7 @@ class ClientService:
         self.read, self.look = reads.read, reads.look
         self.snapshots = NodeSnapshots(context, registry, reads)
         self.writes = writes = Writes(context, registry, records, disk, healing, reads, access)
-        self.set_head, self.check_push = writes.set_head, writes.check
+        self.set_head, self.mark, self.check_push = writes.set_head, writes.mark, writes.check
         pushes = Pushes(context, registry, distributor, disk, healing, reads, writes, access)
         self.push = pushes.push
         self.access = access

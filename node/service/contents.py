@@ -38,7 +38,12 @@ class RepositoryContents:
             raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
         await self._healing.whole(register, lately=True)
         await self.check(register)
-        return Folder(self._context.store.path(register.name), self._healing.repair_number(register.repository))
+        return Folder(self._context.store.path(register.name), await self._copy(register))
+
+    async def _copy(self, register: Register) -> tuple[int, ...]:
+        replica = await self._registry.get(register.repository)
+        repairs = self._healing.repair_number(register.repository)
+        return register.deleted_at_version, repairs, register.marked, int(await replica.is_swept())
 
     async def check(self, register: Register) -> None:
         if (await self._registry.get(register.repository)).register.deleted_at_version != register.deleted_at_version:
@@ -48,7 +53,7 @@ class RepositoryContents:
         self._healing.doubt(register, sign)
 
     async def export(self, register: Register, export: Export, *, client: str = "") -> AsyncGenerator[bytes | Stored, None]:
-        key = register.repository, register.deleted_at_version, self._healing.repair_number(register.repository), export
+        key = register.repository, await self._copy(register), export
         async with aclosing(self._fetches.fetch(key, lambda: self._pieces(register, export), client=client)) as answer:
             async for piece in answer:
                 if not isinstance(piece, Waiting):

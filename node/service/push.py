@@ -4,6 +4,7 @@
     receive    git checks the pack in a quarantine                          ``storage/git/quarantine.py``
     examine    each new value exists, and its ref may point at it           ``storage/git/ref_targets.py``
     protect    the repository's rules and the operator's program allow it   ``protection.py``
+    complete   during a sweep: it brings all that no ref reaches (K3)        ``storage/git/completion.py``
     submit     copy large packs to a quorum (O3), let the coordinator decide
 
 A step that refuses a command takes it out, and the others go on; an atomic push ends there. Until ``submit`` nothing is visible
@@ -28,6 +29,7 @@ from node.protocol.ids import Oid, RefName, TxnId
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.register import MARKED_MEANWHILE
 from node.replica.context import Context
 from node.replica.distribute import Distributor
 from node.replica.host import ReplicaHost
@@ -41,6 +43,9 @@ from node.service.read import Reads
 from node.service.second_look import SecondLook
 from node.service.write import Admit, Writes
 from node.upkeep.healing import Healing
+
+MARKS_MAX = 3
+"""How often a push is submitted if sweeps keep beginning before its turn."""
 
 Protect = Callable[[Sequence[RefUpdate], Quarantine, SecondLook], Awaitable[Judgement]]
 
@@ -149,9 +154,16 @@ class Pushes:
             if not updates or (atomic and refusals):
                 return _rejected(txn, refusals)
 
-            config, at_ms = self._context.config, self._context.clock.wall_ms()
-            request = Request(txn, actor, config.me, at_ms, tuple(updates), packs=quarantine.packs)
-            outcome = await self._submit(name, request, quarantine, atomic, admit, head, look.judged_after, progress, watch)
+            for _ in range(MARKS_MAX):
+                if look.unswept:
+                    await self._complete(name, quarantine, updates, look)
+                me, at_ms = self._context.config.me, self._context.clock.wall_ms()
+                request = Request(txn, actor, me, at_ms, tuple(updates), packs=quarantine.packs, marked=look.marked)
+                outcome = await self._submit(name, request, quarantine, atomic, admit, head, look.judged_after, progress, watch)
+                if outcome.kind is not OutcomeKind.REJECTED or outcome.reason != MARKED_MEANWHILE:
+                    break
+                look.unswept, txn = True, self._context.entropy.txn_id()
+                watch = Stopwatch("judge", self._context.clock.now())
         return replace(outcome, rejections=(*refusals.items(), *outcome.rejections)) if refusals else outcome
 
     async def _admit(self, name: RepositoryName) -> ReplicaHost:
@@ -171,6 +183,21 @@ class Pushes:
         look.judged_after = min(look.judged_after, replica.placed_register.deleted_at_version)
         if replica.placed_register.exists:
             await self._healing.whole(replica.placed_register, lately=True)
+        if not await replica.is_swept():
+            look.unswept = True
+
+    async def _complete(
+        self, name: RepositoryName, quarantine: Quarantine, updates: Sequence[RefUpdate], look: SecondLook
+    ) -> None:
+        """K3: what the refs reach after a mark stays, and the push gets everything else."""
+        replica = await self._registry.get(name.key)
+        register = replica.register
+        await replica.place_objects()
+        try:
+            await quarantine.complete({update.new for update in updates if not update.deletes}, register.refs)
+        except PackRefused as error:
+            raise PackRefused(f"{error} (the repository is being swept: fetch, and push again)") from error
+        look.marked = register.marked
 
     async def _receive(
         self,
@@ -185,7 +212,7 @@ class Pushes:
 
         async def receive(rest: AsyncIterator[bytes] | None) -> Quarantine:
             replica = await self._registry.get(name.key)
-            look.judged_after = replica.register.deleted_at_version
+            look.judged_after, look.marked = replica.register.deleted_at_version, replica.register.marked
             ground = Ground(replica.recent_packs, partial(self._place, name, look))
             return await self._context.store.receive(name, txn, head, rest, shallow, urgent=name == REGISTER, ground=ground)
 

@@ -32,6 +32,10 @@ class SecondLook:
         """Why this node may still be behind, for the refusal. Empty if it could compare itself with the others."""
         self.judged_after = 0
         """The repository's last deletion when the pack was judged. What the pack links to is gone after another one."""
+        self.marked = 0
+        """K3: its last mark at that time."""
+        self.unswept = False
+        """git may have seen objects that a sweep takes away."""
         self._reads = reads
         self._healing = healing
         self._name = name

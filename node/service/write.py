@@ -25,6 +25,8 @@ from node.service.gates import Gate
 from node.service.read import Reads
 from node.service.waves import Waves
 from node.upkeep.healing import Healing
+from node.upkeep.roots import oldest_kept
+from node.upkeep.sweeping import obstacle_to_sweep
 
 Admit = Callable[[], Awaitable[object]]
 """Raises ``AccessRefused`` unless this change is allowed now."""
@@ -83,6 +85,26 @@ class Writes:
         """See ``ports.Service``."""
         admit = partial(self._access.require, by, Right.ADMIN, name.key)
         return await self._alone(ChangeKind.UPDATE, name, (await admit()).name, admit, head=head)
+
+    async def mark(self, name: RepositoryName, *, by: Credential, now: bool) -> Outcome:
+        """See ``ports.Service``."""
+        context, admit = self._context, partial(self._access.require, by, Right.ADMIN, name.key)
+        actor = (await admit()).name
+        register = await self._reads.read(name, Consistency.LINEARIZABLE)
+        txn = context.entropy.txn_id()
+        if obstacle := obstacle_to_sweep(context, register):
+            return Outcome(OutcomeKind.REJECTED, txn, reason=obstacle, sent=False)
+        try:
+            keeps_from = register.position.version if now else await oldest_kept(context, register)
+            if now:
+                await context.peers.transport.renew_copies(empty=True)
+            at_ms = context.clock.wall_ms()
+            request = Request(txn, actor, context.config.me, at_ms, marked=register.marked, keeps_from=keeps_from)
+            return await self.submit(ChangeKind.MARK, name, request, admit, after=register.deleted_at_version)
+        except (Busy, AccessRefused):
+            raise
+        except NodeError as error:
+            return Outcome(OutcomeKind.ABORTED, txn, context.config.write_quorum, reason=str(error), sent=False)
 
     async def deleted_at(self, name: RepositoryName) -> int:
         """The version of the last deletion that this node knows; 0 if it knows none."""

@@ -137,9 +137,11 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
         counter("damage_total", "Tries to repair damage that was found.", result=("repaired", "not")),
         counter("history_saved_bytes_total", "Bytes of the journal that compressing old history has freed for new rows."),
         counter(
-            "packs_total", "Packs that joins have replaced, and those whose files are deleted.", fate=("replaced", "deleted")
+            "packs_total",
+            "Packs that joins and sweeps have replaced, and those whose files are deleted.",
+            fate=("replaced", "deleted"),
         ),
-        counter("packs_saved_bytes_total", "How much smaller joined packs are than those that they replaced."),
+        counter("packs_saved_bytes_total", "How much smaller joined and swept packs are than those that they replaced."),
     ),
     "Webhooks, logs and traces": (
         counter("hook_events_total", "Tries to deliver an event, of all hooks together.", told=("ok", "failed")),

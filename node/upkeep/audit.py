@@ -91,6 +91,8 @@ class Examiner:
             except StorageError as error:
                 raise TooMuchForGit(str(error)) from error
             broken += [wrong] if wrong is not None else []
+            if fsck and not broken:
+                self._context.moves.walked(register)
         return [*found, *broken]
 
     async def glance(self, repository: RepoId, packs: Collection[str] | None, *, lengths: bool = True) -> list[Finding]:

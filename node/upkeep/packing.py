@@ -1,7 +1,7 @@
-"""Decides when this node joins the packs of a repository (``joining.py``), and when it looks for strays (``strays.py``).
+"""Decides when this node joins (``joining.py``) or sweeps (``sweeping.py``) a repository, and when it looks for strays.
 
-It goes by the changes that are applied and by the scrub. One node joins: the one that decided the change which made a join due.
-The others step in much later, one after another. K8: one join at a time, and it gives way to pushes that queue.
+It goes by the changes that are applied and by the scrub. One node does the work: the one that decided the change which made it
+due. The others step in much later, one after another. K8: one job at a time, and it gives way to pushes that queue.
 """
 
 import asyncio
@@ -13,16 +13,20 @@ import structlog
 
 from node.counts import Load
 from node.latest import Latest
-from node.ports.errors import NodeError, RepositoryAbsent
+from node.ports.errors import NodeError, RepositoryAbsent, TransportError
+from node.protocol.change import PackRef
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.joining import Thresholds, chosen, size_of
 from node.protocol.messages import Stage
+from node.protocol.register import Register, preferred
 from node.replica.context import Context
 from node.replica.moves import Move
 from node.replica.registry import Registry
 from node.tasks import Tasks
 from node.upkeep.joining import Joining
-from node.upkeep.strays import StrayRemoval
+from node.upkeep.replacing import Replacing
+from node.upkeep.strays import NotNow, StrayRemoval
+from node.upkeep.sweeping import Sweeping
 
 TICK_S = 0.25
 """While anything is planned or changes."""
@@ -35,13 +39,14 @@ ROUND_AGAIN_S = 60.0
 ROUNDS_MAX = 16
 """Repositories whose strays are removed at once. They mostly wait for git."""
 PLANS_MAX = 16_384
+RESUMED_MAX = 256
 
 log = structlog.get_logger()
 
 
 @dataclass(slots=True)
 class _Plan:
-    """When a repository is joined."""
+    """When a repository is joined, or swept."""
 
     at: float
     quiet: bool
@@ -59,39 +64,56 @@ class Pushes(Protocol):
 class Packing:
     """Of one node."""
 
-    def __init__(self, context: Context, registry: Registry, joining: Joining, pushes: Pushes, tasks: Tasks) -> None:
+    def __init__(self, context: Context, registry: Registry, replacing: Replacing, pushes: Pushes, tasks: Tasks) -> None:
         self._pushes = pushes
         self._context = context
         self._registry = registry
-        self._joining = joining
+        self._replacing = replacing
+        self._joining = Joining(context, replacing)
+        self._sweeping = Sweeping(context, replacing)
         self._tasks = tasks
         config, strays = context.config, context.store.strays
         self._thresholds = Thresholds(config.join_packs, config.join_bytes, config.join_quiet_packs, config.pack_bytes_max)
         self._removal = StrayRemoval(context, registry, strays) if strays else None
         self._plans = Latest[RepoId, _Plan](PLANS_MAX)
+        self._sweeps = Latest[RepoId, _Plan](PLANS_MAX)
+        """Marked repositories, and those that may be worth a mark."""
+        self._swept: set[RepoId] = set()
+        """The journal's files may still have small packs of these."""
         self._strays_at = Latest[RepoId, float](PLANS_MAX)
         self._rounds: set[RepoId] = set()
-        self._joins: RepoId | None = None
+        self._working = False
 
     async def run(self) -> None:
         """Runs until it is cancelled. A node whose git is too old does nothing."""
         moves = self._context.moves
         moves.wanted = self._removal is not None
+        if moves.wanted:
+            await self._resume()
         while self._removal is not None:
-            if not (self._plans or self._strays_at or self._rounds or self._joins):
+            if not (self._plans or self._sweeps or self._strays_at or self._rounds or self._working):
                 await moves.wait()
             await asyncio.sleep(TICK_S)
             for move in moves.take():
                 self._plan(move)
+                self._plan_sweep(move)
                 await self._look(move, self._removal)
             if self._registry.open:
                 self._begin(self._removal)
 
+    async def _resume(self) -> None:
+        """K3: a sweep, or the deletion of its old packs, goes on after a restart. Nobody has to use the repository for that."""
+        context = self._context
+        with suppress(NodeError):  # the scrub reports damage, and comes to these repositories too
+            for repository in await context.journal.care.marked(RESUMED_MAX):
+                context.moves.checked((await context.journal.load(repository, context.config.voters)).register)
+
     async def check(self, sender: NodeId, message: Stage) -> str:
-        """``Joining.check``. A peer is at work, so this node need not step in."""
-        if (plan := self._plans.get(message.repository)) is not None:
+        """``Replacing.check``. A peer is at work, so this node need not step in."""
+        plans, job = (self._sweeps, self._sweeping) if message.marked else (self._plans, self._joining)
+        if (plan := plans.get(message.repository)) is not None:
             plan.at = max(plan.at, self._context.clock.now() + self._patience_s(sum(map(size_of, message.packs))))
-        return await self._joining.check(sender, message)
+        return await self._replacing.check(sender, message, job.check)
 
     # ------------------------------------------------------------ planning
 
@@ -102,7 +124,7 @@ class Packing:
         plan = self._plans.get(register.repository)
         if not config.join_packs or (plan is not None and not (plan.quiet and move.changed)):
             return
-        packs = [each.pack for each in register.packs.values()]
+        packs = _joinable(register)
         now = chosen(packs, self._thresholds, quiet=False)
         if not (ever := now or chosen(packs, self._thresholds, quiet=True)):
             self._plans.pop(register.repository, None)
@@ -111,8 +133,30 @@ class Packing:
         wait_s = (0 if now else config.join_quiet_s) + (0 if mine else self._patience_s(sum(map(size_of, ever))))
         self._plans[register.repository] = _Plan(self._context.clock.now() + wait_s, quiet=not now)
 
+    def _plan_sweep(self, move: Move) -> None:
+        context, register = self._context, move.register
+        repository, now = register.repository, context.clock.now()
+        if move.marked is not None or move.swept:
+            self._tasks.spawn(self._renew_copies())
+        if move.swept and register.exists:
+            self._sweeps.pop(repository, None)
+            self._swept.add(repository)
+        if move.marked is None and (repository in self._sweeps or not (move.replaced or move.checked or move.walked)):
+            return
+        if register.marked_packs:
+            size = sum(size_of(each.pack) for each in register.packs.values())
+            self._sweeps[repository] = _Plan(now + (0 if move.marked else self._patience_s(size)), quiet=False)
+        elif move.walked:
+            alive = set(register.voters.nodes) - context.peers.suspected
+            if preferred(repository, register.voters, alive) == context.config.me:
+                self._sweeps[repository] = _Plan(now, quiet=False)
+
+    async def _renew_copies(self) -> None:
+        with suppress(TransportError):  # the next connection does it
+            await self._context.peers.transport.renew_copies(empty=False)
+
     def _patience_s(self, size: int) -> float:
-        """How long this node leaves a join to another one."""
+        """How long this node leaves a job to another one."""
         config = self._context.config
         return (config.join_quiet_s / 8 + size / JOINED_BYTES_PER_S) * (1 + config.voters.nodes.index(config.me))
 
@@ -134,36 +178,54 @@ class Packing:
                 del self._strays_at[repository]
                 self._rounds.add(repository)
                 self._tasks.spawn(self._round(repository, removal))
-        if self._joins is None and self._plans:
-            repository, plan = min(self._plans.items(), key=lambda item: item[1].at)
+        if not self._working and (self._plans or self._sweeps):
+            planned = ((plans, *item) for plans in (self._plans, self._sweeps) for item in plans.items())
+            plans, repository, plan = min(planned, key=lambda each: each[2].at)
             if plan.at + (GIVE_WAY_S_MAX if self._pushes.load.waiting else 0) <= now:
-                self._joins = repository
-                self._tasks.spawn(self._join(repository, plan))
+                self._working = True
+                self._tasks.spawn(self._work(plans, repository, plan))
 
-    async def _join(self, repository: RepoId, plan: _Plan) -> None:
-        done = False
+    async def _work(self, plans: Latest[RepoId, _Plan], repository: RepoId, plan: _Plan) -> None:
+        done, joins = False, plans is self._plans
         try:
             register = (await self._registry.get(repository)).register
-            if packs := chosen(register.needs(0).packs, self._thresholds, quiet=True):
+            if joins and (packs := chosen(_joinable(register), self._thresholds, quiet=True)):
                 await self._joining.join(register, packs)
+            elif not joins and register.exists:
+                await (self._sweeping.sweep if register.marked_packs else self._sweeping.consider)(register)
             done = True
         except NodeError as error:
-            log.info("packs not joined", repository=repository, reason=str(error))
+            if joins:
+                log.info("packs not joined", repository=repository, reason=str(error))
+            else:
+                log.warning("packs not swept", repository=repository, reason=str(error))
         finally:
-            self._joins = None
+            self._working = False
             plan.at, plan.pause_s = self._context.clock.now() + plan.pause_s, min(plan.pause_s * 2, RETRY_S_MAX)
-            if done and self._plans.get(repository) is plan:
-                del self._plans[repository]
+            if done and plans.get(repository) is plan:
+                del plans[repository]
 
     async def _round(self, repository: RepoId, removal: StrayRemoval) -> None:
         wait_s: float | None = min(ROUND_AGAIN_S, self._context.config.replaced_packs_keep_s)
+        swept = repository in self._swept
+        self._swept.discard(repository)
         try:
-            wait_s = await removal.round(repository)
+            left_s = await removal.round(repository)
+            if swept and not await self._context.journal.care.erase_deleted():
+                raise NotNow("the journal's log cannot be cut off now")
+            wait_s, swept = left_s, False
         except RepositoryAbsent:
-            wait_s = None
+            wait_s, swept = None, False
         except NodeError as error:
             log.info("replaced packs stay", repository=repository, reason=str(error))
         finally:
             self._rounds.discard(repository)
+            if swept:
+                self._swept.add(repository)
             if wait_s is not None:
                 self._strays_in(repository, wait_s)
+
+
+def _joinable(register: Register) -> list[PackRef]:
+    """K3: all but those that wait for the sweep."""
+    return [each.pack for each in register.packs.values() if each.version > register.marked]

@@ -16,8 +16,8 @@ from node.ports.errors import (
     TransportError,
 )
 from node.ports.objects import PART_INDEX, Finding
-from node.protocol.change import PackRef
-from node.protocol.ids import Digest, NodeId, RepoId
+from node.protocol.change import Needs, PackRef
+from node.protocol.ids import ORIGIN, Digest, NodeId, RepoId
 from node.protocol.messages import (
     INLINE_PACK_BYTES_MAX,
     Download,
@@ -105,13 +105,13 @@ class FileRepair:
         await _side_by_side(download, packs)
 
     @asynccontextmanager
-    async def _undeleted(self, register: Register) -> AsyncIterator[None]:
-        """No change is applied within. If a pack of a deleted repository got into a new one, this node alone would accept a
-        push that depends on it. Raises ``Unrepaired``."""
+    async def _undeleted(self, register: Register) -> AsyncIterator[Register]:
+        """Yields the placed value; no change is applied within. Only packs that it lists may be restored. If a deleted or
+        swept one came back, this node alone would accept a push that depends on it (K3). Raises ``Unrepaired``."""
         async with self._examiner.still(register.repository) as now:
             if now.deleted_at_version != register.deleted_at_version:
                 raise Unrepaired(f"{register.name} was deleted meanwhile")
-            yield
+            yield now
 
     async def _restore_page(self, register: Register, missing: dict[Digest, PackRef], failed: set[NodeId], since: int) -> None:
         """Restores the small packs that peers include in one page of their history, and takes them out of ``missing``. Used if
@@ -127,8 +127,8 @@ class FileRepair:
                 continue
             right = (inline for inline in page.packs if inline.sha256 in missing and matches(inline, missing[inline.sha256]))
             if found := [(missing.pop(inline.sha256), inline) for inline in right]:
-                async with self._undeleted(register):
-                    await self._context.store.restore_small(register.name, found)
+                async with self._undeleted(register) as now:
+                    await self._context.store.restore_small(register.name, [it for it in found if it[0].name in now.packs])
             if not any(pack.sha256 in missing for entry in page.entries for pack in entry.change.packs):
                 return
 
@@ -145,8 +145,10 @@ class FileRepair:
             except (TransportError, PackRefused) as error:
                 failures.append(f"{peer}: {error}")
             else:
-                async with self._undeleted(register):
-                    await self._context.store.restore_pack(register.name, pack)
+                async with self._undeleted(register) as now:
+                    if pack.name in now.packs:
+                        await self._context.store.restore_pack(register.name, pack)
+                await self._context.store.discard(Needs(register.repository, ORIGIN, (pack,)))
                 return
         raise Unrepaired(f"{pack.name} cannot be downloaded ({'; '.join(failures) or 'there is no other voter'})")
 

@@ -70,7 +70,7 @@ class StrayRemoval:
         return replica.packs_needed() if replica.register.deleted_at_version == register.deleted_at_version else None
 
     async def _durable(self, register: Register) -> None:
-        """The packs of ``register`` have every object of the strays. Returns when they are synced, and all there."""
+        """The packs of ``register`` have every object that is needed. Returns when they are synced, and all there."""
         for _ in range(SYNC_LOOKS):
             if (await self._registry.get(register.repository)).synced >= register.position.version:
                 break

@@ -185,6 +185,8 @@ class Cluster:
     source: Source | None = None
     """The source of RabbitMQ."""
     base_port: int = 0
+    settings: Mapping[str, str] = field(default_factory=dict)
+    """Environment of every command, and so of the nodes."""
     broken: bool = False
     """Whether ``heal`` has failed."""
     _tainted: dict[int, str] = field(default_factory=dict)
@@ -295,7 +297,7 @@ class Cluster:
         command = [sys.executable, "-P", "-m", "node", "-C", str(self.home), *arguments]
         given = {"COLUMNS": "200", "GITQUORUM_ACCESS": "open", "GITQUORUM_PLAINTEXT": "true"}  # a given broker may be elsewhere
         given["GITQUORUM_JOIN_PACKS"] = "0"  # a join in an earlier test's repository would set off a later test's fault point
-        return run(command, {**kept, **given, **(env or {})}, self.folder, timeout_s, ok)
+        return run(command, {**kept, **given, **self.settings, **(env or {})}, self.folder, timeout_s, ok)
 
     def status(self) -> dict[str, Any]:
         found: dict[str, Any] = self.cli("status", "--json").json()

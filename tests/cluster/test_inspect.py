@@ -129,3 +129,25 @@ def test_the_inspecting_user_cannot_publish_declare_delete_or_read_protocol_queu
         )
         assert taken.status in (400, 401, 403), "the protocol's own queues are not for people"
     assert own_rabbitmq.ready()
+
+
+@pytest.mark.slow
+def test_a_sweep_for_a_password_empties_it_and_copies_go_on(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
+    """K3."""
+    name = own_rabbitmq.create(label="swept")
+
+    def receivers(txn: str) -> set[str]:
+        return {each["routing_key"].split(".")[1] for each in management.messages() if txn in each["payload"]}
+
+    work.commit("a password")
+    before = work.git("push", own_rabbitmq.url(1, name), "HEAD:main").transaction
+    wait(lambda: len(receivers(before)) > 1, 10, "the push is in the queue")
+    own_rabbitmq.cli("repo", "sweep", name, "--now", "--yes", timeout_s=200)
+    assert not receivers(before)
+    own_rabbitmq.agree(name)
+
+    def copied() -> bool:
+        work.commit()
+        return receivers(work.git("push", own_rabbitmq.url(1, name), "HEAD:main").transaction) >= {"node-2", "node-3"}
+
+    wait(copied, 30, "every node has bound the new queue", 1.0)

@@ -10,15 +10,20 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from node.access.rules import Credential
 from node.ports.errors import NodeError
+from node.ports.objects import EMPTY_PACK
+from node.ports.service import Command
 from node.protocol.change import Change
-from node.protocol.ids import Ballot, NodeId, RefName
+from node.protocol.ids import ZERO_OID, Ballot, NodeId, RefName
 from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Vote, VoteKind
 from node.protocol.names import RepositoryName
-from node.upkeep.joining import NotJoined
+from node.protocol.outcome import OutcomeKind
+from node.service.push import whole
+from node.upkeep.replacing import NotReplaced
 from tests.crash.subject import Subject
 from tests.crash.values import NAME, A, B, C, Chain, Packed, packed
-from tests.kit.insides import packing_parts
+from tests.kit.insides import context, packing_parts, sweeping
 from tests.kit.joined import files_of, pack_files
 from tests.kit.storage import git
 
@@ -132,7 +137,7 @@ async def _join(script: Script, node: Subject) -> bool:
     removal._keep_s = 0.0
     try:
         if len(replica.register.packs) > 1:
-            with suppress(NotJoined):
+            with suppress(NotReplaced):
                 await joining.join(replica.register, replica.register.needs(0).packs)
         for _ in range(2):
             await removal.round(NAME.key)
@@ -143,6 +148,40 @@ async def _join(script: Script, node: Subject) -> bool:
         return False
     node.tell("committed", version=replica.register.position.version, digest=replica.register.position.digest)
     return pack_files(node.store.path(str(NAME))) == files_of(replica.register)
+
+
+async def _with_a_deleted_branch(script: Script, node: Subject) -> bool:
+    if not await _with_two_packs(script, node):
+        return False
+    register = (await node.replica()).register
+    ref = next(ref for ref in register.refs if ref != register.head)
+    outcome = await node.runtime.service.push(
+        NAME, [Command(ref, register.refs[ref].oid, ZERO_OID)], whole(EMPTY_PACK), by=Credential()
+    )
+    await node.settle()
+    return outcome.kind is OutcomeKind.COMMITTED
+
+
+async def _sweep(script: Script, node: Subject) -> bool:
+    """K3: the mark, the sweep, both rounds of K4, and the journal's log."""
+    replica, (_, removal) = await node.replica(), packing_parts(node.runtime)
+    removal._keep_s = 0.0
+    try:
+        if not replica.register.marked:
+            await node.runtime.service.mark(NAME, by=Credential(), now=True)
+        if replica.register.marked_packs:
+            with suppress(NotReplaced):
+                await sweeping(node.runtime).sweep(replica.register)
+        for _ in range(2):
+            await removal.round(NAME.key)
+        erased = await context(node.runtime).journal.care.erase_deleted()
+    except NodeError as error:
+        node.tell("no", reason=str(error))
+        return False
+    if len(replica.register.packs) > 1:
+        return False
+    node.tell("committed", version=replica.register.position.version, digest=replica.register.position.digest)
+    return erased and pack_files(node.store.path(str(NAME))) == files_of(replica.register)
 
 
 # ---------------------------------------------------------------- as voter
@@ -246,6 +285,7 @@ def all_scripts() -> list[Script]:
         Script("push-large", ALONE, _push, _created, large=True),
         Script("delete", ALONE, _delete, _created_and_pushed),
         Script("join", ALONE, _join, _with_two_packs),
+        Script("sweep", ALONE, _sweep, _with_a_deleted_branch),
         Script("prepare-small", THREE, _vote, _learned_creation),
         Script("prepare-large", THREE, _vote, _learned_creation, large=True),
         Script("commit-small", THREE, _commit, _accepted),

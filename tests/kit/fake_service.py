@@ -127,6 +127,11 @@ class FakeService:
             return self._outcome(OutcomeKind.REJECTED, f"{head} is no branch here: push it first")
         return self._write(register, ChangeKind.UPDATE, actor="anonymous", head=head, key=None)
 
+    async def mark(self, name: RepositoryName, *, by: Credential, now: bool) -> Outcome:
+        register = await self.read(name, Consistency.LINEARIZABLE)
+        keeps_from = register.position.version if now else register.deleted_at_version + 1
+        return self._write(register, ChangeKind.MARK, actor="anonymous", head=None, key=None, keeps_from=keeps_from)
+
     def update(self, name: str, updates: Sequence[RefUpdate]) -> Outcome:
         """For tests: a push that was committed."""
         register = self._register(RepositoryName.parse(name).key)
@@ -202,10 +207,11 @@ class FakeService:
         key: str | None,
         name: str = "",
         updates: tuple[RefUpdate, ...] = (),
+        keeps_from: int = 0,
     ) -> Outcome:
         self._called(f"{kind.value} {register.repository}")
         txn = TxnId(f"tx-{next(self._numbers)}")
-        request = Request(txn, actor, ME, NOW_MS, updates, head, key=key)
+        request = Request(txn, actor, ME, NOW_MS, updates, head, key=key, marked=register.marked, keeps_from=keeps_from)
         voters = VOTERS if kind is ChangeKind.CREATE else None
         change = Change(register.repository, register.position, kind, (request,), name, voters)
         outcome = self._outcome(self.fate, "quorum not reached (1/2): node-2 no answer", txn=txn, change=change)

@@ -25,6 +25,7 @@ from node.upkeep.joining import Joining
 from node.upkeep.packing import Packing
 from node.upkeep.repair import Repair
 from node.upkeep.strays import StrayRemoval
+from node.upkeep.sweeping import Sweeping
 
 T = TypeVar("T")
 
@@ -46,6 +47,10 @@ def packing(runtime: Runtime) -> Packing:
 def packing_parts(runtime: Runtime) -> tuple[Joining, StrayRemoval]:
     assert runtime._packing._removal is not None
     return runtime._packing._joining, runtime._packing._removal
+
+
+def sweeping(runtime: Runtime) -> Sweeping:
+    return runtime._packing._sweeping
 
 
 def loaded(runtime: Runtime) -> Sized:

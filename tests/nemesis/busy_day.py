@@ -1,6 +1,6 @@
-"""A busy day: clients push, others clone and fetch without a pause, nodes die, and packs are joined and deleted all the time.
+"""A busy day: clients push, others clone and fetch without a pause, nodes die, and packs are joined and swept all the time.
 
-    python -m tests.nemesis.busy_day --pushes 10000 --kill-every 120           the settings of a real cluster
+    python -m tests.nemesis.busy_day --pushes 10000 --kill-every 120 --sweep-every 30      the settings of a real cluster
     python -m tests.nemesis.busy_day --pushes 500 --join-packs 8 --keep 1 --quiet 2
 
 One more client deletes a branch and pushes it again, always with the same pack (K4). No reader may fail, unless its node was
@@ -15,18 +15,18 @@ import tempfile
 import threading
 import time
 from collections import Counter
-from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
-from dataclasses import dataclass, field
+from contextlib import closing, suppress
+from dataclasses import dataclass
 from hashlib import sha256
-from itertools import count
+from itertools import count, cycle
 from pathlib import Path
 from typing import Any
 
+from node.command.client import NodeSilent
 from node.command.drill.load import Lane
 from node.command.drill.push import ZERO, Client, Fate, commit
-from tests.cluster.harness import NODES, Cluster, Ran, git, wait
+from tests.cluster.harness import NODES, Cluster, git, wait
 
 PACKS_MAX = 20
 
@@ -39,17 +39,10 @@ class Dose:
     pause: float = 0.0
     """Seconds between two pushes of a client."""
     kill_every: float = 0.0
+    sweep_every: float = 0.0
     join_packs: int = 128
     keep: float = 600.0
     quiet: float = 120.0
-
-
-@dataclass
-class _Cluster(Cluster):
-    settings: Mapping[str, str] = field(default_factory=dict)
-
-    def cli(self, *arguments: str, ok: bool = True, timeout_s: float = 60.0, env: Mapping[str, str] | None = None) -> Ran:
-        return super().cli(*arguments, ok=ok, timeout_s=timeout_s, env={**self.settings, **(env or {})})
 
 
 class Day:
@@ -110,6 +103,14 @@ class Day:
             wait(self.cluster.ready, 120, "all nodes are ready")
             self._turns[node] += 1
 
+    def sweep(self) -> None:
+        """It begins the next one whether the last has ended or not."""
+        for node in cycle(NODES):
+            if not self.dose.sweep_every or self.over.wait(self.dose.sweep_every):
+                return
+            with suppress(NodeSilent):
+                self.counts["marks"] += self.cluster.post(node, f"/repos/{self.name}/sweep", {}).status == 200
+
     def packs(self, node: int) -> dict[str, str]:
         """The checksum of each file; empty if one went meanwhile."""
         folder = self.cluster.folder_of(node, self.name) / "objects" / "pack"
@@ -121,14 +122,17 @@ class Day:
     def tidy(self) -> bool:
         first, *others = map(self.packs, NODES)
         shown = sum(name.endswith(".idx") for name in first)
+        if self.cluster.get(NODES[0], f"/repos/{self.name}/sweep").body.get("running", True):
+            return False
         return 0 < shown <= PACKS_MAX and len(first) == 2 * shown and all(other == first for other in others)
 
     def run(self) -> dict[str, Any]:
         dose, began_at = self.dose, time.monotonic()
         lanes = [Lane([self.client(number)], f"b{number}", dose.pause) for number in range(dose.pushers)]
         lanes[0].once()  # the default branch, which cannot be deleted
-        with ThreadPoolExecutor(dose.readers + 2) as pool:
-            jobs = [pool.submit(self.again), pool.submit(self.kill), *(pool.submit(self.read, n) for n in range(dose.readers))]
+        with ThreadPoolExecutor(dose.readers + 3) as pool:
+            jobs = [pool.submit(job) for job in (self.again, self.kill, self.sweep)]
+            jobs += [pool.submit(self.read, number) for number in range(dose.readers)]
             try:
                 for lane in lanes:
                     lane.start()
@@ -167,19 +171,26 @@ class Day:
                 self.violations.append(f"node-{node} lacks the branch that was pushed again")
             for line in self.cluster.log(node).splitlines():
                 said = json.loads(line) if line.startswith("{") and line.endswith("}") else {}
-                if (event := said.get("event")) in ("packs joined", "packs not joined", "taking a snapshot"):
+                if (event := said.get("event")) in (
+                    "packs joined",
+                    "packs not joined",
+                    "packs swept",
+                    "packs not swept",
+                    "taking a snapshot",
+                ):
                     self.counts[event] += 1
                 elif event == "replaced packs deleted":
                     self.counts[event] += said["count"]
                 elif said.get("level") == "error" or event == "files changed by others":
                     self.violations.append(f"node-{node}: {line[:400]}")
         faults = ("packs joined", "replaced packs deleted", "clone", "pushed again", *["kills"] * bool(self.dose.kill_every))
+        faults += ("packs swept",) * bool(self.dose.sweep_every)
         self.violations += [f"never happened: {what}" for what in faults if not self.counts[what]]
 
 
 def busy_day(folder: Path, dose: Dose) -> dict[str, Any]:
     settings = {"JOIN_PACKS": dose.join_packs, "REPLACED_PACKS_KEEP_S": dose.keep, "JOIN_QUIET_S": dose.quiet}
-    with closing(_Cluster(folder, "direct", settings={f"GITQUORUM_{k}": str(v) for k, v in settings.items()})) as cluster:
+    with closing(Cluster(folder, "direct", settings={f"GITQUORUM_{k}": str(v) for k, v in settings.items()})) as cluster:
         cluster.up()
         return Day(cluster, dose).run()
 

@@ -72,7 +72,7 @@ from tests.scenarios.laws import Broken
 from tests.scenarios.learner import Learner
 from tests.scenarios.membership import Membership
 from tests.scenarios.reader import Answers, Reader
-from tests.scenarios.values import REPOSITORY, pack, sign, stem
+from tests.scenarios.values import REPOSITORY, pack, sign, stem, update
 from tests.scenarios.words import describe, describe_answer, describe_op, names
 
 if TYPE_CHECKING:
@@ -204,19 +204,35 @@ class Node:
         packs: tuple[PackRef, ...] = (),
         head: RefName | None = None,
         replaces: tuple[str, ...] = (),
+        after: int | None = None,
     ) -> None:
-        world = self.world
+        world, register = self.world, self.register
+        keeps_from = register.position.version if kind is ChangeKind.MARK else 0
         at_ms = int((world.now + self.wall_skew_s) * 1000)
-        request = Request(txn, "alice", self.name, at_ms, updates, head, packs, replaces=replaces)
+        request = Request(txn, "alice", self.name, at_ms, updates, head, packs, None, replaces, register.marked, keeps_from)
         self.disk.keep(txn, packs)
         name = str(REPOSITORY) if kind is ChangeKind.CREATE else ""
         deadline_at = self.clock() + world.timing.of(request).prepare_s
-        self.feed(Submitted(kind, request, deadline_at, name=name, patient_until=deadline_at + PATIENCE_S))
+        self.feed(Submitted(kind, request, deadline_at, name=name, patient_until=deadline_at + PATIENCE_S, after=after))
 
     def join(self, txn: TxnId, replaces: Iterable[str]) -> None:
         """K1. As with git, the same packs give the same joined pack."""
         replaced = tuple(sorted(replaces))
         self.submit(txn, ChangeKind.PACK, (), (pack(" ".join(replaced)),), replaces=replaced)
+
+    def sweep(self, txn: TxnId) -> None:
+        """K3: the sweep if packs wait for one, else a mark."""
+        if marked := self.register.marked_packs:
+            self.submit(txn, ChangeKind.SWEEP, (), (pack(f"swept {self.register.marked}"),), replaces=marked)
+        else:
+            self.submit(txn, ChangeKind.MARK, ())
+
+    def revive(self, txn: TxnId, word: str) -> None:
+        """K3: a new branch gets an object that this node has, and the client sends nothing."""
+        register, brought = self.register, pack(word)
+        completed = register.marked_packs and brought.name not in self.world.laws.truth.reached(register.refs)
+        packs = (brought,) if completed else ()
+        self.submit(txn, ChangeKind.UPDATE, (update(txn, "-", word),), packs, after=register.deleted_at_version)
 
     def suspect(self, nodes: frozenset[NodeId]) -> None:
         self.suspected = nodes

@@ -39,6 +39,8 @@ class Occasion(Enum):
     """What happens around packs and snapshots. ``World.occasions`` counts them."""
 
     JOINED = "packs joined"
+    SWEPT = "objects swept"
+    REVIVED = "push to an object that no ref reaches"
     PACKS_GONE = "history names packs that are gone"
     SKIPPED = "snapshot skips versions"
     DOUBT_SKIPPED = "snapshot skips a push in doubt"

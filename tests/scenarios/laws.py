@@ -10,7 +10,7 @@
 * A node never tells an older position than it has committed, even if the journal does not have that commit yet (J1).
 * HEAD names a branch, if there is any.
 * The value that a change names, and that of every replica in service, is the one computed from all history (K6). Joining packs
-  leaves a repository with the same objects (K1).
+  leaves a repository with the same objects (K1). No sweep takes an object that a ref reaches, then or later (K3).
 * A voter that says yes has every pack that its register lists, unless the repository was deleted since.
 * A snapshot changes neither ``promised`` nor ``accepted`` (K9). Skipped history comes back, unless disks were destroyed and no
   node has it any more (K10).
@@ -177,6 +177,7 @@ class Laws:
                 raise Broken(f"{txn} was answered aborted, and is committed")
         if position.version not in self.truth.values:
             self._world.occasions[Occasion.JOINED] += change.kind is ChangeKind.PACK
+            self._world.occasions[Occasion.SWEPT] += change.kind is ChangeKind.SWEEP
             if wrong := self.truth.take(change):
                 raise Broken(f"{names(change)} {wrong}")
 

@@ -9,6 +9,8 @@ readers. Messages take 10 ms, a write to a journal 1 ms, direct questions 5 ms; 
     push NODE TXN BRANCH OLD NEW [pack]     a, b … are git commits, - is none
     branches NODE TXN COUNT       one push that creates so many branches
     join NODE TXN                 one pack replaces all that the node lists (K1)
+    sweep NODE TXN                a mark; or the sweep, if the node knows a mark that waits for it (K3)
+    revive NODE TXN PUSH          a new branch gets the object that the push PUSH has brought, and the client sends nothing
     delete|create NODE TXN        the repository
     spoil NODE                    the value in its memory gets a branch that history does not have
     run SECONDS                   let time pass
@@ -189,6 +191,12 @@ class Script:
         node = self.world.nodes[NodeId(name)]
         self._say(self.world.now, node.name, f"join {txn}: {len(node.register.packs)} packs")
         node.join(TxnId(txn), node.register.packs)
+
+    def _do_sweep(self, name: str, txn: str) -> None:
+        self.world.nodes[NodeId(name)].sweep(TxnId(txn))
+
+    def _do_revive(self, name: str, txn: str, push: str) -> None:
+        self.world.nodes[NodeId(name)].revive(TxnId(txn), push)
 
     def _do_delete(self, node: str, txn: str) -> None:
         self.world.nodes[NodeId(node)].submit(TxnId(txn), ChangeKind.DELETE, ())

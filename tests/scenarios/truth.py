@@ -1,7 +1,9 @@
-"""The value at every version, computed from all history with plain dictionaries (K1, K6).
+"""The value at every version, computed from all history with plain dictionaries (K1, K3, K6).
 
 It shares no arithmetic with ``Register.applied``: each value gets new tables, so no running sum is carried over.
 """
+
+from collections.abc import Iterable, Mapping
 
 from node.protocol.change import Change, ChangeKind, Request
 from node.protocol.ids import Digest, RefName
@@ -22,18 +24,26 @@ class Truth:
         self._refs: dict[RefName, Ref] = {}
         self._packs: dict[str, Listed] = {}
         self._joined: dict[str, set[str]] = {}
-        """The objects of each joined pack. A pushed pack has one object: its name."""
+        """The objects of each joined or swept pack. A pushed pack has one object: its name."""
+        self._marked = 0
+        self._stays: dict[int, set[str]] = {}
+        """By mark: the objects that refs reached then."""
+        self._had: set[str] = set()
+        """Every object since the creation. Other values of refs stand for no object."""
 
     def take(self, change: Change) -> str:
         """What is wrong with the change, if anything."""
-        position, before = change.position, self._objects()
+        position, before = change.position, self.objects(self._packs)
         if change.kind is ChangeKind.CREATE:
             self._name, self._head = change.name, change.requests[0].head or DEFAULT_HEAD
         elif change.kind is ChangeKind.DELETE:
             self._refs, self._packs, self.deleted_at_version = {}, {}, position.version
+            self._marked, self._had = 0, set()
+        elif change.kind is ChangeKind.MARK:
+            self._marked, self._stays[position.version] = position.version, self.reached(self._refs) & before
         else:
             for request in change.requests:
-                self._do(request, position.version)
+                self._do(request, position.version, change.kind)
         exists, tables = change.kind is not ChangeKind.DELETE, (RefTable(dict(self._refs)), Table(dict(self._packs)))
         value = self.values[position.version] = Register(
             change.repository,
@@ -45,13 +55,18 @@ class Truth:
             tables[0],
             self.deleted_at_version,
             tables[1],
+            self._marked,
         ).value
-        if change.kind is ChangeKind.PACK and self._objects() != before:
+        after = self.objects(self._packs)
+        self._had |= after
+        if lost := self.reached(self._refs) & self._had - after:
+            return f"leaves a ref without its object {min(lost)}"
+        if change.kind is ChangeKind.PACK and after != before:
             return "joins packs, and the repository has other objects than before"
         prepared = change.txns == ("t0",)  # ``values.creation`` names no value
         return "" if prepared or change.value == value else "names another value than all history leads to"
 
-    def _do(self, request: Request, version: int) -> None:
+    def _do(self, request: Request, version: int, kind: ChangeKind) -> None:
         self._head = request.head or self._head
         for update in request.updates:
             self._refs[update.ref] = Ref(update.new, update.peeled)
@@ -61,8 +76,14 @@ class Truth:
             self._packs.pop(name, None)
         for pack in request.packs:
             self._packs[pack.name] = Listed(pack, version)
-            if request.replaces:
-                self._joined[pack.name] = {each for name in request.replaces for each in self._joined.get(name, (name,))}
+            if kind is ChangeKind.PACK:
+                self._joined[pack.name] = self.objects(request.replaces)
+            elif kind is ChangeKind.SWEEP:
+                self._joined[pack.name] = self._stays[request.marked]
 
-    def _objects(self) -> set[str]:
-        return {each for name in self._packs for each in self._joined.get(name, (name,))}
+    def objects(self, packs: Iterable[str]) -> set[str]:
+        return {each for name in packs for each in self._joined.get(name, (name,))}
+
+    @staticmethod
+    def reached(refs: Mapping[RefName, Ref]) -> set[str]:
+        return {f"pack-{ref.oid}" for ref in refs.values()}

@@ -116,6 +116,8 @@ class Profile:
     sizes: tuple[int, ...] = (3, 3, 3, 3, 5)
     joins: tuple[int, ...] = (0, 0, 1)
     """How often a node joins some of the packs that it lists (K1)."""
+    sweeps: tuple[int, ...] = (0, 0, 0, 2)
+    """How often a node marks or sweeps, and a client pushes to an old object (K3)."""
     stranded: tuple[int, ...] = (0,)
     """How often a node is cut off from all others a moment after a push has reached it."""
     far: tuple[int, ...] = (FAR, FAR, 1)
@@ -188,6 +190,7 @@ PROFILES = (
         faults_s=4.0,
         pushes=(4, 10),
         joins=(2, 4, 8),
+        sweeps=(0, 3, 6),
         stranded=(1, 1, 2),
         far=(FAR, 1, 2),
         lies=(0.0, 0.5),

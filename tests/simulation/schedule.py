@@ -21,6 +21,7 @@ from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from tests.scenarios.cluster_node import PATIENCE_S
+from tests.scenarios.conditions import Occasion
 from tests.scenarios.disk import Disk, new_life
 from tests.scenarios.laws import Broken
 from tests.scenarios.values import REPOSITORY, creation, pack, update
@@ -106,6 +107,7 @@ class Schedule:
             ((0, 1), (self._gossip,)),
             (profile.joins, (self._join,)),
             (profile.stranded, (self._strand,)),
+            (profile.sweeps, (self._sweep,)),
         )
         for counts, kinds in plans:
             for _ in range(rng.choice(counts)):
@@ -323,6 +325,24 @@ class Schedule:
             txn = TxnId(f"t{len(self._asked) + 1}")
             self._asked[txn] = (node.name, node.life, self.world.now)
             node.join(txn, rng.sample(listed, rng.choice((len(listed), rng.randint(1, len(listed))))))
+
+    def _sweep(self) -> None:
+        self.world.after(self._rng.choice((0.005, 0.1)) * self._rng.random(), self._revive)
+        node = self.world.nodes[self._any()]
+        if node.open and node.paused_until <= self.world.now and node.register.exists:
+            txn = TxnId(f"t{len(self._asked) + 1}")
+            self._asked[txn] = (node.name, node.life, self.world.now)
+            node.sweep(txn)
+
+    def _revive(self) -> None:
+        node, truth = self.world.nodes[self._any()], self.world.laws.truth
+        if node.open and node.paused_until <= self.world.now:
+            unreached = truth.objects(node.register.packs) - truth.reached(node.register.refs)
+            if words := [word for word in ("main", "topic", *self._asked) if pack(word).name in unreached]:
+                txn = TxnId(f"t{len(self._asked) + 1}")
+                self._asked[txn] = (node.name, node.life, self.world.now)
+                self.world.occasions[Occasion.REVIVED] += 1
+                node.revive(txn, self._rng.choice(words))
 
     def _strand(self) -> None:
         name = self._any()

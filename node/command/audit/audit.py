@@ -110,6 +110,10 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
     common = _line(request.at_ms, request.actor, request.node, change.repository, change.position.version)
     if change.kind is ChangeKind.PACK:
         yield {**common, "what": "packs", "change": f"{len(request.replaces)} joined"}
+    elif change.kind is ChangeKind.MARK:
+        yield {**common, "what": "packs", "change": f"marked for a sweep that keeps version {request.keeps_from} and later"}
+    elif change.kind is ChangeKind.SWEEP:
+        yield {**common, "what": "packs", "change": f"{len(request.replaces)} swept"}
     elif change.kind is not ChangeKind.UPDATE:
         yield {**common, "what": "repository", "change": "created" if change.kind is ChangeKind.CREATE else "deleted"}
     elif request.head is not None:

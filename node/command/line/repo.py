@@ -169,6 +169,24 @@ def job(
 
 
 @app.command()
+def sweep(
+    context: typer.Context,
+    name: RepoName,
+    now: Annotated[
+        bool, typer.Option("--now", help="Keep only what refs reach now. For a password that was pushed. Asks first.")
+    ] = False,
+    wait: Annotated[float, typer.Option(min=0, help="Seconds to wait for its end. It goes on without this command.")] = 3600,
+    yes: Yes = False,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Remove what no branch or tag has reached for 14 days. Pushes go on meanwhile."""
+    from node.command.sweep import sweep as run
+
+    run(url_of(context, node), name, Output(as_json), lambda question: yes or confirm(question, "sweep"), now=now, wait_s=wait)
+
+
+@app.command()
 def delete(context: typer.Context, name: RepoName, yes: Yes = False, node: At = None, as_json: Json = False) -> None:
     """Delete a repository on every node. Asks first."""
     from node.command import repos

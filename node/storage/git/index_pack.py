@@ -109,7 +109,7 @@ class IndexPack:
         os.mkdir(self.folder)
         os.mkdir(f"{self.folder}/info")
         if repository is not None:
-            self._name(repository)
+            name_alternate(self.folder, repository)
         arguments = ["index-pack", "--stdin", "--fix-thin", _STRICT, f"--max-input-size={git.limits.pack_bytes_max}"]
         environment = git.environment(_SETTINGS, {"GIT_DIR": str(git.home), "GIT_OBJECT_DIRECTORY": self.folder})
         self._spawned = git.spawn(arguments, environment, git.home)
@@ -123,16 +123,10 @@ class IndexPack:
     def point(self, repository: Path) -> None:
         """Tells a git that has waited whose push it is, before the first byte."""
         assert self._spawned is not None
-        self._name(repository)
+        name_alternate(self.folder, repository)
         self._spawned.reads_in(repository)
         self._spawned.began_at = time.monotonic()
         self._git.memory.add(self._spawned)
-
-    def _name(self, repository: Path) -> None:
-        objects = f"{repository}/objects"
-        if os.path.isdir(objects):
-            with open(f"{self.folder}/info/alternates", "wb") as file:
-                file.write(os.fsencode(_quoted(objects)) + b"\n")
 
     def index(self, pack: bytes) -> Indexed:
         """Gives git a whole pack, and waits for ``verdict``. ``Popen.communicate`` would sleep while it waits for the exit."""
@@ -170,7 +164,7 @@ class IndexPack:
         if code != 0 or found is None:
             raise self._refusal(code, errors)
         try:
-            return self._written(f"pack-{found[1].decode('ascii')}")
+            return written(self.folder, f"pack-{found[1].decode('ascii')}")
         except (ValueError, MalformedPack) as error:  # another folder was put in the place of this one
             raise DiskRefused("what git wrote is not on this node's disk any more") from error
 
@@ -179,17 +173,6 @@ class IndexPack:
         if self._spawned is not None:
             self._spawned.end()
         remove(self.folder)
-
-    def _written(self, name: str) -> Indexed:
-        base = f"{self.folder}/pack/{name}"
-        pack, index = f"{base}.pack", f"{base}.idx"
-        Pack(base).close()  # raises unless it has an index
-        if os.path.getsize(pack) + os.path.getsize(index) > INLINE_PACK_BYTES_MAX:
-            return Indexed(self.folder, describe(name, Path(pack), Path(index)), None)
-        with open(pack, "rb", buffering=0) as first, open(index, "rb", buffering=0) as second:
-            content = first.read(), second.read()
-        ref = describe_small(name, *content)
-        return Indexed(self.folder, ref, InlinePack(ref.sha256, *content))
 
     def _refusal(self, code: int, errors: str) -> PackRefused | DiskRefused:
         if "No space left on device" in errors or "Disk quota exceeded" in errors:
@@ -201,6 +184,19 @@ class IndexPack:
             limit = f"index-pack was stopped by signal {-code}: more than {self._git.limits.cpu_s_max} s of CPU time?"
             return PackRefused(f"{words}; {limit}" if words else limit)
         return PackRefused(words or f"index-pack failed ({code})")
+
+
+def written(folder: str, name: str) -> Indexed:
+    """The pack that git has put into this object directory. Raises ``ValueError`` or ``MalformedPack`` if it is not there."""
+    base = f"{folder}/pack/{name}"
+    pack, index = f"{base}.pack", f"{base}.idx"
+    Pack(base).close()  # raises unless it has an index
+    if os.path.getsize(pack) + os.path.getsize(index) > INLINE_PACK_BYTES_MAX:
+        return Indexed(folder, describe(name, Path(pack), Path(index)), None)
+    with open(pack, "rb", buffering=0) as first, open(index, "rb", buffering=0) as second:
+        content = first.read(), second.read()
+    ref = describe_small(name, *content)
+    return Indexed(folder, ref, InlinePack(ref.sha256, *content))
 
 
 def _unwritten(pipe: int, data: bytes) -> bytes:
@@ -218,6 +214,14 @@ def make_home(home: Path) -> None:
     for name, content in _SKELETON.items():
         if not (home / name).is_file() or (home / name).read_bytes() != content:
             (home / name).write_bytes(content)
+
+
+def name_alternate(folder: str, repository: Path) -> None:
+    """Lets a git whose object directory is ``folder`` see the objects of ``repository``, if that exists."""
+    objects = f"{repository}/objects"
+    if os.path.isdir(objects):
+        with open(f"{folder}/info/alternates", "wb") as file:
+            file.write(os.fsencode(_quoted(objects)) + b"\n")
 
 
 def objects_of(repository: Path, quarantine: str | None) -> dict[str, str]:

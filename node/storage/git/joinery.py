@@ -1,34 +1,34 @@
-"""``ports.Joinery``: git joins packs in a folder of its own, and the result is checked against what it replaces (K2).
+"""``ports.Joinery``: git joins or sweeps packs at a bench (``bench.py``), and the result is checked (K2, K3).
 
-The folder has links to the chosen packs and nothing else, so git can add no other object. Nothing in a repository is changed.
-The check rests on checksums only: its result is the same on every node, and for ever.
+The bench has links to the chosen packs and nothing else, so git can add no other object. A check rests on checksums only: its
+result is the same on every node, and for ever.
 """
 
 import asyncio
 import os
-import secrets
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from hashlib import file_digest
+from itertools import product
 from pathlib import Path
 from typing import TypeVar
 
-from node.ports.errors import DiskFull, DiskRefused, PackRefused
+from node.ports.errors import PackRefused
 from node.protocol.change import PackRef
-from node.protocol.messages import InlinePack
-from node.storage.git.index_pack import remove
+from node.protocol.ids import Oid
+from node.storage.git.bench import Bench, at_bench
 from node.storage.git.packfile import MalformedPack, Pack, describe, verify_files
-from node.storage.git.process import Git, Spawned, git_words
+from node.storage.git.process import Git
 from node.storage.git.repositories import Repositories, pack_base
-from node.storage.git.stage import DiskStage
+from node.storage.git.stage import UNPROPOSED_S, DiskStage
 
 T = TypeVar("T")
+
+_SUFFIXES = (".pack", ".idx")
 
 NICE = 19
 NAMES_AT_ONCE = 20_000
 """About so many object names are in memory together."""
-
-_SETTINGS = {"pack.threads": "1", "core.fsync": "none", "pack.indexVersion": "2", "pack.writeReverseIndex": "false"}
 
 
 class DiskJoinery:
@@ -42,58 +42,88 @@ class DiskJoinery:
         self._turn = asyncio.Lock()
 
     async def join(self, name: str, packs: Sequence[PackRef]) -> PackRef:
-        joined = await self._in_turn(lambda bench: self._join(bench, self._repositories.need(name), packs))
-        self._stage.keep(joined.sha256)
-        return joined
+        return await self._make(name, packs, "--stdin-packs", [f"{pack.name}.pack" for pack in packs])
+
+    async def sweep(self, name: str, packs: Sequence[PackRef], roots: Collection[Oid]) -> PackRef:
+        return await self._make(name, packs, "--revs", roots)
 
     async def check(self, name: str, joined: PackRef, replaced: Sequence[PackRef]) -> None:
-        inline = self._stage.small.get(joined.sha256)
-        await self._in_turn(lambda bench: self._check(bench, self._repositories.need(name), joined, inline, replaced))
+        await self._check(joined, lambda _, base: _difference(base, _bases(self._repositories.need(name), replaced)))
 
-    async def _in_turn(self, work: Callable[["_Bench"], T]) -> T:
-        """K8. A cancellation ends git."""
+    async def check_swept(self, swept: PackRef, roots: Collection[Oid]) -> None:
+        await self._check(swept, lambda bench, base: _surplus(bench, base, roots))
+
+    async def reached_bytes(self, name: str, roots: Collection[Oid]) -> int:
+        def measure(bench: Bench) -> int:
+            bench.borrow(self._repositories.need(name))
+            return int(bench.git(["rev-list", "--objects", "--disk-usage", "--stdin"], roots)) if roots else 0
+
+        return await self._in_turn(measure)
+
+    async def _in_turn(self, work: Callable[[Bench], T]) -> T:
+        """K8."""
         async with self._turn:
-            bench = _Bench(self._git, self._quarantine / f".join-{secrets.token_hex(8)}")
-            job = self._git.threads.finish(bench.do, work)
-            job.hurry = bench.call_off
-            return await job
+            return await at_bench(self._git, self._quarantine, NICE, work)
 
-    def _join(self, bench: "_Bench", repository: Path, packs: Sequence[PackRef]) -> PackRef:
-        for pack in packs:
-            files = [bench.folder / "pack" / f"{pack.name}{suffix}" for suffix in (".pack", ".idx")]
-            for file in files:
-                os.link(pack_base(repository, pack) + file.suffix, file)
-            verify_files(pack, *files)
-        names = "".join(f"{pack.name}.pack\n" for pack in packs)
-        name = "pack-" + bench.git(["pack-objects", "--stdin-packs", "--delta-base-offset", "--quiet", "pack"], names)
-        try:
-            joined = describe(name, bench.folder / f"{name}.pack", bench.folder / f"{name}.idx")
-        except ValueError as error:
-            raise PackRefused(f"git pack-objects made no pack: {error}") from error
-        self._stage.adopt(bench.folder, joined)
-        return joined
+    async def _make(self, name: str, packs: Sequence[PackRef], mode: str, lines: Iterable[str]) -> PackRef:
+        def make(bench: Bench) -> PackRef:
+            repository, linked = self._repositories.need(name), bench.folder / "pack"
+            for pack, suffix in product(packs, _SUFFIXES):
+                os.link(pack_base(repository, pack) + suffix, linked / f"{pack.name}{suffix}")
+            for pack in packs:
+                verify_files(pack, *(linked / f"{pack.name}{suffix}" for suffix in _SUFFIXES))
+            new = "pack-" + bench.git(["pack-objects", mode, "--delta-base-offset", "--quiet", "pack"], lines)
+            try:
+                made = describe(new, bench.folder / f"{new}.pack", bench.folder / f"{new}.idx")
+            except ValueError as error:
+                raise PackRefused(f"git pack-objects made no pack: {error}") from error
+            self._stage.adopt(bench.folder, made)
+            return made
 
-    def _check(
-        self, bench: "_Bench", repository: Path, joined: PackRef, inline: InlinePack | None, replaced: Sequence[PackRef]
-    ) -> None:
-        pack, index = bench.folder / "joined.pack", bench.folder / "joined.idx"
-        if inline is None:
-            os.link(f"{self._stage.base(joined)}.pack", pack)
-        else:
-            pack.write_bytes(inline.pack)
-        made = bench.git(["index-pack", "-o", index.name, pack.name])
-        if f"pack-{made}" != joined.name or describe(joined.name, pack, index) != joined:
-            raise PackRefused(f"{joined.name}: git makes another index of it")
-        bases = [pack_base(repository, each) for each in replaced]
-        for each, base in zip(replaced, bases, strict=True):
-            with open(f"{base}.idx", "rb") as file:
-                if file_digest(file, "sha256").hexdigest() != each.index_sha256:
-                    raise PackRefused(f"{each.name}: checksum of the index does not match")
+        made = await self._in_turn(make)
+        self._stage.keep(made.sha256)
+        return made
+
+    async def _check(self, staged: PackRef, flaw: Callable[[Bench, str], str]) -> None:
+        """``flaw`` gets the path of the pack without its suffix, once this node's git has made the same index."""
+        inline = self._stage.small.get(staged.sha256)
+
+        def check(bench: Bench) -> None:
+            pack, index = (bench.folder / "pack" / f"{staged.name}{suffix}" for suffix in _SUFFIXES)
+            if inline is None:
+                os.link(f"{self._stage.base(staged)}.pack", pack)
+            else:
+                pack.write_bytes(inline.pack)
+            made = bench.git(["index-pack", "-o", f"pack/{index.name}", f"pack/{pack.name}"])
+            if f"pack-{made}" != staged.name or describe(staged.name, pack, index) != staged:
+                raise PackRefused(f"{staged.name}: git makes another index of it")
+            try:
+                if problem := flaw(bench, str(pack.with_suffix(""))):
+                    raise PackRefused(f"{staged.name} {problem}")
+            except MalformedPack as error:
+                raise PackRefused(f"{staged.name} cannot be compared: {error}") from error
+
         try:
-            if problem := _difference(f"{bench.folder}/joined", bases):
-                raise PackRefused(f"{joined.name} {problem}")
-        except MalformedPack as error:
-            raise PackRefused(f"{joined.name} cannot be compared: {error}") from error
+            await self._in_turn(check)
+        finally:
+            self._stage.keep(staged.sha256, UNPROPOSED_S)
+
+
+def _bases(repository: Path, packs: Sequence[PackRef]) -> list[str]:
+    """Raises ``PackRefused`` unless their indexes have the right checksums."""
+    bases = [pack_base(repository, each) for each in packs]
+    for each, base in zip(packs, bases, strict=True):
+        with open(f"{base}.idx", "rb") as file:
+            if file_digest(file, "sha256").hexdigest() != each.index_sha256:
+                raise PackRefused(f"{each.name}: checksum of the index does not match")
+    return bases
+
+
+def _surplus(bench: Bench, swept: str, roots: Collection[Oid]) -> str:
+    """git has only this pack, and fails if an object is missing. One too many may refer to what is nowhere."""
+    reached = int(bench.git(["rev-list", "--objects", "--count", "--stdin"], roots)) if roots else 0
+    with Pack(swept) as pack:
+        return "" if len(pack) == reached else f"has {len(pack)} objects, and refs reach {reached}"
 
 
 def _difference(joined: str, replaced: Sequence[str]) -> str:
@@ -111,46 +141,3 @@ def _difference(joined: str, replaced: Sequence[str]) -> str:
             if surplus := after - before:
                 return f"has object {min(surplus)[0].hex()}, which no replaced pack has"
     return ""
-
-
-class _Bench:
-    """The folder of one job, and its git. In a worker thread, except for ``call_off``."""
-
-    def __init__(self, git: Git, folder: Path) -> None:
-        self.folder = folder
-        self._git = git
-        self._spawned: Spawned | None = None
-        self._called_off = False
-
-    def do(self, work: Callable[["_Bench"], T]) -> T:
-        try:
-            self.folder.mkdir()
-            (self.folder / "pack").mkdir()
-            return work(self)
-        finally:
-            remove(self.folder)
-
-    def call_off(self) -> None:
-        self._called_off = True
-        if self._spawned is not None:
-            self._spawned.kill()
-
-    def git(self, arguments: Sequence[str], lines: str = "") -> str:
-        """What it prints."""
-        git = self._git
-        environment = git.environment(_SETTINGS, {"GIT_DIR": str(git.home), "GIT_OBJECT_DIRECTORY": str(self.folder)})
-        self._spawned = spawned = git.spawn(arguments, environment, self.folder, nice=NICE)
-        spawned.began_at = None  # at this priority its time says nothing
-        try:
-            git.memory.add(spawned)
-            if self._called_off:
-                raise DiskRefused("called off")
-            output, _ = spawned.process.communicate(lines.encode())
-            code, errors = spawned.wait()
-        finally:
-            spawned.end()
-        if "No space left on device" in errors or "Disk quota exceeded" in errors:
-            raise DiskFull("disk full")
-        if code:
-            raise PackRefused(f"git {arguments[0]} ended with {code}: {git_words(errors)}")
-        return output.decode("ascii", "replace").strip()

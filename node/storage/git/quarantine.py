@@ -7,9 +7,11 @@ keep a pace while others wait.
 """
 
 import asyncio
+import secrets
 import time
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 
@@ -19,7 +21,10 @@ from node.ports.objects import EMPTY_PACK, Ground
 from node.protocol.change import PackRef, RefUpdate
 from node.protocol.ids import Oid, RefName, TxnId
 from node.protocol.messages import InlinePack
+from node.protocol.refs import RefTable
 from node.storage.git.ancestry import descends, leads_to
+from node.storage.git.bench import at_bench
+from node.storage.git.completion import completed
 from node.storage.git.hook import judge
 from node.storage.git.index_pack import OUTPUT_BYTES_MAX, Indexed, IndexPack, remove
 from node.storage.git.judge import Judge
@@ -223,6 +228,28 @@ class ReceivedObjects:
     ) -> str:
         await self._on_disk()
         return await judge(self._shared.git, program, self._repository, self._folder, updates, environment, say)
+
+    async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:
+        shared, before = self._shared, self._folder
+        if tips and shared.spare_bytes() <= 0:
+            raise DiskFull("disk full")
+        source: InlinePack | Path | None = self.inline[0] if self.inline else None
+        if self.packs and not self.inline:
+            source = Path(before, "pack", self.packs[0].name) if before else shared.stage.base(self.packs[0])
+        self._folder = folder = f"{shared.quarantine}/.whole-{secrets.token_hex(8)}"
+        try:
+            async with shared.turn(small=not isinstance(source, Path)):
+                work = partial(completed, source, self._repository, tips, refs, folder)
+                indexed = await at_bench(shared.git, shared.quarantine, 0, work) if tips else None
+        finally:
+            if before is not None:
+                shared.threads.submit(remove, before)
+        self._take(indexed)
+        self._staged = False
+        if indexed and indexed.ref.size_bytes > shared.limits.pack_bytes_max:
+            raise PackRefused(f"pack exceeds maximum allowed size ({shared.limits.pack_bytes_max} bytes)")
+        for inline in self.inline:
+            shared.plain.remember(inline)
 
     async def promote(self) -> None:
         large = [pack for pack in self.packs if pack.sha256 not in {inline.sha256 for inline in self.inline}]

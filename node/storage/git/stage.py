@@ -46,6 +46,8 @@ REAP_S = 1.0
 """Packs that become due within this time are removed together."""
 UNCLAIMED_S = 2 * 3600.0
 """Twice as long as a peer may take to download a pack (``node.replica.distribute``); counted from the last request for it."""
+UNPROPOSED_S = 600.0
+"""The same for a pack that no client waits for. K3: it must be gone soon after a sweep."""
 WRITE_BYTES = 1024**2
 """Downloads are written in pieces of this size, each with one call to a thread."""
 
@@ -165,16 +167,16 @@ class DiskStage:
         for pack in packs:
             self._strike(pack.sha256, change.position.digest)
 
-    def keep(self, sha256: Digest) -> None:
+    def keep(self, sha256: Digest, wait_s: float | None = None) -> None:
         """The pack was received or asked for. It is removed later if no change names it."""
         if not self._holders.get(sha256):
-            self._condemned[sha256] = time.monotonic() + UNCLAIMED_S
+            self._condemned[sha256] = time.monotonic() + (wait_s or UNCLAIMED_S)
             self._schedule()
 
     def asked(self, sha256: Digest) -> None:
-        """A peer downloads the pack, so its push is still in progress."""
-        if sha256 in self._condemned:
-            self.keep(sha256)
+        """A peer downloads the pack. If no change has named it yet, its push is still in progress."""
+        if (at := self._condemned.get(sha256)) is not None:
+            self.keep(sha256, None if at - time.monotonic() > UNPROPOSED_S else UNPROPOSED_S)
 
     def keep_always(self, sha256s: Iterable[str]) -> None:
         """Keeps packs until the next start: the journal names them, but the stage does not know for which change."""

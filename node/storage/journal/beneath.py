@@ -24,6 +24,7 @@ from typing import NamedTuple
 
 from node.ports.errors import StorageError
 from node.storage.journal import whole
+from node.storage.journal.errors import is_full
 from node.storage.journal.place import identity, open_files
 
 CHECKPOINT_PAGES = 4000
@@ -34,6 +35,8 @@ RETRY_PAGES = 1000
 _INDEX = struct.Struct("=14xHI4xII8s")
 """The header of the log's index: size of a page, frames, checksum of the last frame, salt."""
 _LOG_HEADER_BYTES, _FRAME_HEADER_BYTES = 32, 24
+_ERASED_BYTES_MAX = _LOG_HEADER_BYTES + _FRAME_HEADER_BYTES + 4096
+"""A log with nothing but the stamp."""
 
 
 class End(NamedTuple):
@@ -106,14 +109,28 @@ class Beneath:
         Raises:
             StorageError: something else was written into the files. They are left as they are.
         """
-        if self._end.frames < self._due and self._end.salt == self._salt:
-            return
+        if self._end.frames >= self._due or self._end.salt != self._salt:
+            self._copy_back(connection, erase=False)
+
+    def erase(self, connection: sqlite3.Connection) -> bool:
+        """K3: copies the log back now, and cuts it off. Then neither file has a deleted row any more. False if a reader or a
+        full disk has prevented that. Raises as ``copy_back`` does."""
+        salt = self._read_end().salt
+        try:
+            self._copy_back(connection, erase=True)
+        except sqlite3.Error as error:
+            if not is_full(error):
+                raise
+            return False
+        return self._end.salt != salt and os.fstat(self._log).st_size <= _ERASED_BYTES_MAX
+
+    def _copy_back(self, connection: sqlite3.Connection, *, erase: bool) -> None:
         self._due, self._salt = self._end.frames + RETRY_PAGES, self._end.salt  # if it fails, as on a full disk
         whole.renew_stamp(connection, self._stamp)
         self._stamps = whole.stamps(connection)
         if reason := self.overwritten():
             raise StorageError(reason)
-        whole.copy_back(connection)
+        whole.copy_back(connection, erase=erase)
         self._remember(connection)
 
     def mark_closed(self, connection: sqlite3.Connection) -> None:

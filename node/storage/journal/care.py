@@ -24,14 +24,20 @@ Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
 class SqliteCare:
     """See ``ports.JournalCare``."""
 
-    def __init__(self, path: Path, submit: Submit, alone: Submit, *, untouched: bool) -> None:
+    def __init__(
+        self, path: Path, submit: Submit, alone: Submit, erase: Callable[[sqlite3.Connection], bool], *, untouched: bool
+    ) -> None:
         self.untouched = untouched
         self._path = path
         self._submit = submit
         self._alone = alone
+        self._erase = erase
 
     async def keys(self, after: str, limit: int) -> Sequence[RepoId]:
         return await asyncio.to_thread(verify.fresh, self._path, lambda db: verify.keys(db, after, limit))
+
+    async def marked(self, limit: int) -> Sequence[RepoId]:
+        return await asyncio.to_thread(verify.fresh, self._path, lambda db: verify.marked(db, limit))
 
     async def aside(self, cause: Cause | None = None) -> Sequence[RepoId]:
         return await asyncio.to_thread(verify.fresh, self._path, lambda db: verify.aside(db, cause))
@@ -51,6 +57,10 @@ class SqliteCare:
     async def compress(self, repository: RepoId, before_ms: int) -> int | None:
         piece = await asyncio.to_thread(verify.fresh, self._path, lambda db: aging.piece(db, repository, before_ms))
         return piece.saved_bytes if piece and await self._submit(lambda db: aging.store(db, piece)) else None
+
+    async def erase_deleted(self) -> bool:
+        await self._submit(lambda _: None)  # notes go with it, and they drop packs
+        return bool(await self._alone(self._erase))
 
     async def reindex(self) -> None:
         await self._submit(repair.reindex)

@@ -112,7 +112,7 @@ class SqliteJournal:
         )
         self.lives.begin(self._writer.submit, self._ask_history)
 
-        self._care = SqliteCare(self._file, self._writer.submit, self._alone, untouched=untouched)
+        self._care = SqliteCare(self._file, self._writer.submit, self._alone, self._beneath.erase, untouched=untouched)
         self.followed = SqliteFollowed(self._writer.submit, self._ask)
         self.tree = SqliteTree(self._writer.submit, self._ask)
 

@@ -231,6 +231,7 @@ def register_of(row: RegisterRow, refs: RefTable = EMPTY, packs: Table[str, List
         refs,
         row.floor,
         packs,
+        row.marked,
     )
 
 

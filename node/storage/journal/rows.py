@@ -47,6 +47,7 @@ class RegisterRow(NamedTuple):
     voters: str | None = None
     floor: int = 0
     """``Register.deleted_at_version``."""
+    marked: int = 0
     refs_sum: int = 0
     packs_sum: int = 0
     skipped_start: int = 0

@@ -24,7 +24,7 @@ from node.storage.journal.rows import row_sum
 
 FOLDER_NAME = ".journal"
 FILE_NAME = "journal.sqlite"
-SCHEMA = 8
+SCHEMA = 9
 BUSY_TIMEOUT_S = 5.0
 
 TABLES = """
@@ -45,7 +45,7 @@ CREATE TABLE registers (
     accepted_sum INTEGER NOT NULL,         -- of the row in accepted; 0: there is none. The acceptor record ends here
     sequence INTEGER NOT NULL DEFAULT 0,   -- of its latest history row
     present INTEGER NOT NULL DEFAULT 0, name TEXT NOT NULL DEFAULT '', head TEXT NOT NULL DEFAULT '',
-    voters TEXT, floor INTEGER NOT NULL DEFAULT 0,
+    voters TEXT, floor INTEGER NOT NULL DEFAULT 0, marked INTEGER NOT NULL DEFAULT 0,
     refs_sum INTEGER NOT NULL,             -- of all its refs, by XOR
     packs_sum INTEGER NOT NULL,            -- likewise
     skipped_start INTEGER NOT NULL, skipped_stop INTEGER NOT NULL,  -- versions that history may lack, see skipped.py
@@ -57,6 +57,7 @@ CREATE INDEX registers_by_sequence ON registers (sequence);
 CREATE INDEX registers_in_doubt ON registers (repository) WHERE in_doubt = 1;
 CREATE INDEX registers_skipped ON registers (repository) WHERE skipped_stop > 0;
 CREATE INDEX registers_unsynced ON registers (repository) WHERE version > synced;
+CREATE INDEX registers_marked ON registers (sequence) WHERE marked > 0;
 CREATE INDEX registers_aside ON registers (aside) WHERE aside != '';
 
 -- apart from registers, so that a mark on a repository does not rewrite the thousands of ref updates of a first push
@@ -181,8 +182,8 @@ def connect(path: Path) -> sqlite3.Connection:
     try:
         connection.execute("PRAGMA synchronous = FULL")
         connection.execute("PRAGMA wal_autocheckpoint = 0")  # see beneath.py
-        connection.execute("PRAGMA journal_size_limit = 67108864")
-        connection.execute("PRAGMA secure_delete = OFF")
+        connection.execute(f"PRAGMA journal_size_limit = {whole.LOG_BYTES_KEPT}")
+        connection.execute("PRAGMA secure_delete = ON")  # K3: a small pack may hold what is swept later
     except BaseException:
         connection.close()  # at once: the file may be moved aside, and another one take its place
         raise

@@ -88,9 +88,11 @@ def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, seque
         sums = _REFS.replace(db, repository, {}), _PACKS.replace(db, repository, {})
         row = row._replace(sequence=sequence, refs_sum=sums[0], packs_sum=sums[1])
         if change.voters is None:
-            return row._replace(present=0, floor=row.version)
+            return row._replace(present=0, floor=row.version, marked=0)
         created = change.requests[0].head or DEFAULT_HEAD
         return row._replace(present=1, name=change.name, head=created, voters=to_text(change.voters))
+    if change.kind is ChangeKind.MARK:
+        return row._replace(sequence=sequence, marked=row.version)
     head = row.head
     refs: dict[str, Columns | None] = {}
     packs: dict[str, Columns | None] = {}
@@ -115,6 +117,7 @@ def store_value(db: sqlite3.Connection, row: RegisterRow, value: Register) -> Re
         head=value.head if created else "",
         voters=to_text(value.voters) if created else None,
         floor=value.deleted_at_version,
+        marked=value.marked,
         refs_sum=_REFS.replace(db, row.repository, {name: (ref.oid, ref.peeled) for name, ref in value.refs.items()}),
         packs_sum=_PACKS.replace(db, row.repository, {name: _columns(it.pack, it.version) for name, it in value.packs.items()}),
     )

@@ -55,6 +55,11 @@ def keys(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]:
     return [RepoId(repository) for (repository,) in rows]
 
 
+def marked(db: sqlite3.Connection, limit: int) -> list[RepoId]:
+    rows = db.execute("SELECT repository FROM registers WHERE marked > 0 ORDER BY sequence DESC LIMIT ?", (limit,))
+    return [RepoId(repository) for (repository,) in rows]
+
+
 def aside(db: sqlite3.Connection, cause: Cause | None) -> list[RepoId]:
     causes = [each.name for each in Cause if cause in (None, each)]
     marks = ", ".join("?" * len(causes))

@@ -30,6 +30,8 @@ from node.storage.journal.errors import is_full
 
 HEADER_BYTES = 100
 CLOSED = 0
+LOG_BYTES_KEPT = 64 * 1024**2
+"""A log that begins anew is written over the old one, which is faster than appending."""
 
 
 def check(data_dir: Path, database: Path) -> None:
@@ -86,7 +88,7 @@ def mark_in_use(connection: sqlite3.Connection, over: int) -> None:
     """Once the log exists and its name is durable. What a crash has left in the log is copied back, if there is room for it."""
     renew_stamp(connection, over)
     try:
-        copy_back(connection)
+        copy_back(connection, erase=True)
     except sqlite3.Error as error:
         if over == CLOSED or not is_full(error):
             raise
@@ -97,18 +99,21 @@ def renew_stamp(connection: sqlite3.Connection, over: int) -> None:
     _stamp(connection, over, secrets.randbelow(2**31 - 1) + 1)
 
 
-def copy_back(connection: sqlite3.Connection) -> None:
+def copy_back(connection: sqlite3.Connection, *, erase: bool = False) -> None:
     """Copies the log back into the file, and begins the next log with the file's stamp. If another connection is reading the
-    log, it keeps growing instead, and remains valid."""
+    log, it keeps growing instead, and remains valid. ``erase``: nothing of the old log stays behind the new one."""
     busy, pages, copied = connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone()
     if busy or pages != copied:
         return
     _, stamp = stamps(connection)
+    connection.execute(f"PRAGMA journal_size_limit = {0 if erase else LOG_BYTES_KEPT}")
     try:
         _stamp(connection, stamp, stamp)
     except sqlite3.Error as error:
         if not is_full(error):  # the next log begins with another transaction, and ``beneath.py`` does all this again
             raise
+    finally:
+        connection.execute(f"PRAGMA journal_size_limit = {LOG_BYTES_KEPT}")
 
 
 def mark_closed(connection: sqlite3.Connection, over: int) -> None:

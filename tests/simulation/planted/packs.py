@@ -1,4 +1,4 @@
-"""The part of the catalogue about packs and snapshots (K1, K6, K9, K10).
+"""The part of the catalogue about packs and snapshots (K1, K3, K6, K9, K10).
 
 P5 has no entry. While the voters of a repository never change, the rule before it is safe too, so no law can break.
 """
@@ -10,6 +10,7 @@ from node.protocol.register import Register
 from node.protocol.replica import Replica
 from node.protocol.voter import Voter
 from tests.scenarios.backfill import Backfill
+from tests.scenarios.cluster_node import Node
 from tests.scenarios.learner import Learner
 from tests.simulation.planted.planting import Mutation, replaced, rewritten
 
@@ -34,9 +35,42 @@ PACKS = (
         "replaced_pack_need_not_be_listed",
         "K1",
         "a change of packs is refused if one of them is not listed",
-        (rewritten(Register, "refuses", ("if name not in self.packs", "if False")),),
+        (
+            rewritten(
+                Register,
+                "_refuses_upkeep",
+                ("if name not in self.packs", "if False"),
+                ("if self.packs[name].version < self.marked", "if False"),
+            ),
+        ),
         schedule="a node joins the packs of a repository that was deleted and created again: the deleted objects are back",
         story="joined too late",
+    ),
+    Mutation(
+        "push_from_before_the_mark",
+        "K3",
+        "a push that was examined before a mark is refused",
+        (
+            rewritten(batch, "_lay", ("asked.request.marked != register.marked", "False")),
+            rewritten(Register, "refuses", ("request.marked != self.marked", "False")),
+        ),
+        schedule="a push finds its object on a node that has missed the sweep: the branch has no object anywhere",
+        story="revived too late",
+    ),
+    Mutation(
+        "push_stands_on_marked_packs",
+        "K3",
+        "during a sweep a push brings all that no ref reaches",
+        (rewritten(Node, "revive", ("if completed", "if False")),),
+        profile="packs",
+    ),
+    Mutation(
+        "sweep_replaces_any_packs",
+        "K3",
+        "a sweep replaces exactly the marked packs",
+        (rewritten(Register, "_refuses_upkeep", ("request.replaces == self.marked_packs", "True")),),
+        schedule="a marked pack is pushed again while the sweep is packing, and goes with the others",
+        story="swept too late",
     ),
     Mutation(
         "change_names_no_value",

@@ -294,6 +294,38 @@ STORIES: dict[str, str] = {
         join node-3 t4
         run 1
     """,
+    # node-3 misses a whole sweep. Then a client pushes a branch to the swept object, which node-3 still has.
+    "revived too late": """
+        cluster 3
+        push node-1 t1 main - t1 pack
+        run 0.5
+        push node-1 t2 main t1 t2 pack
+        run 0.5
+        cut node-3
+        sweep node-1 t3
+        run 0.5
+        sweep node-1 t4
+        run 0.5
+        heal
+        revive node-3 t5 t1
+        run 1
+    """,
+    # node-3 sweeps, and has missed that one of the marked packs was pushed again.
+    "swept too late": """
+        cluster 3
+        push node-1 t1 main - t1 pack
+        run 0.5
+        push node-1 t2 main t1 t2 pack
+        run 0.5
+        sweep node-1 t3
+        run 0.5
+        cut node-3
+        revive node-1 t4 t1
+        run 0.5
+        heal
+        sweep node-3 t5
+        run 1
+    """,
     # node-1 has a wrong value in memory, and proposes what follows from it. A restart cures it.
     "spoilt coordinator": """
         cluster 3

@@ -90,6 +90,8 @@ TABLE = {
     ("GET", "/repos/{owner}/{repo}/history"): READERS,
     ("GET", "/repos/{owner}/{repo}/replicas"): READERS,
     ("GET", "/repos/{owner}/{repo}/access"): ADMINS,
+    ("GET", "/repos/{owner}/{repo}/sweep"): READERS,
+    ("POST", "/repos/{owner}/{repo}/sweep"): ADMINS,
     ("PATCH", "/repos/{owner}/{repo}"): ADMINS,
     ("DELETE", "/repos/{owner}/{repo}"): ADMINS,
     ("GET", "/transactions/{transaction_id}"): ANYBODY,

@@ -43,6 +43,9 @@ class Post:
     async def stop(self) -> None:
         self.stopped = True
 
+    async def renew_copies(self, *, empty: bool) -> None:
+        """There are none."""
+
     def post(self, to: NodeId, letters: Sequence[Letter]) -> None:
         assert not self.stopped
         if self.refuses:

@@ -36,6 +36,8 @@ def test_every_path_of_the_issue_is_there_and_no_internal_one() -> None:
         ("DELETE", one),
         ("GET", f"{one}/refs"),
         ("GET", f"{one}/replicas"),
+        ("GET", f"{one}/sweep"),
+        ("POST", f"{one}/sweep"),
         ("GET", f"{one}/history"),
         ("GET", "/transactions/{transaction_id}"),
         ("GET", "/whoami"),

@@ -157,13 +157,13 @@ async def test_a_repository_is_shown_with_version_digest_and_size(app: Any, serv
     assert answer.headers["x-gitquorum-consistency"] == "linearizable"
 
 
-@pytest.mark.parametrize("path", ["", "/refs", "/replicas", "/history"])
+@pytest.mark.parametrize("path", ["", "/refs", "/replicas", "/history", "/sweep"])
 async def test_an_absent_repository_is_404_everywhere(app: Any, path: str) -> None:
     answer = await ask(app, "GET", f"/repos/alice/none{path}")
     assert (answer.status, answer.json["type"]) == (404, "/problems/repository-absent")
 
 
-@pytest.mark.parametrize("path", ["", "/refs", "/replicas", "/history"])
+@pytest.mark.parametrize("path", ["", "/refs", "/replicas", "/history", "/sweep"])
 async def test_without_a_majority_a_linearizable_read_is_503_and_a_local_one_is_served(
     app: Any, service: FakeService, path: str
 ) -> None:
@@ -185,7 +185,7 @@ async def test_the_configured_consistency_counts_where_none_is_asked_for(service
     assert (await ask(app, "GET", "/repos/alice/project")).headers["x-gitquorum-consistency"] == "local"
 
 
-@pytest.mark.parametrize("path", ["", "/refs", "/replicas", "/history"])
+@pytest.mark.parametrize("path", ["", "/refs", "/replicas", "/history", "/sweep"])
 @pytest.mark.parametrize(
     ("given", "allowed"),
     [

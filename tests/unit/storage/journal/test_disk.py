@@ -256,7 +256,7 @@ async def test_an_error_while_the_log_is_copied_back_ends_all_writes_unless_the_
 ) -> None:
     """SQLite's own checkpoints keep it to themselves."""
 
-    def fail(db: sqlite3.Connection) -> None:
+    def fail(db: sqlite3.Connection, *, erase: bool) -> None:
         error = sqlite3.OperationalError("a test")
         error.sqlite_errorcode = code
         raise error

@@ -1,0 +1,54 @@
+"""``gitquorum repo sweep``: begins a sweep, and waits for its end. The nodes finish it without this command too."""
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from node.command.client import NodeSilent, get, refuse
+from node.command.output import CommandError, Exit, Output
+from node.command.repos import path_of, repository_name
+from node.command.writes import settled, write
+
+LOOK_S = 0.5
+
+AFTER_NOW = (
+    "Each node that is up deletes the old files after replaced_packs_keep_s (10 minutes); the others when they are back.\n"
+    "Clones and back-ups still have them, and a clone can push them again. If it was a password, change it."
+)
+
+
+def sweep(url: str, name: str, output: Output, confirm: Callable[[str], bool], *, now: bool, wait_s: float) -> None:
+    path = f"{path_of(repository_name(name))}/sweep"
+    if not (before := get(url, path)).ok:
+        raise refuse(before, name)
+    if now and not confirm(f"Remove from {name}, for good, everything that no branch or tag reaches now?"):
+        raise CommandError(f"{name} was not swept")
+    marked = settled(write(url, "POST", path, {"now": now}, look=f"gitquorum audit {name}"), f"{name} was not swept")
+    with output.waiting(f"sweeping {name}; it keeps what refs have reached since version {marked['keeps_from']} …"):
+        after = _ended(url, path, name, wait_s)
+    result = {**marked, "running": after is None, "size_before": before.body["size"], "size": after and after["size"]}
+    if after is None:
+        output.result(result, f"the sweep of {name} goes on")
+        if wait_s:
+            raise CommandError(f"it has not ended within {wait_s:g} s; look for 'not swept' in: gitquorum logs", Exit.UNKNOWN)
+        return
+    said = f"swept {name}: {_size(before.body['size'])} before, {_size(after['size'])} now"
+    output.result(result, f"{said}\n{AFTER_NOW}" if now else said)
+
+
+def _ended(url: str, path: str, name: str, wait_s: float) -> dict[str, Any] | None:
+    give_up_at = time.monotonic() + wait_s
+    while time.monotonic() < give_up_at:
+        with suppress(NodeSilent):  # it may be restarting
+            state = get(url, path)
+            if state.ok and not state.body["running"]:
+                return dict(state.body)
+            if not state.ok and state.status < 429:
+                raise refuse(state, name)
+        time.sleep(LOOK_S)
+    return None
+
+
+def _size(size_bytes: int) -> str:
+    return f"{size_bytes / 1e6:,.1f} MB" if size_bytes >= 10**6 else f"{size_bytes / 1e3:.0f} kB"

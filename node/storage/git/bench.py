@@ -1,0 +1,75 @@
+"""A workbench: a folder of its own in which git makes or checks one pack. Nothing in a repository is changed."""
+
+import secrets
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+from typing import TypeVar
+
+from node.ports.errors import DiskFull, DiskRefused, PackRefused
+from node.storage.git.index_pack import name_alternate, remove
+from node.storage.git.process import Git, Spawned, git_words
+
+T = TypeVar("T")
+
+_SETTINGS = {"pack.threads": "1", "core.fsync": "none", "pack.indexVersion": "2", "pack.writeReverseIndex": "false"}
+
+
+async def at_bench(git: Git, quarantine: Path, nice: int, work: Callable[["Bench"], T]) -> T:
+    """Runs ``work`` in a thread. A cancellation ends git."""
+    bench = Bench(git, quarantine / f".bench-{secrets.token_hex(8)}", nice)
+    job = git.threads.finish(bench.do, work)
+    job.hurry = bench.call_off
+    return await job
+
+
+class Bench:
+    """The folder of one job, and its git. In a worker thread, except for ``call_off``."""
+
+    def __init__(self, git: Git, folder: Path, nice: int) -> None:
+        self.folder = folder
+        self._nice = nice
+        self._repository: Path | None = None
+        self._git = git
+        self._spawned: Spawned | None = None
+        self._called_off = False
+
+    def do(self, work: Callable[["Bench"], T]) -> T:
+        try:
+            self.folder.mkdir()
+            (self.folder / "pack").mkdir()
+            return work(self)
+        finally:
+            remove(self.folder)
+
+    def call_off(self) -> None:
+        self._called_off = True
+        if self._spawned is not None:
+            self._spawned.kill()
+
+    def borrow(self, repository: Path) -> None:
+        """From now on git sees the objects of this repository too."""
+        (self.folder / "info").mkdir()
+        name_alternate(str(self.folder), repository)
+        self._repository = repository
+
+    def git(self, arguments: Sequence[str], lines: Iterable[str] = ()) -> str:
+        """What it prints."""
+        git = self._git
+        environment = git.environment(_SETTINGS, {"GIT_DIR": str(git.home), "GIT_OBJECT_DIRECTORY": str(self.folder)})
+        self._spawned = spawned = git.spawn(arguments, environment, self.folder, nice=self._nice)
+        spawned.reads_in(self._repository or self.folder)
+        if self._nice:
+            spawned.began_at = None  # at this priority its time says nothing
+        try:
+            git.memory.add(spawned)
+            if self._called_off:
+                raise DiskRefused("called off")
+            output, _ = spawned.process.communicate("".join(f"{line}\n" for line in lines).encode())
+            code, errors = spawned.wait()
+        finally:
+            spawned.end()
+        if "No space left on device" in errors or "Disk quota exceeded" in errors:
+            raise DiskFull("disk full")
+        if code:
+            raise PackRefused(f"git {arguments[0]} ended with {code}: {git_words(errors)}")
+        return output.decode("ascii", "replace").strip()

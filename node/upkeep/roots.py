@@ -1,0 +1,66 @@
+"""K3: the roots of a sweep are the values that refs had from one version up to the mark. What they reach stays.
+
+History alone says which they are, so every node finds the same. Functions raise ``StorageError``, also for skipped history.
+"""
+
+import asyncio
+
+from node.ports.errors import StorageError
+from node.protocol.ids import ZERO_OID, Oid, RefName
+from node.protocol.messages import HistoryEntry
+from node.protocol.register import Register
+from node.replica.context import Context
+
+HISTORY_PAGE = 128
+ROOTS_MAX = 2_000_000
+"""They are in memory together."""
+
+
+async def oldest_kept(context: Context, register: Register) -> int:
+    """The version that was current ``sweep_days`` ago; a later one if the last sweep has not kept that."""
+    since_ms = context.clock.wall_ms() - context.config.sweep_days * 86_400_000
+    low, high = await kept_by_mark(context, register), register.position.version
+    while low < high:
+        middle = (low + high + 1) // 2
+        if (await _page(context, register, middle - 1, 1))[0].committed_at_ms <= since_ms:
+            low = middle
+        else:
+            high = middle - 1
+    return low
+
+
+async def kept_by_mark(context: Context, register: Register) -> int:
+    """The oldest version that the last mark keeps; without a mark, that of the creation."""
+    if not register.marked:
+        return register.deleted_at_version + 1
+    return (await _page(context, register, register.marked - 1, 1))[0].change.requests[0].keeps_from
+
+
+async def roots_of(context: Context, register: Register, first: int, last: int) -> set[Oid]:
+    """Every value that a ref had at the versions ``first`` to ``last``. ``register`` is of version ``last``, or later."""
+    roots: set[Oid] = set()
+    at_last: dict[RefName, Oid] = {}
+    """Of the refs that have moved since."""
+    while first < register.position.version:
+        for entry in await _page(context, register, first, min(HISTORY_PAGE, register.position.version - first)):
+            first += 1
+            for update in (update for request in entry.change.requests for update in request.updates):
+                if first <= last:
+                    roots.add(update.old)
+                else:
+                    at_last.setdefault(update.ref, update.old)
+        if len(roots) + len(at_last) > ROOTS_MAX:
+            raise StorageError(f"refs have moved more than {ROOTS_MAX:,} times: sweep with --now, or lower sweep_days")
+    await asyncio.to_thread(
+        roots.update, at_last.values(), (ref.oid for name, ref in register.refs.items() if name not in at_last)
+    )
+    roots.discard(ZERO_OID)
+    return roots
+
+
+async def _page(context: Context, register: Register, since: int, limit: int) -> list[HistoryEntry]:
+    """At least one change, and none is left out: a missing one would cost its objects."""
+    entries = list(await context.journal.history(register.repository, since, limit))
+    if not entries or [entry.change.base.version for entry in entries] != list(range(since, since + len(entries))):
+        raise StorageError(f"this node lacks the history after version {since}")
+    return entries

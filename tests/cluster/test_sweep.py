@@ -1,0 +1,58 @@
+"""A password is pushed with stock git, taken back, and swept: no file of any node has it."""
+
+import secrets
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.harness import NODES, Cluster, Work, wait
+from tests.kit.wire import call
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+STORED = ("-c", "core.compression=0", "-c", "pack.compression=0", "-c", "pack.window=0")
+"""So that the password can be seen in every copy."""
+
+
+def holders(cluster: Cluster, password: str) -> list[Path]:
+    found = []
+    for path in (path for node in NODES for path in (cluster.home / f"node-{node}").rglob("*")):
+        try:
+            if path.is_file() and password.encode() in path.read_bytes():
+                found.append(path.relative_to(cluster.home))
+        except FileNotFoundError:
+            continue
+    return found
+
+
+def page_of(cluster: Cluster, name: str, commit: str) -> int:
+    return call(cluster.url(3), "GET", f"/{name}/commit/{commit}", b"", {"Accept": "text/html"}).status
+
+
+def test_a_pushed_password_is_in_no_file_after_a_sweep(tmp_path: Path, work: Work) -> None:
+    with closing(Cluster(tmp_path / "cluster", "direct", settings={"GITQUORUM_REPLACED_PACKS_KEEP_S": "1"})) as cluster:
+        cluster.up()
+        name, password = cluster.create(), secrets.token_hex(12)
+        good = work.commit("good")
+        work.git("push", cluster.url(1, name), "main")
+        for number, size in enumerate((10, 3000, 20_000) * 4):  # within a page of the journal, and beyond one
+            (work.path / "secret").write_text(f"{secrets.token_hex(size)} {password}\n")
+            work.git(*STORED, "add", "secret")
+            bad = work.commit()
+            work.git(*STORED, "push", cluster.url(1 + number % 3, name), "main")
+        work.git("push", "--force", cluster.url(2, name), f"{good}:refs/heads/main")
+        cluster.agree(name)
+        before = holders(cluster, password)
+        assert {path.suffix for path in before} >= {".pack", ".sqlite-wal"}
+        assert page_of(cluster, name, bad) == 200
+
+        assert "--yes" in cluster.cli("repo", "sweep", name, "--now", ok=False).err
+        cluster.cli("repo", "sweep", name)
+        assert page_of(cluster, name, bad) == 200, "it is not 14 days old"
+        assert cluster.cli("repo", "sweep", name, "--now", "--yes").out.startswith(f"swept {name}: ")
+        wait(lambda: not holders(cluster, password), 150, "no file has the password", 1.0)  # the stage keeps packs for 60 s
+        assert page_of(cluster, name, bad) == 404
+        for node in NODES:
+            assert cluster.clone(node, name, tmp_path / f"copy-{node}").tip() == good
+        assert "damage found" not in cluster.cli("verify", name).said

@@ -1,0 +1,71 @@
+"""K3 in the register: what a mark changes, and what is refused after it."""
+
+from dataclasses import replace
+
+import pytest
+
+from node.protocol.change import Change, ChangeKind, PackRef, Request
+from node.protocol.ids import NodeId, TxnId
+from node.protocol.quorum import VoterSet
+from node.protocol.register import MARKED_MEANWHILE, Register
+from tests.scenarios.values import REPOSITORY, creation, pack, update
+
+VOTERS = VoterSet((NodeId("node-1"),))
+ASKED = Request(TxnId("t1"), "alice", VOTERS.nodes[0], 0)
+
+
+def change(on: Register, kind: ChangeKind, request: Request) -> Change:
+    return Change(REPOSITORY, on.position, kind, (request,))
+
+
+def push(on: Register, word: str, marked: int) -> Change:
+    return change(on, ChangeKind.UPDATE, replace(ASKED, updates=(update(word, "-", word),), packs=(pack(word),), marked=marked))
+
+
+def replacing(on: Register, kind: ChangeKind, *packs: PackRef, marked: int = 4) -> Change:
+    names = tuple(sorted(each.name for each in packs))
+    return change(on, kind, replace(ASKED, packs=(pack("new"),), replaces=names, marked=marked))
+
+
+@pytest.fixture
+def marked() -> Register:
+    """The packs a and b are marked at version 4; c and d came afterwards."""
+    register = Register(REPOSITORY, VOTERS).applied(creation(VOTERS))
+    for word in "ab":
+        register = register.applied(push(register, word, 0))
+    register = register.applied(change(register, ChangeKind.MARK, replace(ASKED, keeps_from=3)))
+    for word in "cd":
+        register = register.applied(push(register, word, 4))
+    return register
+
+
+def test_a_voter_refuses_what_was_examined_before_the_mark(marked: Register) -> None:
+    assert marked.refuses(push(marked, "e", 4)) is None
+    assert marked.refuses(push(marked, "e", 0)) == MARKED_MEANWHILE
+    assert marked.refuses(replacing(marked, ChangeKind.PACK, pack("c"), pack("d"), marked=0)) == MARKED_MEANWHILE
+    assert marked.refuses(change(marked, ChangeKind.MARK, replace(ASKED, keeps_from=1))) == MARKED_MEANWHILE
+    assert marked.refuses(change(marked, ChangeKind.UPDATE, replace(ASKED, head=update("b", "-", "b").ref))) is None
+
+
+def test_a_join_leaves_marked_packs_alone_and_a_sweep_takes_exactly_those(marked: Register) -> None:
+    a, b, c, d = map(pack, "abcd")
+    assert marked.refuses(replacing(marked, ChangeKind.PACK, c, d)) is None
+    assert marked.refuses(replacing(marked, ChangeKind.PACK, a, c))
+    assert marked.refuses(replacing(marked, ChangeKind.SWEEP, a))
+    assert marked.refuses(replacing(marked, ChangeKind.SWEEP, a, b, c))
+    sweep = replacing(marked, ChangeKind.SWEEP, a, b)
+    assert marked.refuses(sweep) is None
+    swept = marked.applied(sweep)
+    assert (set(swept.packs), swept.marked, swept.marked_packs) == ({c.name, d.name, pack("new").name}, 4, ())
+
+
+def test_the_mark_is_part_of_the_value_and_goes_with_a_deletion(marked: Register) -> None:
+    assert replace(marked, marked=5).value != marked.value
+    assert marked.applied(change(marked, ChangeKind.DELETE, ASKED)).marked == 0
+    assert marked.refuses(change(marked, ChangeKind.MARK, replace(ASKED, marked=4, keeps_from=7)))
+
+
+@pytest.mark.parametrize("asked", [ASKED, replace(ASKED, keeps_from=1, packs=(pack("a"),))])
+def test_a_mark_says_what_is_kept_and_nothing_else(marked: Register, asked: Request) -> None:
+    with pytest.raises(ValueError, match="a mark"):
+        change(marked, ChangeKind.MARK, asked)
