@@ -140,7 +140,7 @@ class Tally:
                 self.leaks.append(f"{right} differs from {wrong}")
 
 
-def watch(cluster: Lab, pushes: int) -> Tally:
+def watch(cluster: Lab, pushes: int, per_s: float = PER_S) -> Tally:
     """The pushes go on until there are so many, and every address has been asked for."""
     tally, viewers = Tally(), {"account": account(cluster, "viewer"), "stranger": Browser(cluster)}
     admin = account(cluster, "chief", admin=True)
@@ -157,7 +157,7 @@ def watch(cluster: Lab, pushes: int) -> Tally:
     assert "✗ refused" in admin.get(1, f"/-/push/{tally.refused[0]}").words
     done, began_at = Event(), time.monotonic()
     with ThreadPoolExecutor(PUSHERS) as pool:
-        pushers = [pool.submit(_push, cluster, n, names[n % PRIVATE], tally, done) for n in range(PUSHERS)]
+        pushers = [pool.submit(_push, cluster, n, names[n % PRIVATE], tally, done, per_s) for n in range(PUSHERS)]
         try:
             wait(lambda: tally.refusals, 60, "a push is committed, and one refused")
             for turn in count():
@@ -170,7 +170,8 @@ def watch(cluster: Lab, pushes: int) -> Tally:
             done.set()
     tally.pushed_s = time.monotonic() - began_at
     assert tally.mark in admin.get(1, "/-/cluster").words, "an admin sees the names, so they could have been found"
-    assert "for everybody" in viewers["account"].get(1, f"/{PUBLIC}/files/main:drill.txt").words
+    shown = viewers["account"].get(1, f"/{PUBLIC}/files/main:drill.txt").words
+    assert "for everybody" in shown, shown
     missed = [each.pattern.pattern for each in addresses.ADDRESSES if each.method == "GET" and each not in tally.asked]
     assert not missed, f"not asked for: {missed}"
     return tally
@@ -193,12 +194,12 @@ def _round(tally: Tally, who: str, browser: Browser, turn: int, name: str, own: 
         tally.guess(browser, node, f"{who}, an own base", *(f"/-/push/{each}?repo={OWN}&base=0" for each in (txn, none)))
 
 
-def _push(cluster: Lab, pusher: int, name: str, tally: Tally, done: Event) -> None:
+def _push(cluster: Lab, pusher: int, name: str, tally: Tally, done: Event, per_s: float) -> None:
     """Now and then one that is refused: the cluster's page lists those too. Pushers take turns; one that is late catches up."""
     ref, old, began_at = f"refs/heads/{tally.mark}-{pusher}", ZERO, time.monotonic()
     with closing(cluster.client(1 + pusher % 3, name, 60)) as client:
         for number in count():
-            if done.wait(max(0.0, began_at + (number * PUSHERS + pusher) / PER_S - time.monotonic())):
+            if done.wait(max(0.0, began_at + (number * PUSHERS + pusher) / per_s - time.monotonic())):
                 return
             new, pack = commit(old, f"{tally.mark} {pusher} {number}")
             pushed = client.push(ref, old, new, pack)

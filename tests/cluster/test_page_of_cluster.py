@@ -27,7 +27,7 @@ def operator(cluster: Lab) -> Browser:
 @pytest.mark.slow
 def test_it_keeps_private_names_and_tells_of_pushes_and_of_nodes_that_end() -> None:
     with lab(access="tokens") as cluster:
-        tally = watch(cluster, 50)
+        tally = watch(cluster, 50, per_s=8)
         sys.stdout.write(f"{len(tally.committed)} pushes, {tally.answers} answers, {tally.pairs} pairs of guesses\n")
         assert tally.pairs
         assert tally.leaks == []
