@@ -4,11 +4,12 @@ Everything that a template prints is escaped. Text from outside also passes ``vi
 """
 
 import re
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
-from markupsafe import Markup
+from markupsafe import Markup, escape
 
 DAY_S = 86_400
 RECENT_S = 7 * DAY_S
@@ -32,7 +33,17 @@ def environment(*folders: Path) -> Environment:
         auto_reload=False,
     )
     made.filters |= {"visible": visible, "name": name, "when": when, "size": size, "number": number, "counted": counted}
+    made.filters["numbered"] = numbered
     return made
+
+
+def numbered(lines: Iterable[Markup], first: int = 1) -> Markup:
+    """Lines of code, each with a link to itself. A template takes ten times as long."""
+    link = 'tabindex="-1" aria-hidden="true"></a>'
+    rows = [
+        f'<span id="L{n}"><a href="#L{n}" data-n="{n}" {link}{escape(line)}\n</span>' for n, line in enumerate(lines, first)
+    ]
+    return Markup("".join(rows))
 
 
 def text_of(raw: bytes) -> str:

@@ -32,7 +32,7 @@ class Job(msgspec.Struct, frozen=True):
     folder: str
     repository: str
     copy: tuple[int, ...]
-    """The last deletion of this name, and the number of repairs."""
+    """``Folder.copy``."""
     rev: str
     oid: str
     """What ``rev`` stands for, perhaps abbreviated. Empty: nothing."""
