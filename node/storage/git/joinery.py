@@ -18,8 +18,9 @@ from node.protocol.change import PackRef
 from node.protocol.ids import Oid
 from node.storage.git.bench import Bench, at_bench
 from node.storage.git.packfile import MalformedPack, Pack, describe, verify_files
+from node.storage.git.placed import pack_base
 from node.storage.git.process import Git
-from node.storage.git.repositories import Repositories, pack_base
+from node.storage.git.repositories import Repositories
 from node.storage.git.stage import UNPROPOSED_S, DiskStage
 
 T = TypeVar("T")

@@ -18,25 +18,27 @@ import shutil
 import stat
 import threading
 import time
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import lru_cache
 from pathlib import Path
 
 from node.latest import Latest
-from node.ports.errors import DiskRefused, RepositoryAbsent, WrongKind
+from node.ports.errors import RepositoryAbsent, WrongKind
 from node.ports.objects import INDEX_OVER_PACKS, Suspicion
 from node.protocol.change import Change, ChangeKind, PackRef
 from node.protocol.ids import Digest, RefName, RepoId
 from node.protocol.messages import InlinePack
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
-from node.storage.files import fsync, write_anew
-from node.storage.git.imprint import FOREIGN, Imprints
+from node.storage.files import fsync
+from node.storage.git.imprint import Imprints
+from node.storage.git.layout import clear_the_way, complete, is_whole, remove_foreign, touch_all
 from node.storage.git.multi_pack_index import drop_index_naming, named_in_index, rewrite_index, write_index
+from node.storage.git.placed import Sources, add_pack, holds, link_staged, pack_base, read_pack, read_whole, write_small
 from node.storage.git.process import Git
-from node.storage.git.refs import NAMESPACES, RefFiles, Touched
+from node.storage.git.refs import RefFiles, Touched
 
 QUARANTINE = ".quarantine"
 STAGE = ".stage"
@@ -45,9 +47,6 @@ RESCUED = ".rescued"
 """Repositories of this node whose history was not the cluster's: out of service, for an operator."""
 HOME = ".git-home"
 """Private folders: an owner's name never begins with a dot."""
-
-HIDDEN = ".replaced"
-"""K4: the suffix of a replaced pack's index. Without ``.idx`` git does not see the pack."""
 
 LOOSE_REFS_MAX = 256
 """New loose refs before all refs are packed again."""
@@ -59,24 +58,6 @@ _LOCKS = 64
 
 SYNCS_MAX, SYNCS_EACH = 32, 8
 """Threads that sync at once, and how many files are worth one more. 2,000 files took 0.46 s with 8, and 0.24 s with 32."""
-
-CONFIG = b"""\
-[core]
-\trepositoryformatversion = 0
-\tfilemode = true
-\tbare = true
-\tlogallrefupdates = false
-\thooksPath = /dev/null
-[gc]
-\tauto = 0
-[maintenance]
-\tauto = false
-[uploadpack]
-\tallowFilter = true
-\tallowAnySHA1InWant = false
-\tallowReachableSHA1InWant = true
-"""
-"""The order of the last two matters: to git, "not any" is "not the reachable ones" too."""
 
 
 @lru_cache(maxsize=1024)
@@ -150,7 +131,7 @@ class Repositories:
 
     # ------------------------------------------------------------ applying
 
-    def apply(self, changes: Sequence[Change], after: Register, sources: "Sources") -> None:
+    def apply(self, changes: Sequence[Change], after: Register, sources: Sources) -> None:
         """V6. ``after`` is the value after these consecutive changes. A deletion comes alone; its ``after`` has the name."""
         with self._writing(after.name):
             if changes[0].kind is ChangeKind.DELETE:
@@ -161,7 +142,7 @@ class Repositories:
             packs = [pack for change in changes for pack in change.packs]
             early = self._early.pop(after.name, set())
             for pack in packs:
-                _add_pack(folder, pack, sources, touched, written=pack.sha256 in early)
+                add_pack(folder, pack, sources, touched, written=pack.sha256 in early)
                 early.discard(pack.sha256)
                 self.newest_pack[after.name] = pack_base(folder, pack)
             if early:
@@ -176,12 +157,12 @@ class Repositories:
                 self._loose[after.name] = 0
             files.point_head(after.head)
 
-    def lay(self, register: Register, packs: Sequence[PackRef], sources: "Sources") -> None:
+    def lay(self, register: Register, packs: Sequence[PackRef], sources: Sources) -> None:
         """Writes these packs anew."""
         with self._writing(register.name):
             folder = self._ensure(register.name, register.head)
             for pack in packs:
-                _add_pack(folder, pack, sources, self._touched_of(register.name))
+                add_pack(folder, pack, sources, self._touched_of(register.name))
             self._packs[register.name] = self._packs.get(register.name, 0) + len(packs)
 
     def clear(self, register: Register) -> None:
@@ -210,7 +191,7 @@ class Repositories:
                 base = pack_base(folder, pack)
                 if holds(base, pack):
                     continue  # an earlier change has brought it, and it may be synced: a new file would not be
-                _write_small(base, inline)
+                write_small(base, inline)
                 self._touched_of(name).written |= {f"{base}.pack", f"{base}.idx"}
                 self._early.setdefault(name, set()).add(pack.sha256)
                 self.newest_pack[name] = base
@@ -224,8 +205,8 @@ class Repositories:
                 base = pack_base(folder, pack)
                 if not (os.path.lexists(f"{base}.pack") or os.path.lexists(f"{base}.idx")):
                     drop_index_naming(folder, pack.name)
-                elif not (holds(base, pack) and _read_pack(pack, base) == inline):
-                    _write_small(base, inline)
+                elif not (holds(base, pack) and read_pack(pack, base) == inline):
+                    write_small(base, inline)
                     for suffix in (".pack", ".idx"):
                         self._touched_of(name).file(base + suffix)
 
@@ -239,8 +220,8 @@ class Repositories:
                 return
             touched = self._touched_of(register.name)
             folder = self._ensure(register.name, register.head)
-            _complete(folder)
-            _touch_all(folder, touched)
+            complete(folder)
+            touch_all(folder, touched)
             self._show(folder, register, touched)
 
     def _show(self, folder: Path, register: Register, touched: Touched) -> None:
@@ -258,10 +239,10 @@ class Repositories:
         with self._writing(register.name):
             folder, touched = self.path(register.name), self._touched_of(register.name)
             if folder.is_dir() and not folder.is_symlink():
-                _clear_the_way(folder)
-                _complete(folder)
+                clear_the_way(folder)
+                complete(folder)
                 touched.file(folder / "config")
-                _remove_foreign(folder, touched)
+                remove_foreign(folder, touched)
                 touched.paths |= {here for here, _, _ in os.walk(folder)}
             self._show(self._ensure(register.name, register.head), register, touched)
 
@@ -318,7 +299,7 @@ class Repositories:
         """Replaces the pack's files with the staged ones. The caller calls ``sync``."""
         with self._writing(name):
             base = pack_base(self.need(name), pack)
-            _link_staged(base, pack, stage)
+            link_staged(base, pack, stage)
             for suffix in (".pack", ".idx"):
                 self._touched_of(name).file(base + suffix)
 
@@ -328,7 +309,7 @@ class Repositories:
             folder = self.need(name)
             sources = Sources({pack.sha256: inline for pack, inline in packs}, stage)
             for pack, _ in packs:
-                _add_pack(folder, pack, sources, self._touched_of(name))
+                add_pack(folder, pack, sources, self._touched_of(name))
 
     def _ensure(self, name: str, head: RefName) -> Path:
         """The repository's folder. Creates it if it does not exist, and completes it if a power cut left half of it."""
@@ -336,9 +317,9 @@ class Repositories:
         touched = self._touched_of(name)
         self._spelling[RepositoryName.parse(name).key] = name
         if found is not None:
-            if not _whole(found):
-                _complete(found)
-                _touch_all(found, touched)
+            if not is_whole(found):
+                complete(found)
+                touch_all(found, touched)
             return found
         path = self.path(name)
         if not path.parent.is_dir():
@@ -347,7 +328,7 @@ class Repositories:
         made = self._make(head)
         made.rename(path)
         touched.entry(path)
-        _touch_all(path, touched)
+        touch_all(path, touched)
         return path
 
     def _make(self, head: RefName) -> Path:
@@ -355,7 +336,7 @@ class Repositories:
         folder.parent.mkdir(exist_ok=True)
         folder.mkdir()
         (folder / "HEAD").write_text(f"ref: {head}\n")
-        _complete(folder)
+        complete(folder)
         return folder
 
     def _remove(self, name: str) -> None:
@@ -486,7 +467,7 @@ class Repositories:
         folder = self.find(name)
         if folder is None:
             return ()
-        found = (_read_whole(pack, pack_base(folder, pack)) for pack in packs)
+        found = (read_whole(pack, pack_base(folder, pack)) for pack in packs)
         return tuple(inline for inline in found if inline is not None)
 
     def size_bytes(self, name: str) -> int:
@@ -542,126 +523,3 @@ def _namesakes(folder: Path, lower: str) -> list[str]:
     """Folders in ``folder`` of that name, in any capitalisation."""
     with os.scandir(folder) as entries:
         return [entry.name for entry in entries if entry.name.lower() == lower and entry.is_dir(follow_symlinks=False)]
-
-
-def _whole(folder: Path) -> bool:
-    try:
-        return os.stat(f"{folder}/config").st_size > 0 and os.path.isdir(f"{folder}/objects/pack")
-    except FileNotFoundError:
-        return False
-
-
-def _complete(folder: Path) -> None:
-    """Creates everything except HEAD and refs, which are written from the register."""
-    for part in ("objects/pack", "objects/info", *(f"refs/{namespace}" for namespace in NAMESPACES)):
-        (folder / part).mkdir(parents=True, exist_ok=True)
-    write_anew(folder / "config", folder / "config.lock", CONFIG)
-
-
-def usable(folder: Path) -> bool:
-    """Whether it is a folder that its owner may read and write. Also checked for root, who could use it anyway."""
-    try:
-        mode = folder.lstat().st_mode
-    except (FileNotFoundError, NotADirectoryError):
-        return False
-    return stat.S_ISDIR(mode) and mode & stat.S_IRWXU == stat.S_IRWXU
-
-
-def _clear_the_way(folder: Path) -> None:
-    """Removes symbolic links, files in the place of folders and folders in the place of files, and makes folders accessible."""
-    folder.chmod(0o755)
-    below = [(name, True) for name in ("objects/pack", "objects/info", *(f"refs/{namespace}" for namespace in NAMESPACES))]
-    files = [(f"{name}{suffix}", False) for name in ("HEAD", "config", "packed-refs") for suffix in ("", ".lock")]
-    for name, is_folder in (*files, ("refs", True), ("objects", True), *below):
-        path = folder / name
-        if path.is_symlink() or (path.exists() and path.is_dir() != is_folder):
-            shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
-        elif is_folder and path.exists():
-            path.chmod(0o755)
-
-
-def _remove_foreign(folder: Path, touched: Touched) -> None:
-    for path in (folder / name for name in FOREIGN):
-        if os.path.lexists(path):
-            shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
-            touched.entry(path)
-
-
-def _touch_all(path: Path, touched: Touched) -> None:
-    """Call it after ``_complete``, which writes the configuration."""
-    touched.written.add(f"{path}/config")
-    for folder, _, files in os.walk(path):
-        touched.paths |= {folder, *(f"{folder}/{file}" for file in files)}
-
-
-class Sources:
-    """Where ``apply`` finds packs: small ones in memory, large ones in the stage."""
-
-    def __init__(self, small: Mapping[Digest, InlinePack], stage: Path) -> None:
-        self.small = small
-        self.stage = stage
-
-
-def pack_base(repository: Path, pack: PackRef) -> str:
-    """The path of a pack's files without their suffix."""
-    return f"{repository}/objects/pack/{pack.name}"
-
-
-def holds(base: str | Path, pack: PackRef) -> bool:
-    """Whether ``base`` + .pack and .idx exist in full length."""
-    return _size(base, ".pack") == pack.size_bytes and _size(base, ".idx") == pack.index_size_bytes
-
-
-def _read_whole(pack: PackRef, base: str) -> InlinePack | None:
-    """Also a hidden one."""
-    for suffix in (".idx", HIDDEN):
-        if _size(base, ".pack") == pack.size_bytes and _size(base, suffix) == pack.index_size_bytes:
-            with suppress(FileNotFoundError):
-                return _read_pack(pack, base, suffix)
-    return None
-
-
-def _read_pack(pack: PackRef, base: str, suffix: str = ".idx") -> InlinePack:
-    with open(f"{base}.pack", "rb", buffering=0) as content, open(base + suffix, "rb", buffering=0) as index:
-        return InlinePack(pack.sha256, content.read(), index.read())
-
-
-def _size(base: str | Path, suffix: str) -> int:
-    """-1: the file does not exist, or its mode forbids reading (which root would not notice)."""
-    try:
-        found = os.lstat(f"{base}{suffix}")
-    except FileNotFoundError:
-        return -1
-    return found.st_size if found.st_mode & stat.S_IRUSR else -1
-
-
-def _add_pack(folder: Path, pack: PackRef, sources: Sources, touched: Touched, *, written: bool = False) -> None:
-    """``written``: this process has written it a moment ago."""
-    base = pack_base(folder, pack)
-    small = sources.small.get(pack.sha256)
-    here = (written or small is None) and holds(base, pack)
-    if not here and small is not None:
-        _write_small(base, small)
-    elif not here:
-        _link_staged(base, pack, sources.stage)
-    for suffix in (".pack", ".idx"):
-        touched.file(base + suffix, written=not here)
-
-
-def _write_small(base: str, pack: InlinePack) -> None:
-    for suffix, content in ((".pack", pack.pack), (".idx", pack.index)):
-        write_anew(base + suffix, f"{base.rpartition('/')[0]}/tmp_{os.urandom(8).hex()}", content, 0o444)
-
-
-def _link_staged(base: str, pack: PackRef, stage: Path) -> None:
-    """Staged files are synced already. They are linked, not moved: the same pack may be staged for another change too."""
-    staged = stage / pack.sha256
-    if not holds(staged, pack):
-        raise DiskRefused(f"objects are missing: {pack.name} is neither staged nor in the repository")
-    for suffix in (".pack", ".idx"):
-        temporary = Path(base).with_name(f"tmp_{secrets.token_hex(8)}")
-        os.link(staged.with_name(staged.name + suffix), temporary)
-        try:
-            temporary.replace(base + suffix)
-        finally:
-            temporary.unlink(missing_ok=True)  # between two links to one file, rename(2) does nothing and reports success

@@ -32,7 +32,7 @@ from node.protocol.ids import Digest, RepoId
 from node.protocol.messages import InlinePack
 from node.storage.files import fsync, write_all
 from node.storage.git.packfile import verify_files, verify_small
-from node.storage.git.repositories import holds
+from node.storage.git.placed import holds
 from node.storage.threads import Threads, outlast
 
 MEMORY_BYTES_MAX = 64 * 1024**2

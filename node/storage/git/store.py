@@ -33,9 +33,10 @@ from node.storage.git.blobs import read_blobs
 from node.storage.git.index_pack import HOME_PARTS, make_home
 from node.storage.git.joinery import DiskJoinery
 from node.storage.git.multi_pack_index import NEW_PACKS
+from node.storage.git.placed import HIDDEN, Sources, pack_base
 from node.storage.git.process import Git, GitLimits, version_of
 from node.storage.git.quarantine import Intake, IntakeTurns, ReceivedObjects
-from node.storage.git.repositories import HIDDEN, HOME, QUARANTINE, STAGE, TRASH, Repositories, Sources, pack_base
+from node.storage.git.repositories import HOME, QUARANTINE, STAGE, TRASH, Repositories
 from node.storage.git.spool import DiskSpool
 from node.storage.git.stage import DiskStage
 from node.storage.git.strays import DiskStrays

@@ -28,8 +28,9 @@ from node.protocol.register import Register
 from node.storage.files import fsync
 from node.storage.git.multi_pack_index import named_in_index
 from node.storage.git.packfile import describe_small, verify_small
+from node.storage.git.placed import HIDDEN
 from node.storage.git.process import Git
-from node.storage.git.repositories import HIDDEN, Repositories
+from node.storage.git.repositories import Repositories
 from node.storage.git.stage import DiskStage, Leaving
 
 LOOK_S = 0.1

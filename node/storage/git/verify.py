@@ -23,8 +23,10 @@ from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.refs import Ref
 from node.protocol.register import Register
 from node.storage.git.imprint import FOREIGN
+from node.storage.git.layout import CONFIG, usable
+from node.storage.git.placed import holds, pack_base
 from node.storage.git.process import Git
-from node.storage.git.repositories import CONFIG, Repositories, holds, pack_base, usable
+from node.storage.git.repositories import Repositories
 
 READ_BYTES = 1024 * 1024
 SHOWN_MAX = 3

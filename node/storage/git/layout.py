@@ -1,0 +1,78 @@
+"""The folders and the configuration of a bare repository: all that is the same in each. Blocking."""
+
+import os
+import shutil
+import stat
+from pathlib import Path
+
+from node.storage.files import write_anew
+from node.storage.git.imprint import FOREIGN
+from node.storage.git.refs import NAMESPACES, Touched
+
+CONFIG = b"""\
+[core]
+\trepositoryformatversion = 0
+\tfilemode = true
+\tbare = true
+\tlogallrefupdates = false
+\thooksPath = /dev/null
+[gc]
+\tauto = 0
+[maintenance]
+\tauto = false
+[uploadpack]
+\tallowFilter = true
+\tallowAnySHA1InWant = false
+\tallowReachableSHA1InWant = true
+"""
+"""The order of the last two matters: to git, "not any" is "not the reachable ones" too."""
+
+
+def is_whole(folder: Path) -> bool:
+    try:
+        return os.stat(f"{folder}/config").st_size > 0 and os.path.isdir(f"{folder}/objects/pack")
+    except FileNotFoundError:
+        return False
+
+
+def complete(folder: Path) -> None:
+    """Creates everything except HEAD and refs, which are written from the register."""
+    for part in ("objects/pack", "objects/info", *(f"refs/{namespace}" for namespace in NAMESPACES)):
+        (folder / part).mkdir(parents=True, exist_ok=True)
+    write_anew(folder / "config", folder / "config.lock", CONFIG)
+
+
+def usable(folder: Path) -> bool:
+    """Whether it is a folder that its owner may read and write. Also checked for root, who could use it anyway."""
+    try:
+        mode = folder.lstat().st_mode
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    return stat.S_ISDIR(mode) and mode & stat.S_IRWXU == stat.S_IRWXU
+
+
+def clear_the_way(folder: Path) -> None:
+    """Removes symbolic links, files in the place of folders and folders in the place of files, and makes folders accessible."""
+    folder.chmod(0o755)
+    below = [(name, True) for name in ("objects/pack", "objects/info", *(f"refs/{namespace}" for namespace in NAMESPACES))]
+    files = [(f"{name}{suffix}", False) for name in ("HEAD", "config", "packed-refs") for suffix in ("", ".lock")]
+    for name, is_folder in (*files, ("refs", True), ("objects", True), *below):
+        path = folder / name
+        if path.is_symlink() or (path.exists() and path.is_dir() != is_folder):
+            shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
+        elif is_folder and path.exists():
+            path.chmod(0o755)
+
+
+def remove_foreign(folder: Path, touched: Touched) -> None:
+    for path in (folder / name for name in FOREIGN):
+        if os.path.lexists(path):
+            shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
+            touched.entry(path)
+
+
+def touch_all(path: Path, touched: Touched) -> None:
+    """Call it after ``complete``, which writes the configuration."""
+    touched.written.add(f"{path}/config")
+    for folder, _, files in os.walk(path):
+        touched.paths |= {folder, *(f"{folder}/{file}" for file in files)}
