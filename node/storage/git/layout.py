@@ -7,7 +7,7 @@ from pathlib import Path
 
 from node.storage.files import write_anew
 from node.storage.git.imprint import FOREIGN
-from node.storage.git.refs import NAMESPACES, Touched
+from node.storage.git.refs import Touched
 
 CONFIG = b"""\
 [core]
@@ -36,8 +36,8 @@ def is_whole(folder: Path) -> bool:
 
 
 def complete(folder: Path) -> None:
-    """Creates everything except HEAD and refs, which are written from the register."""
-    for part in ("objects/pack", "objects/info", *(f"refs/{namespace}" for namespace in NAMESPACES)):
+    """Creates everything that git needs except HEAD and refs, which are written from the register."""
+    for part in ("objects/pack", "refs/heads"):
         (folder / part).mkdir(parents=True, exist_ok=True)
     write_anew(folder / "config", folder / "config.lock", CONFIG)
 
@@ -54,7 +54,7 @@ def usable(folder: Path) -> bool:
 def clear_the_way(folder: Path) -> None:
     """Removes symbolic links, files in the place of folders and folders in the place of files, and makes folders accessible."""
     folder.chmod(0o755)
-    below = [(name, True) for name in ("objects/pack", "objects/info", *(f"refs/{namespace}" for namespace in NAMESPACES))]
+    below = [(name, True) for name in ("objects/pack", "objects/info", "refs/heads", "refs/tags", "refs/notes")]
     files = [(f"{name}{suffix}", False) for name in ("HEAD", "config", "packed-refs") for suffix in ("", ".lock")]
     for name, is_folder in (*files, ("refs", True), ("objects", True), *below):
         path = folder / name

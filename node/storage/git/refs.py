@@ -30,8 +30,6 @@ LOOSE_UPDATES_MAX = 16
 COMPONENT_BYTES_MAX = 250
 """A longer component of a ref's name does not fit into a file name once ``.lock`` is added."""
 
-NAMESPACES = ("heads", "tags", "notes")
-
 
 class Touched:
     """Files and directories whose content changed since the last ``sync``. As strings: making and hashing a ``Path`` costs more
@@ -94,8 +92,7 @@ class RefFiles:
             if here.parent != self._folder and here.parent != self._folder / "refs":
                 here.rmdir()
                 self._touched.entry(here)
-        for namespace in NAMESPACES:
-            (self._folder / "refs" / namespace).mkdir(parents=True, exist_ok=True)
+        (self._folder / "refs" / "heads").mkdir(parents=True, exist_ok=True)
 
     def point_head(self, ref: RefName, *, anew: bool = False) -> None:
         """Writes HEAD as a symbolic ref. If it is correct already and ``anew`` is false, it is only synced."""

@@ -117,6 +117,7 @@ def _shallow(folder: Path) -> None:
 
 
 def _alternates(folder: Path) -> None:
+    (folder / "objects/info").mkdir()
     (folder / "objects/info/alternates").write_text("/elsewhere\n")
 
 
