@@ -147,7 +147,6 @@ class Runtime:
             self.service,
             disk,
             self.care,
-            self._old_history,
             usage,
             certificate,
             sender,

@@ -39,6 +39,7 @@ class Report:
         self.vote_seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
         self.joins = self.sweeps = self.packs_replaced = self.bytes_saved = self.packs_deleted = 0
         """Since the start. All but the last count what any node did and this one has applied."""
+        self.history_bytes_saved = 0
         self._debug = debug
         self._throttle = Throttle("voted")
 
@@ -65,11 +66,13 @@ class Report:
 
     @property
     def maintenance(self) -> str:
-        """For /health, in one line; empty if there was no join and no sweep."""
+        """For /health, in one line; empty if there was none."""
         counts = (self.joins, "join"), (self.sweeps, "sweep")
         done = " and ".join(f"{count:,} {what}{'s' * (count > 1)}" for count, what in counts if count)
         saved = f"saved {self.bytes_saved // 1000:,} kB; {self.packs_deleted:,} are deleted"
-        return done and f"{done} replaced {self.packs_replaced:,} packs and {saved}"
+        packs = done and f"{done} replaced {self.packs_replaced:,} packs and {saved}"
+        history = f"compressing old history saved {self.history_bytes_saved // 1000:,} kB" if self.history_bytes_saved else ""
+        return "; ".join(filter(None, (packs, history)))
 
     def heard(self, peer: str, reply: Vote | Refused, after_ms: float) -> None:
         """A peer's first reply to a prepare."""

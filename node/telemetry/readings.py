@@ -22,7 +22,6 @@ from node.telemetry.text import Reading
 from node.telemetry.traces import Traces
 from node.tls import ServerCertificate
 from node.upkeep.follower import Follower
-from node.upkeep.old_history import OldHistory
 from node.upkeep.scrub import Scrub
 from node.upkeep.usage import Usage
 
@@ -42,7 +41,6 @@ class Readings:
     service: ClientService
     disk: Disk
     scrub: Scrub
-    old_history: OldHistory
     usage: Usage
     certificate: ServerCertificate | None
     hooks: Sender
@@ -99,8 +97,8 @@ class Readings:
         yield Reading("looked_timestamp_seconds", self.scrub.looked_at_ms / 1000)
         yield Reading("look_interval_seconds", config.scrub_interval_s)
         yield from each("damage_total", {"repaired": scrub.repaired, "not": scrub.found - scrub.repaired})
-        yield Reading("history_saved_bytes_total", self.old_history.saved_bytes)
         counts = self.context.report
+        yield Reading("history_saved_bytes_total", counts.history_bytes_saved)
         yield from each("packs_total", {"replaced": counts.packs_replaced, "deleted": counts.packs_deleted})
         yield Reading("packs_saved_bytes_total", counts.bytes_saved)
 

@@ -26,7 +26,6 @@ class OldHistory:
         self._context = context
         self._registry = registry
         self._age_s = context.config.history_days * DAY_S
-        self.saved_bytes = 0
 
     async def run(self) -> None:
         """Runs until it is cancelled."""
@@ -56,4 +55,4 @@ class OldHistory:
             await asyncio.sleep(REST * (clock.now() - began_at))
             if saved_bytes is None:
                 return
-            self.saved_bytes += max(saved_bytes, 0)
+            self._context.report.history_bytes_saved += max(saved_bytes, 0)

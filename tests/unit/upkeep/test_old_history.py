@@ -36,6 +36,7 @@ async def test_a_node_compresses_and_repairs_a_block_by_one_request(tmp_path: Pa
             for number in range(1, BLOCK + 2):
                 assert (await cluster.push(A, number, number - 1)).kind is OutcomeKind.COMMITTED
             saved_once = await saved_more_than(0)
+            assert cluster[A].service.state().maintenance.startswith("compressing old history saved ")
             before = [(each.change, each.certificate) for each in await journal.history(KEY, 0, 100)]
 
             await flip(journal, 1)
