@@ -515,7 +515,7 @@ class FakeObjects:
         self.check("sync")
         return ""
 
-    async def sweep(self, packs_in_use: set[str] | None) -> Mapping[str, int]:
+    async def remove_leftovers(self, packs_in_use: set[str] | None) -> Mapping[str, int]:
         gone = self.staged.keys() - packs_in_use if packs_in_use is not None else set()
         for sha in list(gone):
             del self.staged[sha]

@@ -237,7 +237,7 @@ class ObjectStore(Protocol):
         new files."""
         ...
 
-    async def sweep(self, packs_in_use: set[str] | None) -> Mapping[str, int]:
+    async def remove_leftovers(self, packs_in_use: set[str] | None) -> Mapping[str, int]:
         """At start, under the data directory's lock: remove orphaned quarantines, staged packs that are not in use (``None``:
         unknown, all are kept), and trash of deleted repositories. Returns the number of each."""
         ...

@@ -43,7 +43,7 @@ async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
     for repository in dict.fromkeys((*dict(unsynced), *in_doubt)):
         with suppress(JournalDamaged, WrongKind):  # met again below, and reported there
             swept.update(await _sweep_one(store, await journal.load(repository, config.voters)))
-    swept.update(await store.sweep(await _packs_in_use(journal)))
+    swept.update(await store.remove_leftovers(await _packs_in_use(journal)))
     for repository, synced in unsynced:
         async with _aside_if_damaged(journal, repository):
             await replay_one(config, journal, store, repository, synced)

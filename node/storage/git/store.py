@@ -32,6 +32,7 @@ from node.storage.git import verify
 from node.storage.git.blobs import read_blobs
 from node.storage.git.index_pack import HOME_PARTS, make_home
 from node.storage.git.joinery import DiskJoinery
+from node.storage.git.leftovers import on_disk, remove_leftovers, staged, tidy
 from node.storage.git.multi_pack_index import NEW_PACKS
 from node.storage.git.placed import HIDDEN, Sources, pack_base
 from node.storage.git.process import Git, GitLimits, version_of
@@ -40,7 +41,6 @@ from node.storage.git.repositories import HOME, QUARANTINE, STAGE, TRASH, Reposi
 from node.storage.git.spool import DiskSpool
 from node.storage.git.stage import DiskStage
 from node.storage.git.strays import DiskStrays
-from node.storage.git.sweep import on_disk, staged, sweep, tidy
 from node.storage.git.upload_pack import export, safe_protocol, upload_pack
 from node.storage.threads import Threads
 
@@ -200,11 +200,11 @@ class DiskObjects:
                 return await self._threads.finish(self._repositories.index_packs, self._git, name)
         return ""
 
-    async def sweep(self, packs_in_use: set[str] | None) -> Mapping[str, int]:
+    async def remove_leftovers(self, packs_in_use: set[str] | None) -> Mapping[str, int]:
         if packs_in_use is None:
             packs_in_use = await self._threads.run(staged, self._data_dir)
         self._stage.keep_always(packs_in_use)
-        return await self._threads.finish(sweep, self._data_dir, self._repositories, packs_in_use)
+        return await self._threads.finish(remove_leftovers, self._data_dir, self._repositories, packs_in_use)
 
     async def tidy(self, name: str, *, at_start: bool) -> Mapping[str, int]:
         return await self._threads.finish(tidy, self._repositories, name, None if at_start else self._opened_at_ns)

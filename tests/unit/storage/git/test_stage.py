@@ -16,11 +16,11 @@ from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
 from node.protocol.names import RepositoryName
 from node.replica.materialise import place
 from node.storage.git import stage as stage_module
+from node.storage.git.leftovers import staged
 from node.storage.git.packfile import describe_small
 from node.storage.git.process import GitLimits
 from node.storage.git.stage import SmallPacks
 from node.storage.git.store import DiskObjects
-from node.storage.git.sweep import staged
 from tests.kit.runtime import until
 from tests.kit.storage import MAIN, NAME, chunked, created, history, moved, pack_of, receive
 

@@ -256,7 +256,7 @@ async def test_a_rescued_repository_keeps_all_it_had_out_of_service(objects: Dis
     assert refs_by_git(place) == expected
     assert "error" not in git("-C", place, "fsck", "--strict", "--full")
     assert await objects.rescue(value, "again") == ""
-    assert await objects.sweep(set())
+    assert await objects.remove_leftovers(set())
     assert refs_by_git(place) == expected, "a start sweeps it not away"
 
 

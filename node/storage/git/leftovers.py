@@ -1,4 +1,4 @@
-"""Removes what a crash left behind. ``sweep`` runs at start, under the data directory's lock, before anything else.
+"""Removes what a crash left behind. ``remove_leftovers`` runs at start, under the data directory's lock, before all else.
 
 It keeps everything that the journal names (O4). In repositories only files go whose names say that they are unfinished:
 ``*.lock`` (git and this program make them; no ref may have such a name) and ``tmp_*``. The caller says in which repositories to
@@ -16,7 +16,7 @@ from node.storage.git.index_pack import remove
 from node.storage.git.repositories import QUARANTINE, STAGE, Repositories
 
 
-def sweep(data_dir: Path, repositories: Repositories, packs_in_use: set[str]) -> Mapping[str, int]:
+def remove_leftovers(data_dir: Path, repositories: Repositories, packs_in_use: set[str]) -> Mapping[str, int]:
     """This program's own folders. Returns how many of each kind were removed."""
     quarantines = _children(data_dir / QUARANTINE)
     for folder in quarantines:

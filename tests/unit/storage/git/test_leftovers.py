@@ -36,14 +36,14 @@ async def test_leftovers_are_removed_counted_and_the_repository_is_untouched(obj
     for name in (f"{used}.pack", f"{used}.idx", f"{used}.pack.part", f"{unused}.pack", f"{unused}.idx", f"{unused}.idx.part"):
         (data / ".stage" / name).write_text("x")
     (data / ".trash" / "alice--old.git-1" / "objects").mkdir(parents=True)
-    assert await objects.sweep({used}) == {"quarantines": 2, "stages": 1, "trash": 1}
+    assert await objects.remove_leftovers({used}) == {"quarantines": 2, "stages": 1, "trash": 1}
     assert await objects.tidy(str(NAME), at_start=False) == {}, "this process may be writing them"
     assert await objects.tidy(str(NAME), at_start=True) == {"locks": 3, "temporaries": 2}
     assert sorted(path for path in folder.rglob("*")) == before
     assert len(list((data / ".stage").iterdir())) == 3
     assert list((data / ".quarantine").iterdir()) == list((data / ".trash").iterdir()) == []
     assert "error" not in git("-C", folder, "fsck", "--strict")
-    assert sum((await objects.sweep({used})).values()) == 0
+    assert sum((await objects.remove_leftovers({used})).values()) == 0
 
 
 async def test_namesakes_are_found_whatever_their_capitals(objects: DiskObjects) -> None:
@@ -72,7 +72,7 @@ async def test_what_is_not_ours_is_left_alone(objects: DiskObjects, tmp_path: Pa
     (data / "journal.db").write_text("truth")
     (data / "keys" / "private").mkdir(parents=True)
     (data / "notes" / "bad name.git").mkdir(parents=True)
-    await objects.sweep(set())
+    await objects.remove_leftovers(set())
     assert [name async for name in objects.folders()] == []
     assert (data / "journal.db").read_text() == "truth"
     assert (data / "keys" / "private").is_dir()
