@@ -304,9 +304,9 @@ class ReplicaHost:
             self.register.position.version if version is None else version, timeout_s, patient=patient
         )
 
-    async def place_objects(self) -> None:
-        """``Applier.place_objects``, for the git that judges a push (F2). If it fails, git misses objects, and says so."""
-        await self._applier.place_objects(PLACE_S)
+    async def place_objects(self) -> bool:
+        """``Applier.place_objects``, for the git that judges a push (F2). False: git may miss committed objects."""
+        return self.register.position.version <= await self._applier.place_objects(PLACE_S)
 
     async def read_blobs(self, register: Register, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
         """Files of a value that was read from this replica. One that is absent is lost.

@@ -179,7 +179,7 @@ class Pushes:
     async def _place(self, name: RepositoryName, look: SecondLook) -> None:
         """F2: git is about to read the repository's objects."""
         replica = await self._registry.get(name.key)
-        await replica.place_objects()
+        look.placed = await replica.place_objects()
         look.judged_after = min(look.judged_after, replica.placed_register.deleted_at_version)
         if replica.placed_register.exists:
             await self._healing.whole(replica.placed_register, lately=True)

@@ -28,8 +28,8 @@ class SecondLook:
 
     def __init__(self, reads: Reads, healing: Healing, name: RepositoryName, register: Register) -> None:
         """``register``: what this node knew when the push began."""
-        self.excuse = ""
-        """Why this node may still be behind, for the refusal. Empty if it could compare itself with the others."""
+        self.placed = True
+        """Whether the disk had all committed objects when git last looked."""
         self.judged_after = 0
         """The repository's last deletion when the pack was judged. What the pack links to is gone after another one."""
         self.marked = 0
@@ -43,6 +43,14 @@ class SecondLook:
         self._position = register.position
         self._repairs = healing.repair_number(name.key)
         self._left_s = LOOK_S
+        self._uncompared = ""
+
+    @property
+    def excuse(self) -> str:
+        """For a refusal: why this node may lack what is committed. Empty if it lacks nothing."""
+        if self._uncompared:
+            return f" (this node could not compare itself with the others: {self._uncompared}; try again)"
+        return "" if self.placed else " (this node has not written the latest pushes to its disk yet; try again)"
 
     async def helped(self, refusal: str) -> bool:
         """Whether this node has got something that it lacked when git said ``refusal``.
@@ -68,9 +76,8 @@ class SecondLook:
         try:
             async with asyncio.timeout(max(self._left_s, 0.0)):
                 self._position = (await self._reads.read(self._name, Consistency.LINEARIZABLE)).position
-            self.excuse = ""
+            self._uncompared = ""
         except (ReadUnavailable, Busy, TimeoutError) as error:
-            reason = str(error) or f"not within {LOOK_S:g} s"
-            self.excuse = f" (this node could not compare itself with the others: {reason}; try again)"
+            self._uncompared = str(error) or f"not within {LOOK_S:g} s"
             with suppress(ReadUnavailable):  # it may have caught up with some changes before the time was over
                 self._position = (await self._reads.read(self._name, Consistency.LOCAL)).position

@@ -183,6 +183,15 @@ async def test_what_is_missing_everywhere_is_refused_after_one_question_each(nod
     assert not transactions(node.cluster[C].journal)
 
 
+async def test_a_node_whose_disk_is_behind_says_so(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.replica.host.PLACE_S", 0.05)
+    monkeypatch.setattr(second_look, "LOOK_S", 30.0)
+    monkeypatch.setattr(node.cluster[C].runtime.healing, "failed", lambda *_: asyncio.sleep(0, False))
+    async with (await node.cluster[C].replica()).still():
+        answer = await node.push(node.seen, EMPTY_PACK)
+    assert b"missing necessary objects (this node has not written the latest pushes to its disk yet; try again)" in answer.body
+
+
 async def test_without_a_majority_the_refusal_says_that_this_node_may_be_behind(node: Behind) -> None:
     node.cluster.network.down = {A, B}
     answer = await node.push(node.seen, EMPTY_PACK)
