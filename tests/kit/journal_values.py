@@ -49,6 +49,14 @@ def join(base: Change, txn: str, joined: PackRef, *replaced: PackRef) -> Change:
     return Change(base.repository, base.position, ChangeKind.PACK, (asked,))
 
 
+def mark(base: Change, txn: str) -> Change:
+    return Change(base.repository, base.position, ChangeKind.MARK, (replace(request(txn), keeps_from=1),))
+
+
+def sweep(base: Change, txn: str, swept: PackRef, *replaced: PackRef) -> Change:
+    return replace(join(base, txn, swept, *replaced), kind=ChangeKind.SWEEP)
+
+
 def point(ref: RefName = MAIN, new: int = 1, old: int = 0) -> RefUpdate:
     return RefUpdate(ref, oid(old) if old else ZERO_OID, oid(new) if new else ZERO_OID)
 

@@ -464,15 +464,15 @@ async def test_a_git_that_looked_for_objects_too_early_does_not_have_the_last_wo
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
-    told, point = list[str](), index_pack.IndexPack._name
+    told, point = list[str](), index_pack.name_alternate
 
-    def late(process: index_pack.IndexPack, repository: Path) -> None:
+    def late(folder: str, repository: Path) -> None:
         """G2."""
-        told.append(Path(process.folder).name)
+        told.append(Path(folder).name)
         if not told[-1].startswith(".warm-"):
-            point(process, repository)
+            point(folder, repository)
 
-    monkeypatch.setattr(index_pack.IndexPack, "_name", late)
+    monkeypatch.setattr(index_pack, "name_alternate", late)
     more = history(1, b"more\n", things[-1])
     await pushed(store, register, pack_of(*more), {MAIN: more[-1].oid}, "two")
     assert [name.startswith(".warm-") for name in told] == [True, False]

@@ -15,7 +15,7 @@ from node.protocol.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.ids import ORIGIN, ZERO_OID, NodeId, RefName, RepoId, TxnId
 from node.protocol.register import Register
 from node.storage.journal.journal import SqliteJournal
-from tests.kit.journal_values import ME, MEMBERS, OTHERS, ballot, create, delete, join, oid, pack, point, update
+from tests.kit.journal_values import ME, MEMBERS, OTHERS, ballot, create, delete, join, mark, oid, pack, point, sweep, update
 
 Journal = SqliteJournal | MemoryJournal
 Check = Callable[[Journal], Awaitable[None]]
@@ -61,7 +61,10 @@ def histories(draw: st.DrawFn) -> list[Change]:
         creates = kind is ChangeKind.CREATE
         change = Change(RepoId("o/a"), base, kind, batch, "O/a" if creates else "", OTHERS if creates else None)
         if kind is ChangeKind.UPDATE and not draw(st.integers(0, 3)):
-            change = join(changes[-1], f"t-{number}", *(pack(draw(st.integers(1, 4)))[0] for _ in range(3)))
+            replacing = draw(st.sampled_from([join, sweep]))
+            change = replacing(changes[-1], f"t-{number}", *(pack(draw(st.integers(1, 4)))[0] for _ in range(3)))
+        elif kind is ChangeKind.UPDATE and not draw(st.integers(0, 3)):
+            change = mark(changes[-1], f"t-{number}")
         changes.append(change)
         base = change.position
     return changes
@@ -102,6 +105,8 @@ def candidates() -> list[Change]:
         third = update(second, f"t-{repository[-1]}-4", point(new=3), packs=(pack(3)[0],))
         changes += [first, rival, second, other, third, delete(third, f"t-{repository[-1]}-5")]
         changes += [join(second, f"t-{repository[-1]}-6", pack(2)[0], pack(1)[0])]
+        marking = mark(second, f"t-{repository[-1]}-7")
+        changes += [marking, sweep(marking, f"t-{repository[-1]}-8", pack(2)[0], pack(1)[0])]
     return changes
 
 
