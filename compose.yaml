@@ -81,10 +81,10 @@ x-rabbitmq: &rabbitmq
   # RabbitMQ listens once its definitions are loaded. rabbitmq-diagnostics would start an Erlang machine for every look.
   healthcheck:
     test: ["CMD", "bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/5672"]
-    interval: 2s
+    interval: 5s
     timeout: 3s
     start_period: 180s
-    retries: 15
+    retries: 6
   logging: *logging
 
 x-rabbitmq-files:

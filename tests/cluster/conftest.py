@@ -1,4 +1,4 @@
-"""One cluster per transport for the whole run, whole again before every test; each test has repositories of its own.
+"""One cluster per transport for all tests that ask for it, whole again before every test; each test has repositories of its own.
 
 RabbitMQ comes from where ``sources.py`` finds it, and the run says from where.
 """
@@ -6,7 +6,7 @@ RabbitMQ comes from where ``sources.py`` finds it, and the run says from where.
 import os
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
@@ -46,10 +46,31 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.xdist_group(name))
 
 
+class _AfterGroups:
+    """Tests that share something come first. Left running afterwards, its processes would slow down all others."""
+
+    def __init__(self, close: Callable[[], None]) -> None:
+        self._close = close
+
+    @classmethod
+    @contextmanager
+    def calling(cls, config: pytest.Config, close: Callable[[], None]) -> Iterator[None]:
+        config.pluginmanager.register(plugin := cls(close))
+        try:
+            yield
+        finally:
+            config.pluginmanager.unregister(plugin)
+            close()
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_runtest_teardown(self, nextitem: pytest.Item | None) -> None:
+        if nextitem is not None and nextitem.get_closest_marker("xdist_group") is None:
+            self._close()
+
+
 @pytest.fixture(scope="session")
-def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
-    """By name: ``rabbitmq``, ``own`` (its RabbitMQ may be killed) and ``direct``. Started when first asked for, ended after
-    the last test."""
+def clusters(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
+    """By name: ``rabbitmq``, ``own`` (its RabbitMQ may be killed) and ``direct``. Started when first asked for."""
     started: dict[str, Cluster] = {}
 
     def get(name: str) -> Cluster:
@@ -67,13 +88,16 @@ def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
             started[name].up()
         return started[name]
 
-    yield get
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(Cluster.close, started.values()))
+    def close() -> None:
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(Cluster.close, [started.pop(name) for name in list(started)]))
+
+    with _AfterGroups.calling(request.config, close):
+        yield get
 
 
 @pytest.fixture(scope="session")
-def brokers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Brokers]:
+def brokers(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Brokers]:
     """The one broker that all tests of bare transports share; started when first asked for."""
     started: list[Broker] = []
 
@@ -85,9 +109,12 @@ def brokers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Brokers]:
             started.append(_broker_of(source, tmp_path_factory.mktemp("broker")))
         return started[0]
 
-    yield get
-    for broker in started:
-        broker.close()
+    def close() -> None:
+        while started:
+            started.pop().close()
+
+    with _AfterGroups.calling(request.config, close):
+        yield get
 
 
 @pytest.fixture

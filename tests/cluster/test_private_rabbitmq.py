@@ -39,6 +39,8 @@ def test_a_later_process_finds_stops_and_restarts_it_on_the_same_ports(server: P
     first = server.start(DEFINITIONS)
     assert PrivateRabbitmq(server.folder).endpoints() == first
     assert server.start(DEFINITIONS) == first
+    for name in ("definitions.json", "place.json", "home/.erlang.cookie"):
+        assert (server.folder / name).stat().st_mode & 0o077 == 0, "it has a secret"
     listening = {c.laddr for c in psutil.Process(first.pid).net_connections() if c.status == psutil.CONN_LISTEN}
     assert {address.ip for address in listening} == {"127.0.0.1"}
     # Killed from under it: the broker would start one of its own, which has to go, too.
@@ -54,12 +56,6 @@ def test_a_later_process_finds_stops_and_restarts_it_on_the_same_ports(server: P
     again = server.start(DEFINITIONS)
     assert (again.amqp_port, again.management_port) == (first.amqp_port, first.management_port)
     assert again.pid != first.pid
-
-
-def test_files_with_secrets_are_their_owners_only(server: PrivateRabbitmq) -> None:
-    server.start(DEFINITIONS)
-    for name in ("definitions.json", "place.json", "home/.erlang.cookie"):
-        assert (server.folder / name).stat().st_mode & 0o077 == 0
 
 
 def test_a_broker_that_cannot_start_says_why_and_leaves_nothing_running(server: PrivateRabbitmq) -> None:
