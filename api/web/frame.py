@@ -4,7 +4,6 @@ A browser may keep a page, but asks again each time. So Back is quick, and a rig
 """
 
 import asyncio
-import gzip
 import time
 
 from starlette.requests import Request
@@ -12,6 +11,7 @@ from starlette.responses import Response
 
 from api.etags import ASK_AGAIN, etag_of, is_kept
 from api.web import static
+from api.web.compression import gzipped
 from api.web.look import Look, Page
 from node.access.rules import Right
 from node.pages.html import with_times
@@ -43,7 +43,9 @@ async def framed(look: Look, page: Page) -> Response:
 
 
 def _answer(request: Request, page: Page, parts: tuple[bytes, ...]) -> Response:
-    body = with_times(b"".join(parts), time.time())
+    now_s = time.time()
+    before, middle, after = (with_times(part, now_s) for part in parts)
+    body = b"".join((before, middle, after))
     headers = {**GUARDS, "content-security-policy": POLICY, "vary": "Accept, Accept-Encoding, Cookie", **page.headers}
     if page.secret:
         return Response(body, page.status, {**headers, "cache-control": "no-store"}, "text/html")
@@ -52,5 +54,5 @@ def _answer(request: Request, page: Page, parts: tuple[bytes, ...]) -> Response:
         if is_kept(request, headers["etag"]):
             return Response(None, 304, headers)
     if "gzip" in request.headers.get("accept-encoding", ""):
-        body, headers["content-encoding"] = gzip.compress(body, 3, mtime=0), "gzip"
+        body, headers["content-encoding"] = gzipped(before, middle, after), "gzip"
     return Response(body, page.status, headers, "text/html")

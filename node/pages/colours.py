@@ -4,6 +4,7 @@ Pygments may never finish on a hostile file. Python's regular expressions can be
 is shown without colours.
 """
 
+import re
 import signal
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -24,6 +25,8 @@ _ALARMS = ((signal.ITIMER_PROF, signal.SIGPROF, 1.5), (signal.ITIMER_REAL, signa
 """Seconds of processor time, and by the clock. On a busy machine an honest file needs more of the second kind."""
 
 COLOURED_LENGTH_MAX = 512 * 1024
+
+_SPECIAL = re.compile("[&<>'\"\n]")
 
 _CLASSES = (
     (Comment.Preproc, "k"),
@@ -95,6 +98,10 @@ def _lines(tokens: Iterable[tuple[str, str]]) -> list[Markup]:
     """No element spans two lines."""
     html = []
     for name, run in groupby(tokens, itemgetter(0)):
-        text = str(escape("".join(value for _, value in run)))
-        html.append("\n".join(part and f'<span class="{name}">{part}</span>' for part in text.split("\n")) if name else text)
+        text = "".join(map(itemgetter(1), run))
+        if _SPECIAL.search(text):
+            parts = str(escape(text)).split("\n")
+            html.append("\n".join([part and f'<span class="{name}">{part}</span>' for part in parts] if name else parts))
+        else:
+            html.append(f'<span class="{name}">{text}</span>' if name and text else text)
     return [Markup(line) for line in "".join(html).removesuffix("\n").split("\n")]

@@ -5,7 +5,6 @@ This file uses private parts of Pygments and of ``re``. A test compares the toke
 """
 
 import re
-from collections.abc import Iterator
 from functools import cache
 from importlib import import_module
 from typing import Any
@@ -37,22 +36,22 @@ def _states(kind: Any) -> dict[str, "_State"]:
     return {name: _State(rules) for name, rules in kind._tokens.items()}
 
 
-class _State:
-    """First offers a rule that never matches but sees the next character, then the rules for that character."""
+class _State(list[Rule]):
+    """Its first rule never matches, but sees the next character, and puts the rules for that character behind itself."""
 
     def __init__(self, rules: list[Rule]) -> None:
-        self._all = self._next = rules
+        super().__init__([(self._look, None, None)])
+        self._all = rules
         self._by_character: dict[str, list[Rule]] = {}
 
-    def __iter__(self) -> Iterator[Rule]:
-        yield self._look, None, None
-        yield from self._next
-
-    def _look(self, text: str, at: int, *_: int) -> None:
+    def _look(self, text: str, at: int, _end: int = 0) -> None:
         character = text[at : at + 1]
-        if character not in self._by_character and character in ASCII:
-            self._by_character[character] = [rule for rule in self._all if character in _beginnings(rule[0].__self__)]
-        self._next = self._by_character.get(character, self._all)
+        try:
+            self[1:] = self._by_character[character]
+        except KeyError:
+            self[1:] = self._all
+            if character in ASCII:
+                self._by_character[character] = [rule for rule in self._all if character in _beginnings(rule[0].__self__)]
 
 
 @cache

@@ -1,4 +1,4 @@
-"""One cluster per transport for all tests that ask for it, whole again before every test; each test has repositories of its own.
+"""One cluster per transport, whole again before every test that asks for it; each test has repositories of its own.
 
 RabbitMQ comes from where ``sources.py`` finds it, and the run says from where.
 """

@@ -1,0 +1,30 @@
+"""gzip for pages. The frame differs with each viewer; a large middle does not, and is compressed once (RFC 1951, 1952)."""
+
+import gzip
+import struct
+import zlib
+from functools import lru_cache
+
+LEVEL = 3
+KEPT_BYTES = range(64 * 1024, 1024**2)
+"""Middles of such a size are kept, the last ``KEPT_MAX``."""
+KEPT_MAX = 16
+
+_HEADER = gzip.compress(b"", mtime=0)[:10]
+
+
+def gzipped(before: bytes, middle: bytes, after: bytes) -> bytes:
+    if len(middle) not in KEPT_BYTES:
+        return gzip.compress(before + middle + after, LEVEL, mtime=0)
+    checksum = zlib.crc32(after, zlib.crc32(middle, zlib.crc32(before)))
+    trailer = struct.pack("<II", checksum, len(before) + len(middle) + len(after))
+    return b"".join((_HEADER, _blocks(before), _kept_blocks(middle), _blocks(after, zlib.Z_FINISH), trailer))
+
+
+def _blocks(data: bytes, end: int = zlib.Z_SYNC_FLUSH) -> bytes:
+    """They end at a whole byte, and refer to nothing before them. So they can follow any others."""
+    deflater = zlib.compressobj(LEVEL, wbits=-zlib.MAX_WBITS)
+    return deflater.compress(data) + deflater.flush(end)
+
+
+_kept_blocks = lru_cache(KEPT_MAX)(_blocks)

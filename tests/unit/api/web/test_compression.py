@@ -1,0 +1,17 @@
+"""A page whose middle was compressed for another viewer is one gzip stream."""
+
+import gzip
+import random
+import zlib
+
+import pytest
+
+from api.web.compression import KEPT_BYTES, gzipped
+
+
+@pytest.mark.parametrize("size", [0, 100, KEPT_BYTES.start, KEPT_BYTES.stop])
+def test_each_viewer_gets_his_own_frame(size: int) -> None:
+    middle = random.randbytes(size // 2).hex().encode()
+    for before, after in ((b"<ada>" + middle[:50], b"</ada>"), (b"<bob>", middle[-50:]), (b"", b"")):
+        answer, first_member = gzipped(before, middle, after), zlib.decompressobj(wbits=31)
+        assert gzip.decompress(answer) == first_member.decompress(answer) == before + middle + after
