@@ -1,9 +1,10 @@
-"""gzip for pages. The frame differs with each viewer; a large middle does not, and is compressed once (RFC 1951, 1952)."""
+"""gzip for pages (RFC 1951, 1952). The frame differs with each viewer. A large middle is compressed and hashed once."""
 
 import gzip
 import struct
 import zlib
 from functools import lru_cache
+from hashlib import blake2b
 
 LEVEL = 3
 KEPT_BYTES = range(64 * 1024, 1024**2)
@@ -21,6 +22,14 @@ def gzipped(before: bytes, middle: bytes, after: bytes) -> bytes:
     return b"".join((_HEADER, _blocks(before), _kept_blocks(middle), _blocks(after, zlib.Z_FINISH), trailer))
 
 
+def digest(middle: bytes) -> bytes:
+    return (_kept_digest if len(middle) in KEPT_BYTES else _digest)(middle)
+
+
+def _digest(data: bytes) -> bytes:
+    return blake2b(data).digest()
+
+
 def _blocks(data: bytes, end: int = zlib.Z_SYNC_FLUSH) -> bytes:
     """They end at a whole byte, and refer to nothing before them. So they can follow any others."""
     deflater = zlib.compressobj(LEVEL, wbits=-zlib.MAX_WBITS)
@@ -28,3 +37,4 @@ def _blocks(data: bytes, end: int = zlib.Z_SYNC_FLUSH) -> bytes:
 
 
 _kept_blocks = lru_cache(KEPT_MAX)(_blocks)
+_kept_digest = lru_cache(KEPT_MAX)(_digest)

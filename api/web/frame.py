@@ -11,7 +11,7 @@ from starlette.responses import Response
 
 from api.etags import ASK_AGAIN, etag_of, is_kept
 from api.web import static
-from api.web.compression import gzipped
+from api.web.compression import digest, gzipped
 from api.web.look import Look, Page
 from node.access.rules import Right
 from node.pages.html import with_times
@@ -45,14 +45,13 @@ async def framed(look: Look, page: Page) -> Response:
 def _answer(request: Request, page: Page, parts: tuple[bytes, ...]) -> Response:
     now_s = time.time()
     before, middle, after = (with_times(part, now_s) for part in parts)
-    body = b"".join((before, middle, after))
     headers = {**GUARDS, "content-security-policy": POLICY, "vary": "Accept, Accept-Encoding, Cookie", **page.headers}
     if page.secret:
-        return Response(body, page.status, {**headers, "cache-control": "no-store"}, "text/html")
+        return Response(before + middle + after, page.status, {**headers, "cache-control": "no-store"}, "text/html")
     if page.status == 200 and request.method != "POST":
-        headers["etag"] = etag_of(body)
+        headers["etag"] = etag_of(before + digest(middle) + after)
         if is_kept(request, headers["etag"]):
             return Response(None, 304, headers)
     if "gzip" in request.headers.get("accept-encoding", ""):
-        body, headers["content-encoding"] = gzipped(before, middle, after), "gzip"
-    return Response(body, page.status, headers, "text/html")
+        return Response(gzipped(before, middle, after), page.status, {**headers, "content-encoding": "gzip"}, "text/html")
+    return Response(before + middle + after, page.status, headers, "text/html")

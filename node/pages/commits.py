@@ -10,7 +10,7 @@ from node.pages.rendering import render
 
 SHOWN = 50
 MESSAGE_BYTES_MAX = 64 * 1024
-CONTAINS_S = 0.06
+CONTAINS_S = 0.05
 """How long git looks for the branches that have a commit. The whole page has 0.15 s."""
 CONTAINS_MAX = 5
 

@@ -75,7 +75,7 @@ def when(at_s: float) -> Markup:
 
 
 def with_times(html: bytes, now_s: float) -> bytes:
-    return _RECENT.sub(lambda found: ago(int(found[1]), now_s).encode(), html)
+    return _RECENT.sub(lambda found: ago(int(found[1]), now_s).encode(), html) if b"\0" in html else html
 
 
 def ago(at_s: int, now_s: float) -> str:
