@@ -24,7 +24,7 @@ def sweep(url: str, name: str, output: Output, confirm: Callable[[str], bool], *
         raise refuse(before, name)
     if now and not confirm(f"Remove from {name}, for good, everything that no branch or tag reaches now?"):
         raise CommandError(f"{name} was not swept")
-    marked = settled(write(url, "POST", path, {"now": now}, look=f"gitquorum audit {name}"), f"{name} was not swept")
+    marked = settled(write(url, "POST", path, {"now": now}, look=f"gitquorum audit --repo {name}"), f"{name} was not swept")
     with output.waiting(f"sweeping {name}; it keeps what refs have reached since version {marked['keeps_from']} …"):
         after = _ended(url, path, name, wait_s)
     result = {**marked, "running": after is None, "size_before": before.body["size"], "size": after and after["size"]}

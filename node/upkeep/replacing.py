@@ -3,6 +3,7 @@
 A no at the vote could block the repository, because a found change must be finished (C3).
 """
 
+import sys
 from collections.abc import Awaitable, Callable
 
 import structlog
@@ -12,7 +13,7 @@ from node.ports.errors import DiskFull, NodeError, PackRefused
 from node.ports.packing import Joinery
 from node.protocol.change import ChangeKind, Needs, PackRef, Request
 from node.protocol.events import Submitted
-from node.protocol.ids import ORIGIN
+from node.protocol.ids import ORIGIN, Position
 from node.protocol.messages import Stage
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
@@ -62,9 +63,9 @@ class Replacing:
     async def propose(self, kind: ChangeKind, register: Register, pack: PackRef, replaces: tuple[str, ...]) -> None:
         """``register`` is the value from which the pack was made."""
         version, marked = register.position.version, register.marked if kind is ChangeKind.SWEEP else 0
-        store, needs = self._context.store, Needs(register.repository, register.position, (pack,))
+        store, needs = self._context.store, Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
         try:
-            await store.missing(needs)  # the stage keeps it, however long the peers take
+            await store.missing(needs)  # the stage keeps it, however long the peers take and whatever is placed meanwhile
             if problem := await self._distributor.on_peers(
                 RepositoryName.parse(register.name), (pack,), lambda _: None, replaces=replaces, version=version, marked=marked
             ):

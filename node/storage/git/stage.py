@@ -188,7 +188,7 @@ class DiskStage:
         self._release([(pack.sha256, change.position.digest) for change in changes for pack in change.packs])
 
     def release_up_to(self, repository: RepoId, version: int) -> None:
-        """The value at ``version`` is placed as a whole. So no change up to it is ever applied by itself."""
+        """The value at ``version`` is placed. So no change up to it needs the stage any more."""
         self._release([hold for hold, (key, at, _) in self._held.items() if key == repository and at <= version])
 
     def _release(self, holds: Iterable[tuple[Digest, str]]) -> None:

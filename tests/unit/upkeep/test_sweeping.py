@@ -331,6 +331,18 @@ async def test_a_pack_that_a_late_peer_downloads_leaves_the_stage_within_15_minu
         assert all(s < 900 for each in left.values() for s in each.values()), left
 
 
+async def test_a_pack_that_a_promise_has_named_leaves_the_stage(tmp_path: Path) -> None:
+    """B's claim makes A look for the packs of its last accepted change, which is placed already."""
+    async with Cluster(disks=tmp_path, **SOON) as cluster:
+        await cluster.create()
+        await push(cluster, A, MAIN, None, things := history(1, os.urandom(100_000)))
+        await (await cluster[A].replica()).place()
+        await push(cluster, B, MAIN, things[-1], history(1, b"next", things[-1]))
+        await cluster.read(A)
+        await (await cluster[A].replica()).place()
+        assert len(staged(cluster, A)) == 1
+
+
 async def test_a_repaired_pack_leaves_the_stage_within_15_minutes(tmp_path: Path) -> None:
     async with Cluster(disks=tmp_path, **SOON) as cluster:
         await with_garbage(cluster)
