@@ -9,6 +9,7 @@ killed meanwhile. In the end each node has at most 20 packs, equal by checksum, 
 
 import argparse
 import json
+import re
 import shutil
 import sys
 import tempfile
@@ -154,6 +155,7 @@ class Day:
         return {
             "seconds": round(ended_at - began_at),
             "pushes": dict(Counter(each.fate.value for each in pushed)),
+            "refusals": dict(Counter(re.sub(r"\S*\d\S*", "…", it.reason)[:120] for it in pushed if it.fate is Fate.REFUSED)),
             "push_ms": {"median": took_ms[len(took_ms) // 2], "p99": took_ms[len(took_ms) * 99 // 100]},
             **self.counts,
             "tidy_after_s": round(tidy_s),
