@@ -70,11 +70,20 @@ class Pushes:
         assert len(self.acknowledged) > before, "no push was acknowledged meanwhile"
 
 
+def copy_in_use(what: Path, old: Path) -> None:
+    """As ``cp -r`` does: a file that the node removes meanwhile is left out."""
+    try:
+        shutil.copytree(what, old, symlinks=True, ignore_dangling_symlinks=True, ignore=shutil.ignore_patterns("damaged-*"))
+    except shutil.Error as error:
+        if not all("No such file or directory" in why for _, _, why in error.args[0]):
+            raise
+
+
 def struck(cluster: Cluster, pushes: Pushes, node: int, place: str, strike: Strike, old: Path, *, kill: bool) -> None:
     what, before = data(cluster, node) / place, incarnation(cluster, node)
     shutil.rmtree(old, ignore_errors=True)
     with pushes.going_on():
-        shutil.copytree(what, old, symlinks=True, ignore_dangling_symlinks=True, ignore=shutil.ignore_patterns("damaged-*"))
+        copy_in_use(what, old)
         count = len(pushes.acknowledged)
         wait(lambda: len(pushes.acknowledged) > count + 1, 60, "pushes after the copy")
     if kill:

@@ -224,14 +224,14 @@ async def test_a_raw_file_is_an_image_text_or_a_download_and_never_a_page(here: 
 
 
 async def test_a_file_that_pygments_never_finishes_is_plain_text_and_pushes_go_on(here: Site, you: Visitor) -> None:
-    await here.create(WEB, {"slow.c": "a " * 200_000})
-    page, longest_s = asyncio.ensure_future(you.reads(f"/{WEB}/files/main:slow.c")), 0.0
+    await here.create(WEB, {"slow.html": "<!--" * 100_000})  # each one is followed to the end
+    page, longest_s = asyncio.ensure_future(you.reads(f"/{WEB}/files/main:slow.html")), 0.0
     await here.commit(WEB, {"b": "1"})
     while not page.done():
         began = time.process_time()
         await asyncio.sleep(0.1)
         longest_s = max(longest_s, time.process_time() - began)
-    assert "a a a a" in page.result()
+    assert "!--" * 2 in page.result().replace("&lt;", "").replace("<", "")
     assert longest_s < 0.5, "the node's own process was busy"
     (kept,) = here.workers[A]._kept.values()
     assert kept[0].hurried, "the alarm has rung"
