@@ -70,6 +70,9 @@ def add_pack(folder: Path, pack: PackRef, sources: Sources, touched: Touched, *,
         link_staged(base, pack, sources.stage)
     for suffix in (".pack", ".idx"):
         touched.file(base + suffix, written=not here)
+    if os.access(base + HIDDEN, os.F_OK):  # K4: the pack was replaced, and has been pushed again
+        touched.written.add(base + HIDDEN)
+        os.unlink(base + HIDDEN)
 
 
 def write_small(base: str, pack: InlinePack) -> None:

@@ -140,7 +140,8 @@ async def test_a_hidden_pack_that_is_pushed_again_is_not_deleted(joined: Joined)
     after = await pushed(joined.objects, joined.after, pack_of(*things), {"refs/heads/again": things[-1].oid}, "again")
     assert joined.first.name in after.packs
     assert await joined.delete() == len(joined.old) - 1
-    assert files_of(after) <= pack_files(joined.folder)
+    assert pack_files(joined.folder) == files_of(after), "its hidden index is gone"
+    assert not await joined.objects.suspicion(REPOSITORY)
 
 
 async def test_it_waits_for_a_git_that_began_before_and_for_no_later_one(joined: Joined) -> None:
