@@ -10,6 +10,7 @@ R4: the machine keeps the newest incarnations that this node knows. Votes and pr
 counted are dropped while the count is still open.
 """
 
+import math
 from collections.abc import Iterable
 
 from node.protocol.acceptor import Accepted, AcceptOp, AcceptorRecord, PromiseOp, WriteVerdict
@@ -152,10 +153,11 @@ class Coordinator:
             self._resume_at = now + self._timing.resend_s
 
     def _claim(self, now: float) -> None:
-        """C2: before the claim is sent, this node promises it to itself (V1), in a higher round than any it has promised."""
+        """C2: before the claim is sent, this node promises it to itself (V1), in a higher round than any it has promised.
+        C7: of two nodes that claim at once, the one wins that has lost more often."""
         if self.state is State.IDLE or self.state is State.WAITING:
             self._move(Trigger.WORK)
-        self._seen_round = max(self._seen_round, self.record.promised.round) + 1
+        self._seen_round = max(self._seen_round, self.record.promised.round) + 1 + self._pauses
         self._ballot = Ballot(self._seen_round, self.me, 0)
         self._promises = Promises()
         self._found = None
@@ -515,11 +517,23 @@ class Coordinator:
         self._resume_at = now + longest_s * (0.25 + 0.5 * draw if first else 0.5 + draw)
 
     def _pause_end(self) -> float:
-        """C7: a live rival gets the extra time of a large change in doubt. Else two nodes overtake each other for ever."""
-        rival = self.record.promised.node
-        if rival == self.me or rival in self._reach.suspected:
+        """C7: a live rival gets its turn, and the extra time of a large change in doubt. Else two nodes overtake each other
+        for ever."""
+        timing, reach, rival = self._timing, self._reach, self.record.promised.node
+        if rival == self.me or rival in reach.suspected or reach.alive < self.register.voters.majority:
             return self._resume_at
-        return self._resume_at + (self._timing.of(self.record.in_doubt).prepare_s - self._timing.prepare_s)
+        extra_s = timing.of(self.record.in_doubt).prepare_s - timing.prepare_s
+        if timing.turn_s and not extra_s and self._turn_is_over():
+            return -math.inf
+        return self._resume_at + timing.turn_s + extra_s
+
+    def _turn_is_over(self) -> bool:
+        """C7: the owner of the highest round has proposed a change of its own, and this node has accepted it. A claim can no
+        longer undo that change: it would find it."""
+        accepted, promised = self.record.accepted, self.record.promised
+        if accepted is None or accepted.change is None or accepted.ballot != promised or promised.round < self._seen_round:
+            return False
+        return accepted.change.requests[0].node == promised.node
 
     # ------------------------------------------------------------ helpers
 

@@ -15,6 +15,8 @@ class Timing:
     """How much longer a client waits for the abort of its change before it gets ``unknown``."""
     hold_s: float = 0.3
     """C7: how long after an acceptance another node's claim may be delayed."""
+    turn_s: float = 0.3
+    """C7: how much longer a node pauses for a rival that has claimed, and has not proposed yet. 0: nodes take no turns."""
     doubt_jitter_s: float = 0.4
     """R1: spreads the nodes that settle a doubt, so that they do not duel."""
     backoff_s: float = 0.03

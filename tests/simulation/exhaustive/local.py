@@ -88,7 +88,7 @@ from tests.simulation.exhaustive import happenings as hp
 from tests.simulation.exhaustive.copying import FAR, NOW, Keys, copied
 from tests.simulation.exhaustive.timers import fire, fire_at
 
-TIMING = Timing(hold_s=0.0, grace_s=0.0)
+TIMING = Timing(hold_s=0.0, turn_s=0.0, grace_s=0.0)
 """C7's delay of a claim is like a slow network. An answer that waits for others' votes only comes later, when more is known."""
 
 DEADLINE_S = TIMING.prepare_s

@@ -170,7 +170,7 @@ class TestOwning:
         desk.tick(DEADLINE)
         assert state(desk) is State.WAITING
         desk.tick(DEADLINE + TIMING.backoff_max_s)
-        assert (state(desk), desk.record.promised) == (State.CLAIMING, ballot(2, A, 0))
+        assert (state(desk), desk.record.promised) == (State.CLAIMING, ballot(3, A, 0)), "C7: it skips a round for each loss"
 
 
 class TestAfterAClaim:
@@ -236,7 +236,7 @@ class TestAfterAClaim:
         desk.hear(refused(1, 1, 5, C), C)
         mine = desk.record.accepted
         desk.tick(1.0)
-        desk.hear(promise(replace(RECORD, promised=ballot(1), accepted=mine), 6))
+        desk.hear(promise(replace(RECORD, promised=ballot(1), accepted=mine), 7))
         desk.feed(ObjectsStaged(change("mine").position.digest))
         desk.tick(60.0)
         assert (state(desk), my_change(desk)) == (State.PREPARING, change("mine"))
@@ -405,7 +405,7 @@ class TestOwnershipLost:
         desk.hear(refused(1, 1, 5, C), C)
         assert told(desk.learn(change("other"))) == []
         desk.tick(1.0)
-        desk.hear(replace(promise(round_=6), committed=change("other").position))
+        desk.hear(replace(promise(round_=7), committed=change("other").position))
         assert desk.record.in_doubt is not None
         assert (desk.record.in_doubt.txns, desk.record.in_doubt.base) == (("t1.2",), change("other").position)
 
@@ -418,16 +418,16 @@ class TestOwnershipLost:
         desk = preparing()
         desk.hear(refused(1, 1, 5, C), C)
         desk.tick(1.0)
-        desk.hear(promise(round_=6))
+        desk.hear(promise(round_=7))
         assert state(desk) is State.STAGING
 
     def test_c6_a_doubt_of_ones_own_that_no_change_replaced_is_made_certain_by_none(self) -> None:
         desk = preparing()
         desk.hear(refused(1, 1, 5, C), C)
         desk.tick(1.0)
-        assert sent(desk.hear(promise(accepted(5, C, None), 6))) == [("abort", B), ("abort", C)]
+        assert sent(desk.hear(promise(accepted(5, C, None), 7))) == [("abort", B), ("abort", C)]
         assert told(desk.tick(3.0)) == [("t1", OutcomeKind.UNKNOWN)]
-        assert told(desk.hear(vote(None, 6))) == [("t1", OutcomeKind.ABORTED)]
+        assert told(desk.hear(vote(None, 7))) == [("t1", OutcomeKind.ABORTED)]
 
     def test_an_acceptance_refused_by_a_failing_disk_stays_in_doubt(self) -> None:
         """It may be found on that disk yet: to try it again under another id would commit it twice."""
@@ -446,9 +446,40 @@ class TestOwnershipLost:
         desk.write()
         desk.slow = False
         desk.tick(1.0)
-        desk.hear(promise(round_=5))
+        desk.hear(promise(round_=desk.record.promised.round))
         assert desk.record.in_doubt is not None
         assert desk.record.in_doubt.txns == ("t1.2",)
+
+
+class TestTurns:
+    def overtaken(self) -> Desk:
+        desk = preparing("t1", 9.0)
+        desk.foreign(PromiseOp(REPOSITORY, ballot(2, C, 0)))
+        return desk
+
+    def proposes(self, desk: Desk, whose: NodeId) -> None:
+        made = change("theirs")
+        made = replace(made, requests=(replace(made.requests[0], node=whose),))
+        desk.foreign(AcceptOp(REPOSITORY, ballot(2, C), BASE, made))
+
+    def test_c7_a_rival_that_proposes_nothing_has_its_time_and_no_more(self) -> None:
+        desk = self.overtaken()
+        desk.tick(TIMING.turn_s)
+        assert state(desk) is State.WAITING
+        desk.tick(TIMING.turn_s + 2 * TIMING.backoff_s)
+        assert state(desk) is State.CLAIMING
+
+    @pytest.mark.parametrize(("whose", "then"), [(C, State.CLAIMING), (B, State.WAITING)], ids=["its own", "a found one"])
+    def test_c7_its_turn_ends_with_a_change_of_its_own(self, whose: NodeId, then: State) -> None:
+        desk = self.overtaken()
+        self.proposes(desk, whose)
+        assert state(desk) is then
+
+    def test_c7_a_node_without_a_majority_does_not_spin_after_that(self) -> None:
+        desk = self.overtaken()
+        desk.feed(Suspected(frozenset({B, C})))
+        self.proposes(desk, C)
+        assert state(desk) is State.WAITING
 
 
 class TestFailFast:

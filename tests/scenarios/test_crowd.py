@@ -1,0 +1,95 @@
+"""C7: clients push to one repository through all nodes, without a pause. Each node gets its turn, however slow the machines are."""
+
+import random
+from collections import Counter
+from dataclasses import dataclass, field
+
+import pytest
+
+from node.protocol.change import ChangeKind
+from node.protocol.ids import NodeId, TxnId
+from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.quorum import VoterSet
+from tests.scenarios.conditions import Conditions
+from tests.scenarios.envelope import Envelope
+from tests.scenarios.values import creation, update
+from tests.scenarios.world import World
+
+HOPS = 1500
+"""How long a crowd pushes."""
+
+
+class Uneven(Conditions):
+    """A message takes about ``hop_s``, a write half of it. Messages between two nodes keep their order."""
+
+    fragile = False
+
+    def __init__(self, hop_s: float, seed: int) -> None:
+        self.hop_s, self.random, self.sent = hop_s, random.Random(seed), Counter[str]()
+        self.direct_s = hop_s
+        self._arrives_at: dict[tuple[NodeId, NodeId], float] = {}
+
+    def about(self, time_s: float) -> float:
+        return time_s * self.random.lognormvariate(-0.125, 0.5)
+
+    def deliveries(self, world: World, sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
+        self.sent.update(type(letter).__name__ for letter in envelope.letters)
+        at = self._arrives_at[sender, to] = max(self._arrives_at.get((sender, to), 0.0), world.now + self.about(self.hop_s))
+        return [at - world.now]
+
+    def journal_delays(self, node: NodeId) -> tuple[float, float]:
+        return self.about(self.hop_s / 2), 0.0
+
+    def spread(self, node: NodeId) -> float:
+        return self.random.random()
+
+
+@dataclass
+class Crowd:
+    """Each client has a branch of its own, and thinks for about two hops between its pushes."""
+
+    nodes: int
+    clients: int
+    hop_s: float
+    seed: int = 0
+    waits_s: list[float] = field(default_factory=list)
+    refused: int = 0
+
+    def run(self) -> "Crowd":
+        self.uneven = Uneven(self.hop_s, self.seed)
+        voters = VoterSet.of(NodeId(f"node-{n + 1}") for n in range(self.nodes))
+        self._world = world = World(self.nodes, self.uneven, history=[creation(voters)])
+        self._waiting: dict[TxnId, tuple[int, int, float]] = {}
+        self._judge, world.laws.answered = world.laws.answered, self._answered  # type: ignore[method-assign, assignment]
+        for client in range(self.clients):
+            self._think(client, 0)
+        world.run(HOPS * self.hop_s)
+        self.waits_s.sort()
+        return self
+
+    def _think(self, client: int, pushed: int) -> None:
+        self._world.after(self.uneven.about(2 * self.hop_s), self._push, client, pushed)
+
+    def _push(self, client: int, pushed: int) -> None:
+        world = self._world
+        txn = TxnId(f"c{client}-{len(self.waits_s) + self.refused}")
+        self._waiting[txn] = (client, pushed, world.now)
+        moved = update(f"b{client}", str(pushed) if pushed else "-", str(pushed + 1))
+        world.nodes[world.voters.nodes[client % self.nodes]].submit(txn, ChangeKind.UPDATE, (moved,))
+
+    def _answered(self, submitted: TxnId, outcome: Outcome) -> None:
+        self._judge(submitted, outcome)
+        if submitted in self._waiting:
+            client, pushed, began_at = self._waiting.pop(submitted)
+            if committed := outcome.kind is OutcomeKind.COMMITTED:
+                self.waits_s.append(self._world.now - began_at)
+            self.refused += not committed
+            self._think(client, pushed + committed)
+
+
+@pytest.mark.parametrize(("nodes", "clients", "hop_s"), [(3, 2, 0.02), (3, 9, 0.002), (3, 9, 0.02), (5, 10, 0.02)])
+def test_no_push_is_refused_and_none_waits_for_many_turns(nodes: int, clients: int, hop_s: float) -> None:
+    crowd = Crowd(nodes, clients, hop_s).run()
+    assert crowd.refused == 0
+    assert crowd.waits_s[len(crowd.waits_s) * 95 // 100] < 10 * nodes * hop_s, "a turn takes five or six hops"
+    assert crowd.uneven.sent["Abort"] < len(crowd.waits_s) / 50
