@@ -56,3 +56,4 @@ class OldHistory:
             if saved_bytes is None:
                 return
             self._context.report.history_bytes_saved += max(saved_bytes, 0)
+            log.info("old history compressed", repository=repository, bytes=saved_bytes)

@@ -33,12 +33,13 @@ from tests.cluster.harness import free_port_range
 from tests.cluster.management import Management, word
 from tests.nemesis.proxy import BROKER, Network
 
-JOINING = {
+UPKEEP = {
     "GITQUORUM_JOIN_PACKS": "8",
     "GITQUORUM_JOIN_QUIET_S": "20",
     "GITQUORUM_REPLACED_PACKS_KEEP_S": "2",
+    "GITQUORUM_HISTORY_DAYS": "0.0002",
 }
-"""Packs are joined and deleted all the time."""
+"""Packs are joined and deleted all the time, and history is old after 17 s."""
 
 NODES = (1, 2, 3)
 READY_TIMEOUT_S = 180.0
@@ -208,7 +209,7 @@ class Field:
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 cwd=node.place.folder,
-                env={**node_environment(kept), **JOINING, **self._clock_environment(node), **env},
+                env={**node_environment(kept), **UPKEEP, **self._clock_environment(node), **env},
                 start_new_session=True,
             )
 
@@ -267,15 +268,15 @@ class Field:
         """Status and JSON; status 0 if nobody answers."""
         return await self._ask(number, "GET", path, headers)
 
-    async def post(self, number: int, path: str) -> tuple[int, Any]:
-        return await self._ask(number, "POST", path, {})
+    async def post(self, number: int, path: str, body: Any = None) -> tuple[int, Any]:
+        return await self._ask(number, "POST", path, {}, body)
 
-    async def _ask(self, number: int, method: str, path: str, headers: Mapping[str, str]) -> tuple[int, Any]:
+    async def _ask(self, number: int, method: str, path: str, headers: Mapping[str, str], body: Any = None) -> tuple[int, Any]:
         if self.session is None:
             self.session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=15))
         named = {name.replace("_", "-"): value for name, value in headers.items()}
         try:
-            async with self.session.request(method, self.nodes[number].url + path, headers=named) as answer:
+            async with self.session.request(method, self.nodes[number].url + path, headers=named, json=body) as answer:
                 return answer.status, await answer.json(content_type=None)
         except (aiohttp.ClientError, TimeoutError, OSError):
             return 0, None

@@ -19,7 +19,7 @@ from tests.nemesis.history import History, Kind, Operation, Outcome
 from tests.nemesis.linearizability import CONFIGURATIONS_MAX, Finding, Verdict, check
 from tests.nemesis.plan import Tally, chosen, strike
 from tests.nemesis.repository_model import RepositoryModel, calls_of
-from tests.nemesis.workload import GitUser, Person, Town
+from tests.nemesis.workload import GitUser, Person, Town, sweep
 
 PROGRESS_S = 15.0
 OURS = (
@@ -27,6 +27,14 @@ OURS = (
     '"event": "handler of ',
 )
 """Events that tell of a fault of ours, which no fault from outside excuses."""
+UPKEEP = {
+    "packs joined": 120,
+    "packs swept": 120,
+    "replaced packs deleted": 120,
+    "taking a snapshot": 600,
+    "old history compressed": 600,
+}
+"""What must have happened in a run of so many seconds."""
 Say = Callable[[str], None]
 
 
@@ -52,6 +60,8 @@ class Summary:
     read_availability: float = 0.0
     faults: dict[str, dict[str, int]] = field(default_factory=dict)
     faults_not_possible: list[str] = field(default_factory=list)
+    upkeep: dict[str, int] = field(default_factory=dict)
+    """How often the nodes have logged each of ``UPKEEP``."""
     lost: int = 0
     divergent: int = 0
     non_linearizable: int = 0
@@ -130,6 +140,9 @@ async def run(wish: Wish, say: Say) -> Summary:
         for line in node.log().splitlines():
             if '"level":"error"' in line.replace(" ", "") or "Traceback" in line:
                 summary.bad += [f"node-{number} logged: {line[:400]}"] if _is_ours(line) else []
+    said = "".join(node.log() for node in place.nodes.values())
+    summary.upkeep = {event: said.count(f'"{event}"') for event in UPKEEP}
+    summary.bad += [f"never: {event}" for event, s in UPKEEP.items() if wish.seconds >= s and not summary.upkeep[event]]
     return summary
 
 
@@ -148,7 +161,7 @@ async def _storm(
 ) -> None:
     """Clients and faults side by side; afterwards no client is under way and nothing is broken."""
     urls = {number: node.url for number, node in place.nodes.items()}
-    persons = [Person(number, wish.seed, urls, town, recorder) for number in range(1, wish.persons + 1)]
+    persons = [Person(number, wish.seed, urls, town, recorder) for number in range(wish.persons + 1)]
     users = [
         GitUser(number, wish.seed, urls, town, recorder, wish.folder / f"git-{number}.git")
         for number in range(1, wish.git_users + 1)
@@ -163,6 +176,7 @@ async def _storm(
                 group.create_task(person.live(enough))
             for user in users:
                 group.create_task(user.live(enough))
+            group.create_task(sweep(place, town, wish.seed, enough))
             progress = group.create_task(_progress(recorder, tally, say))
             async with asyncio.TaskGroup() as hands:
                 for hand in ("nodes", "wires"):

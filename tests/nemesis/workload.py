@@ -2,17 +2,20 @@
 
 Everybody works on what is newest to the town's knowledge, so that two often replace the same value; some push on old values on
 purpose. A repository retires after so many operations, which keeps each history short enough to be judged as a whole; one of
-the living ones is deleted and created again and again.
+the living ones is deleted and created again and again. One more has a single client and lives much longer, so that its history
+gets old (K7).
 """
 
 import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from random import Random
 
 from tests.nemesis.clients import Client, Recorder
 from tests.nemesis.commits import Commits
+from tests.nemesis.field import NODES, Field
 from tests.nemesis.git_client import GitClient
 from tests.nemesis.history import ZERO, Kind, Operation, Outcome, Update
 
@@ -20,6 +23,8 @@ REFS = ("refs/heads/main", "refs/heads/dev", "refs/tags/t")
 STEADY = 3
 OPERATIONS_MAX = 400
 CHURN_OPERATIONS_MAX = 150
+OLD_OPERATIONS_MAX = 4000
+SWEEP_PAUSE_S = (0.5, 2.5)
 LARGE_BYTES = 150_000
 """Above 64 KiB: the pack goes by claim check."""
 OLD_KEPT = 20
@@ -65,17 +70,24 @@ class Town:
     """All repositories of a run."""
 
     def __init__(self) -> None:
-        self._count = 0
         self.living: list[Repository] = []
         self.all: list[Repository] = []
         for number in range(STEADY + 1):
             self._found(churns=number == STEADY)
+        self.old = self._new("old", OLD_OPERATIONS_MAX)
 
     def _found(self, churns: bool) -> None:
-        self._count += 1
-        name = f"{'churn' if churns else 'steady'}/r{self._count}"
-        self.living.append(Repository(name, churns, CHURN_OPERATIONS_MAX if churns else OPERATIONS_MAX))
-        self.all.append(self.living[-1])
+        self.living.append(self._new("churn", CHURN_OPERATIONS_MAX) if churns else self._new("steady", OPERATIONS_MAX))
+
+    def _new(self, owner: str, operations: int) -> Repository:
+        self.all.append(Repository(f"{owner}/r{len(self.all) + 1}", owner == "churn", operations))
+        return self.all[-1]
+
+    def visit_old(self) -> Repository:
+        if self.old.operations_left <= 0:
+            self.old = self._new("old", OLD_OPERATIONS_MAX)
+        self.old.operations_left -= 1
+        return self.old
 
     def visit(self, rng: Random) -> Repository:
         """One of the living; its last visit retires it."""
@@ -88,18 +100,18 @@ class Town:
 
 
 class Person:
-    """A client of HTTP with a will."""
+    """A client of HTTP with a will. Number 0 has the old repository to itself."""
 
     def __init__(self, number: int, seed: int, urls: Mapping[int, str], town: Town, recorder: Recorder) -> None:
         self._rng = Random(f"{seed}/person/{number}")
-        self._town = town
+        self._visit = partial(town.visit, self._rng) if number else town.visit_old
         self._nodes = tuple(urls)
         self._commits = Commits(f"person-{number} of {seed}", self._rng)
         self.client = Client(f"person-{number}", urls, recorder)
 
     async def live(self, until: asyncio.Event) -> None:
         while not until.is_set():
-            repository = self._town.visit(self._rng)
+            repository = self._visit()
             done = await self._act(repository)
             repository.learn(done)
             refused = done.outcome in (Outcome.UNSENT, Outcome.ABORTED)
@@ -156,3 +168,11 @@ class GitUser:
             if done is not None:
                 repository.learn(done)
             await asyncio.sleep(self._rng.uniform(*PAUSE_S))
+
+
+async def sweep(place: Field, town: Town, seed: int, until: asyncio.Event) -> None:
+    """K3. Without ``now``: whatever a ref has reached must stay, so every acknowledged push can be looked for in the end."""
+    rng = Random(f"{seed}/sweep")
+    while not until.is_set():
+        await place.post(rng.choice(NODES), f"/repos/{rng.choice([*town.living, town.old]).name}/sweep", {})
+        await asyncio.sleep(rng.uniform(*SWEEP_PAUSE_S))

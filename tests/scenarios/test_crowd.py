@@ -1,4 +1,4 @@
-"""C7: clients push to one repository through all nodes, without a pause. Each node gets its turn, however slow the machines are."""
+"""C7: clients push to one repository through all nodes, without a pause. Each node gets its turn."""
 
 import random
 from collections import Counter
