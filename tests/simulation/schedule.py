@@ -20,6 +20,7 @@ from node.protocol.lives import MemberRecord, MemberState
 from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
+from node.protocol.timing import Timing
 from tests.scenarios.cluster_node import PATIENCE_S
 from tests.scenarios.conditions import Occasion
 from tests.scenarios.disk import Disk, new_life
@@ -47,7 +48,8 @@ class Schedule:
         quorum = "all" if rng.random() < 0.08 else "majority"
         history = [creation(VoterSet.of(NodeId(f"node-{n}") for n in range(1, size + 1)))] if rng.random() < 0.9 else []
         losses = rng.choice(profile.amnesia)
-        self.world = World(size, self.weather, quorum=quorum, say=say, history=history, amnesia=losses > 0)
+        timing = Timing(turn_s=0.0) if seed % 3 == 0 else Timing()  # C7: without turns, nodes overtake each other more often
+        self.world = World(size, self.weather, timing=timing, quorum=quorum, say=say, history=history, amnesia=losses > 0)
         self._losses = losses
         self._snapshots: dict[NodeId, Disk] = {}
         self._names = self.world.voters.nodes

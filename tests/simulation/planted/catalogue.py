@@ -580,6 +580,7 @@ COORDINATOR = (
                 ("elif vote.kind is VoteKind.YES:", "elif vote.kind in (VoteKind.YES, VoteKind.LAGGING):"),
             ),
         ),
+        story="lagging voter",
     ),
     Mutation(
         "abort_with_one_vote",

@@ -252,8 +252,26 @@ STORIES: dict[str, str] = {
         settled
         start node-1
     """,
-    # node-3 has lost its claims for a while. That is over: when its next push comes a moment after another node's, it waits for
-    # a tenth of a second, not for one.
+    # node-1 finds its own t2 after a restart. Only node-3 hears of it, which lacks the version before and answers "lagging".
+    "lagging voter": """
+        cluster 3
+        cut node-3
+        push node-1 t1 main - a pack
+        run 0.5
+        withhold node-3
+        heal
+        drop prepare node-1 node-2 99
+        crash node-1 before send prepare
+        push node-1 t2 main a b
+        run 0.1
+        start node-1
+        run 8
+        calm
+        supply node-3
+        run 8
+    """,
+    # node-3 has lost its claims for a while. That is over: when its next push loses to a node that proposes nothing, it waits
+    # for that node's turn, and not for a second more.
     "old contention": """
         cluster 3
         drop claim node-3 node-1 99
@@ -274,11 +292,13 @@ STORIES: dict[str, str] = {
         run 3
         calm
         run 3
-        push node-1 t8 topic - b
-        run 0.016
-        push node-3 t9 other - c
-        run 0.4
-        answered t8 t9
+        drop promise node-1 node-3
+        drop promise node-2 node-3
+        push node-3 t8 other - c
+        run 0.014
+        push node-1 t9 topic x b
+        run 0.5
+        answered t8
     """,
     # node-3 misses that the repository is deleted and created again. Then it joins the packs that it knows.
     "joined too late": """
