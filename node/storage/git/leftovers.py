@@ -6,6 +6,7 @@ look: the start in those that were being written, the scrub in all.
 """
 
 import os
+import shutil
 from collections import Counter
 from collections.abc import Generator, Iterator, Mapping
 from contextlib import suppress
@@ -20,6 +21,7 @@ def remove_leftovers(data_dir: Path, repositories: Repositories, packs_in_use: s
     """This program's own folders. Returns how many of each kind were removed."""
     quarantines = _children(data_dir / QUARANTINE)
     for folder in quarantines:
+        shutil.rmtree(folder, ignore_errors=True)  # a git that has outlived a killed node may be writing there just now
         remove(folder)
     stages = _stages(data_dir / STAGE, packs_in_use)
     return {"quarantines": len(quarantines), "stages": stages, "trash": repositories.empty_trash()}
