@@ -36,6 +36,14 @@ class Joinery(Protocol):
         """How much of the repository's packs is taken by what ``roots`` reach."""
         ...
 
+    async def in_bitmap(self, name: str) -> AbstractSet[str]:
+        """K5: the packs that the repository's bitmap covers. It does not wait for a job."""
+        ...
+
+    async def make_bitmap(self, register: Register) -> None:
+        """For the packs and refs of ``register``. It takes the place of the last one."""
+        ...
+
 
 @dataclass(frozen=True, slots=True)
 class PackFiles:

@@ -162,8 +162,10 @@ class Packing:
 
     async def _look(self, move: Move, removal: StrayRemoval) -> None:
         with suppress(NodeError):  # whoever has checked the folder reports its damage
-            if move.register.exists and (move.replaced or (move.checked and await removal.any_beside(move.register))):
-                self._strays_in(move.register.repository, 0.0)
+            if not (register := move.register).exists:
+                return
+            if move.replaced or (move.checked and await removal.any_beside(register)) or await removal.bitmaps.due(register):
+                self._strays_in(register.repository, 0.0)
 
     def _strays_in(self, repository: RepoId, wait_s: float) -> None:
         at = self._context.clock.now() + wait_s

@@ -12,6 +12,7 @@ from node.protocol.ids import RepoId
 from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.registry import Registry
+from node.upkeep.bitmaps import Bitmaps
 
 PAGES_S = 5.0
 """The git processes of pages belong to other processes, which end them after so long."""
@@ -32,6 +33,7 @@ class StrayRemoval:
         self._context = context
         self._registry = registry
         self._strays = strays
+        self.bitmaps = Bitmaps(context)
         self._keep_s = context.config.replaced_packs_keep_s
 
     async def any_beside(self, register: Register) -> bool:
@@ -40,7 +42,8 @@ class StrayRemoval:
         return any(name not in register.packs for name in (*files.shown, *files.hidden_s))
 
     async def round(self, repository: RepoId) -> float | None:
-        """Takes each stray one step further. Returns in how many seconds there is more to do. Raises ``NodeError``."""
+        """Renews the bitmap, and takes each stray one step further. Returns in how many seconds there is more to do. Raises
+        ``NodeError``."""
         replica = await self._registry.get(repository)
         if not await replica.place(patient=True):  # else a join that waits for the disk would leave its strays unseen
             raise NotNow("its last changes are not placed yet")
@@ -53,6 +56,9 @@ class StrayRemoval:
         hide = files.shown - needed
         hidden_s = {name: age_s for name, age_s in files.hidden_s.items() if name not in needed}
         delete = {name for name, age_s in hidden_s.items() if age_s >= self._keep_s}
+        if await self.bitmaps.due(register):  # K5: first, for the last bitmap goes with the strays that it names
+            await self._durable(register)
+            await self.bitmaps.make(register)
         if hide or delete:
             await self._durable(register)
             await self._step(register, hide, delete)

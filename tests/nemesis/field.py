@@ -37,11 +37,13 @@ UPKEEP = {
     "GITQUORUM_JOIN_PACKS": "8",
     "GITQUORUM_JOIN_QUIET_S": "20",
     "GITQUORUM_REPLACED_PACKS_KEEP_S": "2",
+    "GITQUORUM_BITMAP_OBJECTS": "300",
     "GITQUORUM_HISTORY_DAYS": "0.0002",
 }
-"""Packs are joined and deleted all the time, and history is old after 17 s."""
+"""Packs are joined and deleted all the time, bitmaps are made, and history is old after 17 s."""
 
 NODES = (1, 2, 3)
+WIPES_MAX = 100
 READY_TIMEOUT_S = 180.0
 BROKER_TIMEOUT_S = 180.0
 """Both take seconds; a machine with twenty others at work needs a minute and more, and that is no fault of the cluster's."""
@@ -317,18 +319,19 @@ class Field:
                     wanted = min(wanted, node.free_bytes() - leave_bytes)
 
     def wipe(self, number: int) -> None:
-        """Everything below its data directory; it must not run."""
-        for path in self.nodes[number].place.data.iterdir():
-            if path.is_dir():
-                shutil.rmtree(path)
-            else:
-                path.unlink()
+        """Everything below its data directory; it must not run. A git that it has left may write there a little longer."""
+        for _ in range(WIPES_MAX):
+            self.vanish(number, "", copied=False)
+            if not any(self.nodes[number].place.data.iterdir()):
+                return
+            time.sleep(0.1)
+        raise RuntimeError(f"node-{number} is not wiped")
 
     def keep_copy(self, number: int) -> None:
         """Of its data directory, as it is now; it must not run."""
         kept = self.folder / f"kept-{number}"
         shutil.rmtree(kept, ignore_errors=True)
-        shutil.copytree(self.nodes[number].place.data, kept, symlinks=True)
+        shutil.copytree(self.nodes[number].place.data, kept, symlinks=True, ignore=shutil.ignore_patterns(".bench-*"))
 
     def restore_copy(self, number: int) -> None:
         self.wipe(number)

@@ -31,6 +31,7 @@ UPKEEP = {
     "packs joined": 120,
     "packs swept": 120,
     "replaced packs deleted": 120,
+    "bitmap made": 120,
     "taking a snapshot": 600,
     "old history compressed": 600,
 }

@@ -8,6 +8,7 @@ import asyncio
 import os
 import struct
 from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Set as AbstractSet
 from hashlib import file_digest
 from itertools import product
 from pathlib import Path
@@ -16,7 +17,10 @@ from typing import TypeVar
 from node.ports.errors import PackRefused
 from node.protocol.change import PackRef
 from node.protocol.ids import Oid
+from node.protocol.register import Register
 from node.storage.git.bench import Bench, at_bench
+from node.storage.git.bitmap import make_bitmap
+from node.storage.git.multi_pack_index import bitmap_of, named_in_index
 from node.storage.git.packfile import MalformedPack, Pack, describe, verify_files
 from node.storage.git.placed import pack_base
 from node.storage.git.process import Git
@@ -60,6 +64,22 @@ class DiskJoinery:
             return int(bench.git(["rev-list", "--objects", "--disk-usage", "--stdin"], roots)) if roots else 0
 
         return await self._in_turn(measure)
+
+    async def in_bitmap(self, name: str) -> AbstractSet[str]:
+        def named() -> set[str]:
+            folder = self._repositories.need(name)
+            return named_in_index(folder) if bitmap_of(folder) else set()
+
+        return await self._git.threads.run(named)
+
+    async def make_bitmap(self, register: Register) -> None:
+        def make(bench: Bench) -> None:
+            folder, packs = self._repositories.need(register.name), register.needs(0).packs
+            _bases(folder, packs)  # a bitmap would keep the mistakes of a damaged index
+            files = make_bitmap(bench, folder, packs, {ref.oid for ref in register.refs.values()})
+            self._repositories.adopt_index(register.name, files, packs)
+
+        await self._in_turn(make)
 
     async def _in_turn(self, work: Callable[[Bench], T]) -> T:
         """K8."""

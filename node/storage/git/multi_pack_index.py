@@ -4,21 +4,25 @@ Every push leaves a pack, and git opens the index of every pack when it looks fo
 three times slower. ``git multi-pack-index write`` puts all object names into one file beside the packs. It helps until they are
 joined (K1), and changes none of them. For packs that are newer than the file, git uses their own index.
 The file may name a pack that is not synced yet. After a power cut, replay brings that pack back, or removes the file (F4).
+In a large repository it has a bitmap (``bitmap.py``), and is written only together with that.
 """
 
 import os
 import re
 import struct
 from collections.abc import Set as AbstractSet
+from hashlib import sha1
 from pathlib import Path
 
-from node.ports.objects import INDEX_OVER_PACKS
+from node.ports.objects import INDEX_OVER_PACKS, PART_INDEX
 from node.storage.git.process import Git
 
 SAID_CHARS_MAX = 500
 NEW_PACKS = 32
 """New packs before the file is written again."""
 NAMES_BYTES_MAX = 64 * 1024**2
+READ_BYTES = 1024**2
+TRAILER_BYTES = 20
 
 _PACK = re.compile(rb"pack-[0-9a-f]{40}")
 
@@ -26,6 +30,8 @@ _PACK = re.compile(rb"pack-[0-9a-f]{40}")
 def write_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset()) -> str:
     """In a worker thread. Returns why git failed, or an empty string. Without the file the repository is only slower; but git
     may have failed because it could not read a pack. K4: it does not name the packs that are ``left_out``."""
+    if bitmap_of(folder):
+        return ""
     environment = git.environment({}, {"GIT_DIR": str(folder)})
     files = os.listdir(folder / "objects" / "pack") if left_out else ()
     lines = "".join(f"{file}\n" for file in files if file.endswith(".idx") and file.removesuffix(".idx") not in left_out)
@@ -41,11 +47,43 @@ def write_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset()
 
 def rewrite_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset()) -> str:
     """Writes the file again if there is one, without reading the damaged one. In a worker thread."""
+    return write_index(git, folder, left_out) if drop_index(folder) else ""
+
+
+def drop_index(folder: Path) -> bool:
+    """Removes the file and its bitmap. Returns whether it was there."""
     path = folder / INDEX_OVER_PACKS
-    if not path.exists():
-        return ""
-    path.unlink()
-    return write_index(git, folder, left_out)
+    existed = os.path.lexists(path)
+    for each in (path, *beside_index(path.parent)):
+        each.unlink(missing_ok=True)
+    return existed
+
+
+def beside_index(packs: Path) -> list[Path]:
+    """Bitmaps in a folder of packs. git before 2.36 writes one more file for each."""
+    return list(packs.glob(f"{PART_INDEX}-*"))
+
+
+def bitmap_of(folder: Path) -> Path | None:
+    """The bitmap of the present file, if it has one."""
+    try:
+        with (folder / INDEX_OVER_PACKS).open("rb") as file:
+            file.seek(max(os.fstat(file.fileno()).st_size - TRAILER_BYTES, 0))
+            path = folder / f"{INDEX_OVER_PACKS}-{file.read().hex()}.bitmap"
+    except FileNotFoundError:
+        return None
+    return path if path.is_file() else None
+
+
+def trailed(path: Path) -> bool:
+    """Whether a file ends in the SHA-1 of everything before it."""
+    body, tail = sha1(usedforsecurity=False), b""
+    with path.open("rb", buffering=0) as file:
+        while piece := file.read(READ_BYTES):
+            held = tail + piece
+            body.update(held[:-TRAILER_BYTES])
+            tail = held[-TRAILER_BYTES:]
+    return body.digest() == tail
 
 
 def named_in_index(folder: Path) -> set[str]:
@@ -62,4 +100,4 @@ def drop_index_naming(folder: Path, pack_name: str) -> None:
     """Removes the file if it names this pack. The next ``NEW_PACKS`` bring a new one."""
     path = folder / INDEX_OVER_PACKS
     if path.is_file() and pack_name.encode() in path.read_bytes():
-        path.unlink()
+        drop_index(folder)

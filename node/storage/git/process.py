@@ -117,6 +117,7 @@ class Git:
             "safe.directory": "*",
             # This program writes no commit graph, and git believes what a wrong one says about parents.
             "core.commitGraph": "false",
+            "pack.useBitmaps": "false",  # K5: only a git that answers a client reads them
             # Larger files are streamed, and git looks for no deltas between them. Only a file that a client sent as a delta is
             # completely in memory, together with its source.
             "core.bigFileThreshold": "16m",

@@ -35,7 +35,14 @@ from node.protocol.register import Register
 from node.storage.files import fsync
 from node.storage.git.imprint import Imprints
 from node.storage.git.layout import clear_the_way, complete, is_whole, remove_foreign, touch_all
-from node.storage.git.multi_pack_index import drop_index_naming, named_in_index, rewrite_index, write_index
+from node.storage.git.multi_pack_index import (
+    beside_index,
+    drop_index,
+    drop_index_naming,
+    named_in_index,
+    rewrite_index,
+    write_index,
+)
 from node.storage.git.placed import Sources, add_pack, holds, link_staged, pack_base, read_pack, read_whole, write_small
 from node.storage.git.process import Git
 from node.storage.git.refs import RefFiles, Touched
@@ -427,6 +434,16 @@ class Repositories:
         with self._index_of(name, folder):
             return (rewrite_index if anew else write_index)(git, folder, self.left_out.get(name, frozenset()))
 
+    def adopt_index(self, name: str, files: Sequence[Path], packs: Sequence[PackRef]) -> None:
+        """K5: moves in a bitmap and, last, its index over these packs. Not if one of them has gone meanwhile."""
+        folder = self.need(name)
+        target = folder / "objects" / "pack"
+        with self._index_of(name, folder), self._lock(name):
+            if all(holds(pack_base(folder, pack), pack) for pack in packs):
+                moved = {file.replace(target / file.name) for file in files}
+                for older in set(beside_index(target)) - moved:
+                    older.unlink()
+
     def leave_out(self, name: str, packs: frozenset[str]) -> None:
         """K4: afterwards no index over all packs names these, durably. One that does is removed; the next ``NEW_PACKS``
         bring a new one. git does not write one now: a start looks for git's locks only in repositories that are unsynced."""
@@ -434,7 +451,7 @@ class Repositories:
         with self._index_of(name, folder):
             self.left_out[name] = packs
             if packs & named_in_index(folder):
-                (folder / INDEX_OVER_PACKS).unlink()
+                drop_index(folder)
             fsync(folder / INDEX_OVER_PACKS)
             fsync(folder / "objects" / "pack")
 

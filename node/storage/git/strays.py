@@ -26,7 +26,7 @@ from node.ports.packing import PackFiles
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
 from node.protocol.register import Register
 from node.storage.files import fsync
-from node.storage.git.multi_pack_index import named_in_index
+from node.storage.git.multi_pack_index import drop_index, named_in_index
 from node.storage.git.packfile import describe_small, verify_small
 from node.storage.git.placed import HIDDEN
 from node.storage.git.process import Git
@@ -114,7 +114,7 @@ class DiskStrays:
             torn = {pack for pack in _survey(packs).shown | indexed if pack not in listed and _torn(packs, pack)}
             if torn & indexed:
                 gone.add(f"{folder}/{INDEX_OVER_PACKS}")
-                (folder / INDEX_OVER_PACKS).unlink()
+                drop_index(folder)
                 fsync(packs)
             for pack in torn:
                 _delete(f"{packs}/{pack}", gone)

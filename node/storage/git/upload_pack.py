@@ -35,7 +35,12 @@ DIED = 128
 _OURS = re.compile(r"error: (?!object \w+ is a )|fatal: (Out of memory|mmap failed|git upload-pack: unable to fork)")
 """How git's first line begins if the request was not the cause. What it repeats of a request comes later."""
 
-SETTINGS = {"pack.threads": "2", "uploadpack.allowSidebandAll": "true", "uploadpackfilter.sparse:oid.allow": "false"}
+SETTINGS = {
+    "pack.threads": "2",
+    "pack.useBitmaps": "true",
+    "uploadpack.allowSidebandAll": "true",
+    "uploadpackfilter.sparse:oid.allow": "false",
+}
 """With a sparse filter any reader can make pack-objects die, which looks like damage."""
 
 

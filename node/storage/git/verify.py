@@ -11,8 +11,8 @@ import os
 import re
 import stat
 from collections.abc import Iterator, Sequence
-from contextlib import closing
-from hashlib import sha1, sha256
+from contextlib import closing, suppress
+from hashlib import sha256
 from pathlib import Path
 
 from node.ports.errors import RepositoryAbsent, StorageError
@@ -24,6 +24,7 @@ from node.protocol.refs import Ref
 from node.protocol.register import Register
 from node.storage.git.imprint import FOREIGN
 from node.storage.git.layout import CONFIG, usable
+from node.storage.git.multi_pack_index import beside_index, trailed
 from node.storage.git.placed import holds, pack_base
 from node.storage.git.process import Git
 from node.storage.git.repositories import Repositories
@@ -195,10 +196,14 @@ class Hashing:
 
 
 def verify_index(repositories: Repositories, name: str) -> Finding | None:
-    """Verifies the trailer of the index over all packs. Blocking."""
-    folder = repositories.find(name)
-    whole = folder is None or _trailed(folder / INDEX_OVER_PACKS)
-    return None if whole else Finding(PART_INDEX, "its checksum is wrong")
+    """Verifies the trailers of the index over all packs, and of its bitmap. Blocking."""
+    if (folder := repositories.find(name)) is None:
+        return None
+    for path in (folder / INDEX_OVER_PACKS, *beside_index(folder / "objects" / "pack")):
+        with suppress(FileNotFoundError):  # there is none, or it was replaced meanwhile
+            if (not _readable(path) and os.path.lexists(path)) or not trailed(path):
+                return Finding(PART_INDEX, "its checksum is wrong")
+    return None
 
 
 def verify_objects(git: Git, repositories: Repositories, name: str) -> Finding | None:
@@ -230,18 +235,3 @@ def verify_objects(git: Git, repositories: Repositories, name: str) -> Finding |
     if not 0 < code < FATAL:
         raise StorageError(f"git fsck could not look at {name}: {words[0][:200]}")
     return Finding("objects", words[0][:200])
-
-
-def _trailed(path: Path) -> bool:
-    """Whether a file ends in the SHA-1 of everything before it. True for a file that does not exist."""
-    if not os.path.lexists(path):
-        return True
-    if not _readable(path):
-        return False
-    body, tail = sha1(usedforsecurity=False), b""
-    with path.open("rb", buffering=0) as file:
-        while piece := file.read(READ_BYTES):
-            held = tail + piece
-            body.update(held[:-20])
-            tail = held[-20:]
-    return body.digest() == tail

@@ -1,0 +1,46 @@
+"""K5: a bitmap beside the index over all packs. It tells git what each commit reaches, so a clone walks no history.
+
+git makes both at a bench, from the packs and refs of one version. The bitmap is named by the checksum of its index, so git
+never takes one that belongs to another. Only ``upload-pack`` reads it, and its client checks what it gets. Blocking.
+"""
+
+import os
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from itertools import product
+from pathlib import Path
+
+from node.ports.errors import PackRefused
+from node.ports.objects import INDEX_OVER_PACKS, PART_INDEX
+from node.protocol.change import PackRef
+from node.protocol.ids import Oid
+from node.storage.files import fsync
+from node.storage.git.bench import Bench
+from node.storage.git.multi_pack_index import beside_index, bitmap_of, named_in_index, trailed
+
+
+def make_bitmap(bench: Bench, repository: Path, packs: Sequence[PackRef], tips: Collection[Oid]) -> list[Path]:
+    """Returns the new files at the bench, synced, the index last. ``packs`` have all that ``tips`` reach."""
+    source, linked = repository / "objects" / "pack", bench.folder / "pack"
+    names = {pack.name for pack in packs}
+    _link(source, linked, names)
+    with suppress(FileNotFoundError):  # git takes over what the last bitmap says, which is much faster
+        if (old := bitmap_of(repository)) and trailed(old) and trailed(repository / INDEX_OVER_PACKS):
+            _link(source, linked, named_in_index(repository) - names)
+            for file in (*beside_index(source), source / PART_INDEX):
+                os.link(file, linked / file.name)
+    (bench.folder / "tips").write_text("".join(f"{oid}\n" for oid in tips))
+    largest = max(packs, key=lambda pack: pack.index_size_bytes)
+    options = ["--bitmap", "--stdin-packs", "--refs-snapshot=tips", f"--preferred-pack={largest.name}.pack", "--no-progress"]
+    bench.git(["multi-pack-index", "write", *options], (f"{name}.idx" for name in names))
+    made = [*beside_index(linked), linked / PART_INDEX]
+    if not any(file.suffix == ".bitmap" for file in made):
+        raise PackRefused("git multi-pack-index wrote no bitmap")
+    for file in made:
+        fsync(file)
+    return made
+
+
+def _link(source: Path, linked: Path, packs: Collection[str]) -> None:
+    for name, suffix in product(packs, (".pack", ".idx")):
+        os.link(source / f"{name}{suffix}", linked / f"{name}{suffix}")

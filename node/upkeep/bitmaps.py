@@ -1,0 +1,52 @@
+"""K5: when a node makes the bitmap of a large repository. Each node does this for itself, and only speed depends on it."""
+
+import structlog
+
+from node.latest import Latest
+from node.ports.errors import NodeError
+from node.protocol.ids import RepoId
+from node.protocol.register import Register
+from node.replica.context import Context
+
+INDEX_BYTES_EACH = 28
+"""Of one object, in the index of its pack."""
+UNCOVERED_MAX = 0.1
+"""The share of objects that may be newer than the bitmap."""
+AGAIN_S = 3600.0
+"""After a failure."""
+FAILED_MAX = 1024
+
+log = structlog.get_logger()
+
+
+class Bitmaps:
+    """Of one node."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._again_at = Latest[RepoId, float](FAILED_MAX)
+
+    async def due(self, register: Register) -> bool:
+        """Whether the bitmap is missing, names a replaced pack, or lacks much. Raises ``NodeError``."""
+        context, least = self._context, self._context.config.bitmap_objects * INDEX_BYTES_EACH
+        total = sum(each.pack.index_size_bytes for each in register.packs.values())
+        if not (joinery := context.store.joinery) or not least or total < least or not register.refs:
+            return False
+        if context.clock.now() < self._again_at.get(register.repository, 0.0):
+            return False
+        covered = await joinery.in_bitmap(register.name)
+        if any(name not in register.packs for name in covered):
+            return True
+        return sum(register.packs[name].pack.index_size_bytes for name in covered) < total * (1 - UNCOVERED_MAX)
+
+    async def make(self, register: Register) -> None:
+        """The packs of ``register`` are synced, and none goes meanwhile. Raises nothing."""
+        context, began_at = self._context, self._context.clock.now()
+        assert context.store.joinery is not None
+        try:
+            await context.store.joinery.make_bitmap(register)
+        except NodeError as error:
+            self._again_at[register.repository] = context.clock.now() + AGAIN_S
+            log.warning("bitmap not made", repository=register.repository, reason=str(error))
+        else:
+            log.info("bitmap made", repository=register.repository, ms=round((context.clock.now() - began_at) * 1000))
