@@ -7,6 +7,7 @@ from typing import Any
 
 from node.protocol.ids import Ballot, RepoId, TxnId
 from node.protocol.register import Register
+from node.storage.git.multi_pack_index import bitmap_of
 from node.storage.git.repositories import QUARANTINE, STAGE, TRASH
 from tests.crash.scripts import PUSHES_MAX
 from tests.crash.subject import Subject
@@ -101,6 +102,9 @@ def _repository(node: Subject, register: Register) -> list[str]:
     said = git("-C", folder, "fsck", "--strict", "--full", check=False)
     if "error" in said or "missing" in said or "fatal" in said or "corrupt" in said or "broken" in said:
         wrong.append(f"{register.name}: git fsck: {said}")
+    walk = ("-C", folder, "rev-list", "--objects", "--count", "--all")
+    if bitmap_of(folder) and git(*walk, "--use-bitmap-index", check=False) != git(*walk, check=False):
+        wrong.append(f"{register.name}: its bitmap is wrong")
     return wrong
 
 

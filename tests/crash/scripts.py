@@ -132,7 +132,7 @@ async def _with_two_packs(script: Script, node: Subject) -> bool:
 
 
 async def _join(script: Script, node: Subject) -> bool:
-    """K2, then both rounds of K4. A doubt of an earlier life may be settled on the way, and be this very join."""
+    """K2, K5, then both rounds of K4. A doubt of an earlier life may be settled on the way, and be this very join."""
     replica, (joining, removal) = await node.replica(), packing_parts(node.runtime)
     removal._keep_s = 0.0
     try:

@@ -110,7 +110,7 @@ class Subject:
 
     async def start(self) -> None:
         """Raises ``NodeError`` when the node would not start."""
-        settings = config(self.data_dir, self._nodes, free_bytes_min=self.free_bytes_min)
+        settings = config(self.data_dir, self._nodes, free_bytes_min=self.free_bytes_min, bitmap_objects=1)
         self.journal = await asyncio.to_thread(
             SqliteJournal.open, self.data_dir, node=A, cluster=settings.cluster, linger_s=LINGER_S
         )
