@@ -16,20 +16,25 @@ import tempfile
 import threading
 import time
 from collections import Counter
+from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import dataclass
+from datetime import datetime
 from hashlib import sha256
-from itertools import count, cycle
+from itertools import compress, count, cycle
 from pathlib import Path
 from typing import Any
 
 from node.command.client import NodeSilent
 from node.command.drill.load import Lane
-from node.command.drill.push import ZERO, Client, Fate, commit
+from node.command.drill.push import ZERO, Client, Fate, Pushed, commit
 from tests.cluster.harness import NODES, Cluster, git, wait
 
 PACKS_MAX = 20
+UPKEEP = ("packs joined", "packs swept", "replaced packs deleted", "bitmap made")
+AROUND_S = 0.1
+"""A push that begins so near such work counts as one during it."""
 
 
 @dataclass(frozen=True)
@@ -44,6 +49,7 @@ class Dose:
     join_packs: int = 128
     keep: float = 600.0
     quiet: float = 120.0
+    bitmap_objects: int = 50_000
 
 
 class Day:
@@ -53,6 +59,8 @@ class Day:
         self.cluster, self.dose, self.name = cluster, dose, cluster.create()
         self.counts: Counter[str] = Counter()
         self.violations: list[str] = []
+        self._upkeep: list[tuple[float, float]] = []
+        """From when to when a node has joined, swept or deleted packs, by ``time.monotonic``."""
         self.over = threading.Event()
         self._turns = dict.fromkeys(NODES, 0)
         """Odd while the node is down."""
@@ -151,12 +159,13 @@ class Day:
         tidy_s = time.monotonic() - ended_at
         acknowledged = [each for each in pushed if each.fate is Fate.ACKNOWLEDGED]
         self._judge({each.new for each in acknowledged})
-        took_ms = sorted(round(each.took_s * 1000) for each in acknowledged)
+        during = [any(begin <= each.began_at <= end for begin, end in self._upkeep) for each in acknowledged]
         return {
             "seconds": round(ended_at - began_at),
             "pushes": dict(Counter(each.fate.value for each in pushed)),
             "refusals": dict(Counter(re.sub(r"\S*\d\S*", "…", it.reason)[:120] for it in pushed if it.fate is Fate.REFUSED)),
-            "push_ms": {"median": took_ms[len(took_ms) // 2], "p99": took_ms[len(took_ms) * 99 // 100]},
+            "push_ms": _times(each for each, then in zip(acknowledged, during, strict=True) if not then),
+            "push_ms_during_upkeep": _times(compress(acknowledged, during)),
             **self.counts,
             "tidy_after_s": round(tidy_s),
             "packs": len(self.packs(NODES[0])) // 2,
@@ -173,16 +182,12 @@ class Day:
                 self.violations.append(f"node-{node} lacks the branch that was pushed again")
             for line in self.cluster.log(node).splitlines():
                 said = json.loads(line) if line.startswith("{") and line.endswith("}") else {}
-                if (event := said.get("event")) in (
-                    "packs joined",
-                    "packs not joined",
-                    "packs swept",
-                    "packs not swept",
-                    "taking a snapshot",
-                ):
+                if (event := said.get("event")) in UPKEEP:
+                    self.counts[event] += said["count"] if event == "replaced packs deleted" else 1
+                    at = datetime.fromisoformat(said["timestamp"]).timestamp() - time.time() + time.monotonic()
+                    self._upkeep.append((at - said.get("ms", 0) / 1000 - AROUND_S, at + AROUND_S))
+                elif event in ("packs not joined", "packs not swept", "taking a snapshot"):
                     self.counts[event] += 1
-                elif event == "replaced packs deleted":
-                    self.counts[event] += said["count"]
                 elif said.get("level") == "error" or event == "files changed by others":
                     self.violations.append(f"node-{node}: {line[:400]}")
         faults = ("packs joined", "replaced packs deleted", "clone", "pushed again", *["kills"] * bool(self.dose.kill_every))
@@ -190,8 +195,15 @@ class Day:
         self.violations += [f"never happened: {what}" for what in faults if not self.counts[what]]
 
 
+def _times(pushed: Iterable[Pushed]) -> dict[str, float]:
+    took_ms = sorted(round(each.took_s * 1000) for each in pushed)
+    shares = {"median": 0.5, "p99": 0.99, "max": 1.0} if took_ms else {}
+    return {"count": len(took_ms), **{name: took_ms[int(share * (len(took_ms) - 1))] for name, share in shares.items()}}
+
+
 def busy_day(folder: Path, dose: Dose) -> dict[str, Any]:
     settings = {"JOIN_PACKS": dose.join_packs, "REPLACED_PACKS_KEEP_S": dose.keep, "JOIN_QUIET_S": dose.quiet}
+    settings["BITMAP_OBJECTS"] = dose.bitmap_objects
     with closing(Cluster(folder, "direct", settings={f"GITQUORUM_{k}": str(v) for k, v in settings.items()})) as cluster:
         cluster.up()
         return Day(cluster, dose).run()
