@@ -74,7 +74,7 @@ def table(curve: Curve, runs: Runs) -> str:
         yield "", curve.axis, *(figure.title for figure in curve.figures)
         for label in ("was", "is"):
             for size, point in points_of(runs, label).items():
-                yield label, f"{size:,}", *(_number(point[figure.key]) for figure in curve.figures)
+                yield label, f"{size:,}", *(_number(point.get(figure.key)) for figure in curve.figures)
 
     head, *body = (f"| {' | '.join(row)} |" for row in rows())
     where = (
@@ -86,7 +86,9 @@ def table(curve: Curve, runs: Runs) -> str:
     return "\n".join([head, "|---" * (len(curve.figures) + 2) + "|", *body, "", *where, *warning])
 
 
-def _number(value: float) -> str:
+def _number(value: float | None) -> str:
+    if value is None:
+        return ""
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 

@@ -1,36 +1,81 @@
-"""A node misses more and more pushes: the time from the start of its process until it has applied them all."""
+"""A node misses more and more pushes: the time from the start of its process until it has applied them all.
 
+Then it starts with an empty disk. That is compared with ``cp -a`` of a peer's data, synced. A client pushes meanwhile.
+"""
+
+import shutil
+import subprocess
+import time
 from collections.abc import Iterator, Sequence
+from contextlib import closing
+from pathlib import Path
+from secrets import token_hex
 
-from bench.growth.curve import Curve, Figure, Point, fill, level
+from bench.growth.curve import PUSH_TIMEOUT_S, Curve, Figure, Point, fill, level
 from bench.lab import Lab, wait
+from node.command.drill.load import Lane
+from node.command.local.up import why_not_ready
 
 AWAY = 3
 TIMEOUT_S = 1800.0
+PAUSE_S = 0.05
+"""Between two pushes meanwhile."""
+BEYOND_COPY_S = 5.0
 
 
 def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
     for size in sizes:
-        yield _once(cluster, cluster.create(f"bench/missed-{size}"), size)
+        repository = cluster.create(f"bench/missed-{size}")
+        cluster.kill(AWAY)
+        fill(cluster, repository, size)
+        changes, level_s = _version(cluster, 1, repository) - 1, _back_s(cluster, repository)
+        cluster.kill(AWAY)
+        shutil.rmtree(cluster.node(AWAY).data)
+        yield {"level_s": level_s, "changes": changes, "empty_s": _back_s(cluster, repository), "copy_s": _copy_s(cluster)}
 
 
-def _once(cluster: Lab, repository: str, size: int) -> Point:
-    def version(number: int) -> int:
-        return int(cluster.local(number, f"/repos/{repository}").get("version", -1))
+def _version(cluster: Lab, number: int, repository: str) -> int:
+    return int(cluster.local(number, f"/repos/{repository}").get("version", -1))
 
-    cluster.kill(AWAY)
-    fill(cluster, repository, size)
-    target = version(1)
-    assert target > 1, "node-1 does not answer"
-    started_at = cluster.start(AWAY)
-    level_at = wait(lambda: version(AWAY) >= target, TIMEOUT_S, "it is level")
+
+def _back_s(cluster: Lab, repository: str) -> float:
+    """Until the node takes writes, and has what node-1 had a moment before."""
+
+    def current() -> bool:
+        target = _version(cluster, 1, repository)
+        return why_not_ready(cluster.node(AWAY)) is None and 1 < target <= _version(cluster, AWAY, repository)
+
+    with closing(cluster.client(1, repository, PUSH_TIMEOUT_S)) as client:
+        lane = Lane([client], f"meanwhile-{token_hex(4)}", PAUSE_S)
+        lane.start()
+        try:
+            started_at = cluster.start(AWAY)
+            took_s = wait(current, TIMEOUT_S, "it is level") - started_at
+        finally:
+            pushed = lane.stop()
+    assert pushed == lane.acknowledged(), "a push was refused meanwhile"
     cluster.wait_well()
-    return {"level_s": level_at - started_at, "changes": target - 1}
+    return took_s
+
+
+def _copy_s(cluster: Lab) -> float:
+    data = cluster.node(1).data
+    copy, began = Path(f"{data}-copy"), time.monotonic()
+    subprocess.run(["cp", "-a", data, copy], check=False, capture_output=True)  # replaced packs go meanwhile
+    subprocess.run(["sync", "--file-system", copy], check=True)
+    took_s = time.monotonic() - began
+    shutil.rmtree(copy)
+    return took_s
 
 
 CURVE = Curve(
     "pushes that a node has missed",
     (100, 1000, 10_000),
-    (Figure("level_s", "until it is level, s", level("level_s", since=1000)), Figure("changes", "in so many changes")),
+    (
+        Figure("level_s", "until it is level, s", level("level_s", since=1000)),
+        Figure("changes", "in so many changes"),
+        Figure("empty_s", "from an empty disk, s", lambda points, size: points[size]["copy_s"] + BEYOND_COPY_S),
+        Figure("copy_s", "a plain copy, s"),
+    ),
     measure,
 )

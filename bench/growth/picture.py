@@ -31,7 +31,7 @@ def _lines(figure: Figure, was: Points, now: Points) -> Mapping[str, Line]:
     assert figure.goal is not None
     return {
         "goal": {size: goal for size in now if (goal := figure.goal(now, size)) is not None},
-        "as it was": {size: point[figure.key] for size, point in was.items()},
+        "as it was": {size: point[figure.key] for size, point in was.items() if figure.key in point},
         "as it is": {size: point[figure.key] for size, point in now.items()},
     }
 
