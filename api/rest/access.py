@@ -16,7 +16,7 @@ from api.rest.bodies import check_media_type, decode_json, read_body
 from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
 from api.rest.outcomes import committed_on, note, raise_aborted, unsettled
 from api.rest.parameters import Cursor, Fresh, HistoryLimit, Limit, Name, Since, only, read_cursor, write_cursor
-from api.rest.schemas import (
+from api.rest.schemas.access import (
     AccessChange,
     AccessChanged,
     AccessLog,
@@ -24,10 +24,10 @@ from api.rest.schemas import (
     RepositoryAccess,
     Role,
     TokenMade,
-    Unsettled,
     WhoAmI,
-    at,
 )
+from api.rest.schemas.common import at
+from api.rest.schemas.outcomes import Unsettled
 from api.rest.tagged import TaggedRoute
 from node.access.log import RecordChange, concerns, makers_of
 from node.access.records import REGISTER, Record, as_json, check_name, encode, for_logs

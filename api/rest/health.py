@@ -16,7 +16,8 @@ from api.problems import KINDS, problem
 from api.rest.answers import answer
 from api.rest.openapi import COMMON_PROBLEMS, documented
 from api.rest.parameters import only
-from api.rest.schemas import Alive, Broker, Health, Peer, ProblemKind, Ready
+from api.rest.schemas.nodes import Alive, Broker, Health, Peer, Ready
+from api.rest.schemas.problems import ProblemKind
 from node.machine import Sampler
 from node.ports.service import NodeState, Service
 from node.system import VERSION

@@ -3,7 +3,8 @@
 from base64 import b64encode
 from collections.abc import Sequence
 
-from api.rest.schemas import CertificateState, Entry, HistoryAnswer, SignatureBy, Submission, Update, at
+from api.rest.schemas.common import at
+from api.rest.schemas.history import CertificateState, Entry, HistoryAnswer, SignatureBy, Submission, Update
 from node.protocol.certificate import Certificate, SignedVote
 from node.protocol.change import Request
 from node.protocol.messages import HistoryEntry

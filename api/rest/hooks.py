@@ -11,7 +11,10 @@ from api.rest.answers import answer
 from api.rest.bodies import check_media_type, decode_json, read_body
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
 from api.rest.parameters import only
-from api.rest.schemas import AccessChanged, HookList, HookMade, HookShown, HookTested, Unsettled, at
+from api.rest.schemas.access import AccessChanged
+from api.rest.schemas.common import at
+from api.rest.schemas.hooks import HookList, HookMade, HookShown, HookTested
+from api.rest.schemas.outcomes import Unsettled
 from api.rest.tagged import TaggedRoute
 from node.access.hooks import PATTERNS_MAX, URL_LENGTH_MAX
 from node.config import Config

@@ -14,7 +14,9 @@ from pydantic import BaseModel
 from api.etags import ASK_AGAIN
 from api.problems import CONTENT_TYPE, KINDS
 from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN
-from api.rest.schemas import DIGEST, TXN, CommittedChange, NodeVote, ProblemDocument
+from api.rest.schemas.common import DIGEST, TXN
+from api.rest.schemas.outcomes import CommittedChange, NodeVote
+from api.rest.schemas.problems import ProblemDocument
 
 COMMON_PROBLEMS: tuple[str, ...] = ("bad-framing", "not-acceptable", "request-timeout", "target-too-long", "invalid-request")
 COMMON_PROBLEMS += ("wrong-host", "headers-too-large", "internal-error", "busy")
@@ -154,7 +156,7 @@ def _restore_examples(made: dict[str, Any]) -> None:
     examples = {
         model.__name__: model.model_config.get("json_schema_extra")
         for model in models
-        if model.__module__ == "api.rest.schemas"
+        if model.__module__.startswith("api.rest.schemas.")
     }
     for name, schema in made["components"]["schemas"].items():
         schema |= examples.get(name) or {}

@@ -7,7 +7,7 @@ from fastapi import Request, Response
 from api.addresses import transaction_path
 from api.problems import problem
 from api.rest.answers import answer
-from api.rest.schemas import NodeVote, Unsettled
+from api.rest.schemas.outcomes import NodeVote, Unsettled
 from api.visits import visit_of
 from node.protocol.ids import NodeId
 from node.protocol.names import RepositoryName

@@ -33,15 +33,12 @@ from api.rest.parameters import (
     read_cursor,
     write_cursor,
 )
-from api.rest.schemas import (
-    Created,
+from api.rest.schemas.history import HistoryAnswer
+from api.rest.schemas.outcomes import Created, Deleted, Edited, Marked, Unsettled
+from api.rest.schemas.repositories import (
     CreateRepository,
-    Deleted,
-    Edited,
     EditRepository,
-    HistoryAnswer,
     Listed,
-    Marked,
     RefPage,
     RefState,
     Replicas,
@@ -50,7 +47,6 @@ from api.rest.schemas import (
     RepositoryPage,
     SweepRepository,
     SweepState,
-    Unsettled,
 )
 from api.rest.tagged import TaggedRoute
 from node.access.rules import Right, Who, right_of

@@ -11,7 +11,9 @@ from api.problems import problem
 from api.rest.answers import answer
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, TXN_PATTERN, only
-from api.rest.schemas import Rejection, TimedVote, TransactionState, at
+from api.rest.schemas.common import at
+from api.rest.schemas.history import Rejection, TransactionState
+from api.rest.schemas.outcomes import TimedVote
 from api.rest.tagged import TaggedRoute
 from node.access.rules import Credential, Right, Ruling
 from node.ports.errors import AccessRefused

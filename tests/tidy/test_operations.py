@@ -6,7 +6,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from api.rest.schemas import Health
+from api.rest.schemas.nodes import Health
 
 ROOT = Path(__file__).parents[2]
 PAGES = "".join((ROOT / "docs" / page).read_text() for page in ("operations.md", "reference.md"))

@@ -1,0 +1,112 @@
+"""Who asks, and who may do what."""
+
+from datetime import date, datetime
+from typing import Any, Literal
+
+from pydantic import BaseModel, Field
+
+from api.rest.schemas.common import TIME, TXN, example
+
+
+class WhoAmI(BaseModel):
+    """Who a request comes from."""
+
+    model_config = example(
+        {
+            "access": "tokens",
+            "name": "ada/laptop",
+            "account": "ada",
+            "may": "admin",
+            "cluster_admin": True,
+            "ends": "2027-12-17",
+        }
+    )
+    access: Literal["tokens", "open"] = Field(description="open: everybody may do everything.")
+    name: str = Field(description="As history shows it: account and token, operator and node, or anonymous.")
+    account: str = Field(description="Empty for an operator, and for nobody in particular.")
+    may: str = Field(description="The most that the token allows: read, write or admin.")
+    cluster_admin: bool
+    ends: date | None = Field(description="The last day on which the token works.")
+
+
+class AccessPage(BaseModel):
+    """Records of accounts, groups and repositories, in the order of their names."""
+
+    model_config = example({"records": {"acme": {"kind": "group", "members": {"bob": "write"}}}, "next": None})
+    records: dict[str, Any]
+    next: str | None = Field(description="Cursor of the next page; the Link header has it too.")
+
+
+class AccessChange(BaseModel):
+    """One record, changed by one person."""
+
+    model_config = example(
+        {
+            "version": 7,
+            "at": TIME,
+            "actor": "ada/laptop",
+            "node_id": "node-1",
+            "record": "alice/project",
+            "before": {"grants": {"bob": "read"}},
+            "after": {"grants": {"bob": "write"}},
+            "problem": "",
+        }
+    )
+    version: int = Field(description="Of the access records as a whole. Records that changed together have the same.")
+    at: datetime
+    actor: str
+    node_id: str = Field(description="The node that took the request.")
+    record: str = Field(description="An account, a group or a repository.")
+    before: dict[str, Any] | None = Field(description="null: there was no record.")
+    after: dict[str, Any] | None = Field(description="null: it was removed.")
+    problem: str = Field(description="Why this node does not know one of them; or empty.")
+
+
+class AccessLog(BaseModel):
+    """Changes of accounts, groups, tokens and rights, oldest first."""
+
+    model_config = example({"changes": [AccessChange.model_config["json_schema_extra"]["example"]], "next": None})  # type: ignore[index]
+    changes: list[AccessChange]
+    next: int | None = Field(description="``since`` of the next page; the Link header has it too.")
+
+
+class AccessChanged(BaseModel):
+    """The change of access rights is on a quorum of disks."""
+
+    model_config = example(
+        {"changed": True, "version": 7, "transaction_id": TXN, "committed_on": ["node-1", "node-2", "node-3"], "quorum": 2}
+    )
+    changed: bool = Field(description="False: everything was so already, and nothing was written.")
+    version: int
+    transaction_id: str
+    committed_on: list[str]
+    quorum: int
+
+
+class TokenMade(BaseModel):
+    """A new token."""
+
+    model_config = example(
+        {"token": "gqt_0pXvHq5Yt1mR8sKd2bLw9cNfAeUjGi3Z", "name": "alice/project/ci", "may": "read", "ends": "2027-03-17"}
+    )
+    token: str = Field(description="The secret. No other answer has it.")
+    name: str
+    may: str
+    ends: date | None
+
+
+class Role(BaseModel):
+    """What somebody may do with a repository."""
+
+    model_config = example({"who": "bob", "may": "write", "because": "granted"})
+    who: str
+    may: str
+    because: str
+
+
+class RepositoryAccess(BaseModel):
+    """Everybody who may use a repository."""
+
+    model_config = example({"repo_id": "alice/project", "access": [{"who": "bob", "may": "write", "because": "granted"}]})
+    repo_id: str
+    access: list[Role]

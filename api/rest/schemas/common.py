@@ -1,0 +1,20 @@
+"""What all shapes share: the parts of examples, and times."""
+
+from datetime import UTC, datetime
+from typing import Any
+
+from pydantic import ConfigDict
+
+SHA1 = "0f" * 20
+DIGEST = "9c" * 32
+TXN = "tx-01jd6w0v9k"
+TIME = "2026-11-23T01:02:03.456000Z"
+
+
+def example(value: dict[str, Any]) -> ConfigDict:
+    return ConfigDict(extra="forbid", json_schema_extra={"example": value})
+
+
+def at(ms: int) -> datetime:
+    """Milliseconds since 1970 as a time in UTC."""
+    return datetime.fromtimestamp(ms / 1000, UTC)

@@ -1,0 +1,112 @@
+"""What a node says of itself."""
+
+from datetime import datetime
+from typing import Literal
+
+from pydantic import BaseModel, Field
+
+from api.rest.schemas.common import TIME, example
+
+
+class Peer(BaseModel):
+    """What this node thinks of a peer."""
+
+    model_config = example(
+        {"node_id": "node-2", "url": "http://127.0.0.1:3002", "state": "alive", "reason": "", "last_seen_s": 0.2}
+    )
+    node_id: str
+    url: str
+    state: str = Field(description="alive or suspected")
+    reason: str
+    last_seen_s: float | None = Field(description="Seconds since it last answered.")
+
+
+class Broker(BaseModel):
+    """How nodes talk: RabbitMQ, or directly."""
+
+    model_config = example({"name": "rabbitmq", "state": "up", "detail": "127.0.0.1:5672"})
+    name: str = Field(description="rabbitmq or direct")
+    state: Literal["up", "down"]
+    detail: str
+
+
+class Health(BaseModel):
+    """How a node is. Admins of the cluster see all of it, everybody else only status, ready, write_ready and timestamp."""
+
+    model_config = example(
+        {
+            "node_id": "node-1",
+            "status": "ok",
+            "cpu_percent": 3.1,
+            "memory_percent": 41.7,
+            "peer_count": 1,
+            "peers": [Peer.model_config["json_schema_extra"]["example"]],  # type: ignore[index]
+            "broker": {"name": "rabbitmq", "state": "up", "detail": "127.0.0.1:5672"},
+            "timestamp": TIME,
+            "cluster": "gitquorum",
+            "incarnation": 1,
+            "quorum": 2,
+            "voters": ["node-1", "node-2"],
+            "ready": True,
+            "write_ready": True,
+            "problem": "",
+            "standing": "member",
+            "standing_reason": "",
+            "standing_since": TIME,
+            "waits_for": "",
+            "last_repair": "",
+            "maintenance": "",
+            "encrypted": True,
+            "pre_receive": "",
+            "version": "0.1.0",
+            "hook_key": "5b8e01c7d2a4f963",
+            "hook_targets": ["https://ci.example.org"],
+        }
+    )
+    status: Literal["ok", "degraded", "starting"] = Field(description="degraded: a peer, the broker or the quorum is missing.")
+    ready: bool = Field(description="Replayed, swept, serving.")
+    write_ready: bool = Field(description="A quorum is in reach.")
+    timestamp: datetime = Field(description="Now, by this node's clock.")
+    node_id: str = ""
+    cpu_percent: float = Field(default=0.0, description="Of the whole machine, sampled every two seconds.")
+    memory_percent: float = 0.0
+    peer_count: int = 0
+    peers: list[Peer] = []
+    broker: Broker | None = None
+    cluster: str = ""
+    incarnation: int = 0
+    quorum: int = Field(default=0, description="Yes votes a change needs.")
+    voters: list[str] = []
+    problem: str = ""
+    standing: Literal["member", "new", "starting", "rejoining", "stopped"] = Field(
+        default="member", description="member: it speaks for its repositories. All others answer nothing for any."
+    )
+    standing_reason: str = ""
+    standing_since: datetime | None = Field(default=None, description="By this node's clock; null where it is not kept.")
+    waits_for: str = Field(default="", description="Who or what a node that is no member waits for.")
+    last_repair: str = Field(
+        default="", description="What was damaged last on this node's disk and is repaired, and when; or empty."
+    )
+    maintenance: str = Field(default="", description="What joins, sweeps and compression have saved since the start; or empty.")
+    encrypted: bool | None = Field(
+        default=None, description="Whether data_dir lies on an encrypted disk (LUKS, fscrypt). null: the node cannot tell."
+    )
+    pre_receive: str = Field(default="", description="SHA-256 of the program that may refuse pushes, or why it cannot be read.")
+    version: str = Field(default="", description="Of the program.")
+    hook_key: str = Field(default="", description="Fingerprint of the key of webhooks; empty without hook_targets.")
+    hook_targets: list[str] = Field(default=[], description="Where webhooks may send.")
+
+
+class Alive(BaseModel):
+    """The process answers."""
+
+    model_config = example({"status": "alive"})
+    status: Literal["alive"] = "alive"
+
+
+class Ready(BaseModel):
+    """The node serves what was asked about."""
+
+    model_config = example({"status": "ready", "role": "write"})
+    status: Literal["ready"] = "ready"
+    role: Literal["read", "write"]

@@ -1,0 +1,108 @@
+"""What became of a change."""
+
+from typing import Literal
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from api.rest.schemas.common import TXN, example
+
+
+class CommittedChange(BaseModel):
+    """A change that is on a quorum of disks."""
+
+    model_config = ConfigDict(extra="forbid")
+    repo_id: str
+    replicated: bool = Field(description="On more than one node's disk. False only where the cluster is one node.")
+    peers_confirmed: int = Field(description="Peers, other than the node that took the request, known to hold it durably.")
+    quorum: int = Field(description="Yes votes it needed, the node's own included.")
+    version: int
+    transaction_id: str
+    committed_on: list[str] = Field(description="The nodes known to hold it durably when this was answered.")
+
+
+COMMITTED = {
+    "repo_id": "alice/project",
+    "replicated": True,
+    "peers_confirmed": 2,
+    "quorum": 2,
+    "version": 1,
+    "transaction_id": TXN,
+    "committed_on": ["node-1", "node-2", "node-3"],
+}
+
+
+class Created(CommittedChange):
+    """A repository was created."""
+
+    model_config = example({**COMMITTED, "created": True})
+    created: Literal[True] = True
+
+
+class Edited(CommittedChange):
+    """The repository has another default branch."""
+
+    model_config = example({**COMMITTED, "head": "refs/heads/develop", "version": 8})
+    head: str
+
+
+class Marked(CommittedChange):
+    """A sweep has begun."""
+
+    model_config = example({**COMMITTED, "keeps_from": 31, "version": 43})
+    keeps_from: int = Field(description="What a ref has reached at this version, or at a later one, stays.")
+
+
+class Deleted(CommittedChange):
+    """A repository was deleted."""
+
+    model_config = example({**COMMITTED, "deleted": True, "version": 7})
+    deleted: Literal[True] = True
+
+
+class Unsettled(BaseModel):
+    """It may or may not happen; it is being settled."""
+
+    model_config = example(
+        {
+            "repo_id": "alice/project",
+            "outcome": "unknown",
+            "transaction_id": TXN,
+            "detail": "quorum not reached (1/2): node-2 no answer",
+            "votes": [{"node_id": "node-2", "vote": "no answer", "reason": ""}],
+        }
+    )
+    repo_id: str
+    outcome: Literal["unknown"] = "unknown"
+    transaction_id: str
+    detail: str
+    votes: list["NodeVote"]
+
+
+TIMED_VOTE = {
+    "node_id": "node-2",
+    "vote": "yes",
+    "reason": "",
+    "after_ms": 2.1,
+    "held_ms": 1.4,
+    "disk_ms": 1.1,
+    "after_decision": False,
+}
+
+
+class NodeVote(BaseModel):
+    """One voter's part in a transaction."""
+
+    model_config = example({"node_id": "node-2", "vote": "no", "reason": "disk full"})
+    node_id: str
+    vote: str = Field(description="yes, no, no answer, lagging …")
+    reason: str
+
+
+class TimedVote(NodeVote):
+    """One voter's part in a transaction, and where its time went. A time is null if it is not known."""
+
+    model_config = example(TIMED_VOTE)
+    after_ms: float | None = Field(description="From when it was first asked until its answer came.")
+    held_ms: float | None = Field(description="How much of that the voter had the request. The rest was the way.")
+    disk_ms: float | None = Field(description="How much of held_ms it waited for its journal.")
+    after_decision: bool = Field(description="Its answer came when the change was decided or given up already.")

@@ -1,0 +1,135 @@
+"""Repositories, their refs and their replicas. The shapes of requests (``msgspec``, strict) are at the end."""
+
+from typing import Literal
+
+import msgspec
+from pydantic import BaseModel, Field
+
+from api.rest.schemas.common import DIGEST, SHA1, example
+
+
+class Listed(BaseModel):
+    """A repository in a list."""
+
+    model_config = example({"repo_id": "alice/project", "head": "refs/heads/main", "version": 42, "digest": DIGEST})
+    repo_id: str
+    head: str
+    version: int
+    digest: str
+
+
+class RepositoryPage(BaseModel):
+    """Existing repositories in the order of their names, as this node knows them."""
+
+    model_config = example({"repositories": [Listed.model_config["json_schema_extra"]["example"]], "next": None})  # type: ignore[index]
+    repositories: list[Listed]
+    next: str | None = Field(description="Cursor of the next page; the Link header has it too.")
+
+
+class Repository(BaseModel):
+    """One repository."""
+
+    model_config = example(
+        {
+            "repo_id": "alice/project",
+            "exists": True,
+            "head": "refs/heads/main",
+            "version": 42,
+            "digest": DIGEST,
+            "size": 123456,
+            "about": "The shop",
+        }
+    )
+    repo_id: str
+    exists: Literal[True] = True
+    head: str
+    version: int = Field(description="Number of committed changes.")
+    digest: str = Field(description="Chained over all of them; equal digests, equal repositories.")
+    size: int = Field(description="Bytes on this node's disk.")
+    about: str = Field(description="Its description, or empty.")
+
+
+class RefState(BaseModel):
+    """Where a ref points."""
+
+    model_config = example({"name": "refs/tags/v1", "oid": SHA1, "peeled": SHA1})
+    name: str
+    oid: str
+    peeled: str | None = Field(description="What an annotated tag finally points at.")
+
+
+class RefPage(BaseModel):
+    """Refs in the order of their names."""
+
+    model_config = example(
+        {
+            "repo_id": "alice/project",
+            "version": 42,
+            "head": "refs/heads/main",
+            "refs": [{"name": "refs/heads/main", "oid": SHA1, "peeled": None}],
+            "next": None,
+        }
+    )
+    repo_id: str
+    version: int
+    head: str
+    refs: list[RefState]
+    next: str | None = Field(description="Cursor of the next page; the Link header has it too.")
+
+
+class ReplicaState(BaseModel):
+    """One node's copy."""
+
+    model_config = example({"node_id": "node-2", "state": "current", "version": 42, "digest": DIGEST, "applied": 42})
+    node_id: str
+    state: str = Field(description="current, lagging, divergent, in doubt or offline")
+    version: int | None
+    digest: str | None
+    applied: int | None = Field(description="Version that the repository on that disk is known to show.")
+
+
+class Replicas(BaseModel):
+    """A repository on every node."""
+
+    model_config = example(
+        {
+            "repo_id": "alice/project",
+            "version": 42,
+            "digest": DIGEST,
+            "replicas": [{"node_id": "node-1", "state": "current", "version": 42, "digest": DIGEST, "applied": 42}],
+        }
+    )
+    repo_id: str
+    version: int
+    digest: str
+    replicas: list[ReplicaState]
+
+
+class SweepState(BaseModel):
+    """The last sweep of a repository."""
+
+    model_config = example({"repo_id": "alice/project", "marked": 43, "running": False, "packs": 1, "size": 123456})
+    repo_id: str
+    marked: int = Field(description="The version at which it began; 0 if there was none.")
+    running: bool = Field(description="Its pack is not committed yet. Afterwards each node deletes the old files by itself.")
+    packs: int
+    size: int = Field(description="Bytes of the packs that the repository has now, with their indexes.")
+
+
+class CreateRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    """Body of ``POST /repos``."""
+
+    repo_id: str
+    head: str | None = None
+
+
+class EditRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    """Body of ``PATCH /repos/…``."""
+
+    head: str
+
+
+class SweepRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    """Body of ``POST /repos/…/sweep``."""
+
+    now: bool = False
