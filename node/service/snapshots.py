@@ -53,7 +53,8 @@ class NodeSnapshots:
                 for entry in await self._entries(node, repository, version):
                     if entry.certificate is not None and entry.change.position == register.position:
                         return Snapshot(register, entry)
-        raise ReadUnavailable(f"no node that answers has the certificate of version {version}; try again")
+        advice = "try again; if it was lost with its node, any push brings a new one"
+        raise ReadUnavailable(f"no node that answers has the certificate of version {version}; {advice}")
 
     async def _entries(self, node: NodeId, repository: RepoId, version: int) -> tuple[HistoryEntry, ...]:
         if node == self._context.config.me:
@@ -67,21 +68,20 @@ class NodeSnapshots:
         return None if listed is None else self._bytes(register, listed.pack)
 
     async def _bytes(self, register: Register, pack: PackRef) -> AsyncIterator[bytes]:
-        """Ends early if a file is gone: the reader knows the sizes and the checksums."""
+        """Ends early if a file is gone or cannot be read: the reader knows the sizes and the checksums."""
         store = self._context.store
         if inline := next(iter(store.inline([pack])), None) or await self._context.journal.inline_pack(pack):
             yield inline.pack + inline.index
             return
-        for index in (False, True):
-            stream = await store.open_pack(register.name, pack, index, 0)
-            if stream is None:
-                return
-            try:
-                async for chunk in stream:
-                    yield chunk
-            except StorageError as error:
-                self._context.damage_signs.tell(register, f"{pack.name} cannot be read: {error}")
-                raise
-            finally:
-                if (close := getattr(stream, "aclose", None)) is not None:
-                    await close()
+        try:
+            for index in (False, True):
+                if (stream := await store.open_pack(register.name, pack, index, 0)) is None:
+                    return
+                try:
+                    async for chunk in stream:
+                        yield chunk
+                finally:
+                    if (close := getattr(stream, "aclose", None)) is not None:
+                        await close()
+        except StorageError as error:
+            self._context.damage_signs.tell(register, f"{pack.name} cannot be read: {error}")

@@ -107,7 +107,7 @@ def fill(site: Site, tmp_path: Path) -> tuple[Work, dict[str, str]]:
     branches = [f"HEAD:refs/heads/{name}" for name in ("trunk", "main", "a", "b")]
     work.git("push", site.address("acme/Web"), *branches, "v1", "refs/notes/commits")
     rules = {"grants": {"bob": "write", "left": "read"}, "protect": {"refs/heads/a": {"push": ["bob"]}}, "archived": True}
-    site.do("PATCH", "/access", {"acme/web": rules})
+    site.do("PATCH", "/access", {"acme/web": rules, "acme/empty": {"grants": {"left": "read"}}})
     site.do("PATCH", "/access", {"left": None})
     return work, {
         name: site.do("POST", "/tokens", {"for": name, "name": "t", "may": "all"})["token"] for name in ("bob", "eve")
@@ -191,12 +191,15 @@ def test_a_cluster_that_has_lost_all_disks_comes_back(site: Site, tmp_path: Path
             git("fsck", "--strict", "--full", cwd=copy)
             assert Work(copy).refs() == refs
         assert {site.do("GET", f"/repos/{name}")["head"] for name in ("acme/Web", "acme/empty")} == {"refs/heads/trunk"}
-        del rights["acme/web"]["grants"]["left"]
+        del rights["acme/web"]["grants"]["left"], rights["acme/empty"]["grants"]
         assert {name: each for name, each in site.do("GET", "/access")["records"].items() if name != "new"} == rights
         assert [site.status_for(tokens[name], "/repos/acme/Web") for name in ("bob", "eve")] == [200, 404]
 
         git("push", site.address("acme/r0"), ":refs/heads/c9", cwd=copy)
-        assert restore(site.url, path, output)["restored"] == []
+        site.do("PATCH", "/access", {"acme/web": None})
+        again = restore(site.url, path, output)
+        assert (again["restored"], again["rights"].split()[0]) == ([], "0"), "it knows its own records"
+        assert "acme/web" not in site.do("GET", "/access")["records"], "it was removed after the restore"
         assert "refs/heads/c9" not in site.refs("acme/r0"), "it was deleted after the restore"
 
         site.do("DELETE", "/repos/bob/own")

@@ -136,8 +136,12 @@ def _rehearse(steps: list[Record], before: dict[str, Record]) -> None:
         copy = copy.updated({tag_of(name): None if each is None else encode(each) for name, each in changed.items()})
 
 
+def as_stored(found: dict[str, Record]) -> dict[str, Record]:
+    """As a node would store them: checked, and without defaults. Raises ``RecordRefused``."""
+    return {name: json.loads(encode(decode(name, json.dumps(each).encode()))) for name, each in found.items()}
+
+
 def _read(file: Path) -> dict[str, Record]:
-    """Its records as a node would store them: checked, and without defaults."""
     try:
         found = json.loads(file.read_text())
     except (OSError, ValueError) as error:
@@ -145,7 +149,7 @@ def _read(file: Path) -> dict[str, Record]:
     if not isinstance(found, dict) or not all(isinstance(record, dict) for record in found.values()) or not found:
         raise CommandError(f"{file} has no access records; make such a file with: gitquorum access export", Exit.USAGE)
     try:
-        return {name: json.loads(encode(decode(name, json.dumps(each).encode()))) for name, each in found.items()}
+        return as_stored(found)
     except RecordRefused as error:
         raise CommandError(f"nothing was changed: {error}; correct that in {file}", Exit.USAGE) from error
 

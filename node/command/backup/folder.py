@@ -15,7 +15,7 @@ import fcntl
 import os
 import re
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from hashlib import file_digest, sha256
 from pathlib import Path
@@ -29,6 +29,8 @@ from node.protocol.ids import Position, RepoId
 from node.storage.files import fsync
 
 MARK = "gitquorum-backups-1"
+
+_FILE = re.compile(r"files/[0-9a-f]{2}/[0-9a-f]{64}\.(pack|idx|snapshot)")
 
 
 class Damaged(Exception):
@@ -103,7 +105,9 @@ class Folder:
         raise Damaged(file, "does not have its checksum")
 
     def files(self) -> Iterator[str]:
-        return (str(file.relative_to(self.path)) for file in self.path.glob("files/*/*"))
+        """Those that a back-up may have written. A link in the folder must not make ``--keep`` remove anything else."""
+        found = (file for file in self.path.glob("files/*/*") if not file.parent.is_symlink())
+        return filter(_FILE.fullmatch, (str(file.relative_to(self.path)) for file in found))
 
     def has(self, pack: PackRef) -> bool:
         """By names and sizes. Only ``check`` reads the bytes."""
@@ -137,8 +141,10 @@ class Folder:
 
     def add(self, backup: Backup) -> int:
         """Makes a back-up visible, after all its files are durable. Returns its number."""
-        for folder in (*self.path.glob("files/*"), self.path / "files", self.path, self.path.resolve().parent):
+        for folder in (*self.path.glob("files/*"), self.path / "files", self.path):
             fsync(folder)
+        with suppress(PermissionError):  # then its owner has made the folder, and not this command
+            fsync(self.path.resolve().parent)
         number, content = max(self.numbers(), default=0) + 1, msgspec.json.encode(backup)
         self._write([msgspec.json.encode(_Sealed(sha256(content).hexdigest(), msgspec.Raw(content)))])
         self._partial.replace(self.path / backup_file(number))
@@ -151,7 +157,8 @@ class Folder:
 
     def _write(self, chunks: Iterable[bytes]) -> str:
         digest = sha256()
-        with open(self._partial, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
+        self._partial.unlink(missing_ok=True)  # it may be a link
+        with open(self._partial, "xb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
             for chunk in chunks:
                 digest.update(chunk)
                 file.write(chunk)

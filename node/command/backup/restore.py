@@ -10,7 +10,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from node.access.records import SYSTEM
+from node.access.records import SYSTEM, RecordRefused
 from node.command.access.records import repository_key
 from node.command.backup.folder import Backup, Damaged, Folder, reading
 from node.command.backup.objects import objects_of
@@ -37,7 +37,7 @@ def restore(
         try:
             backup = folder.backup(number)
             rights = Rights(source, folder, backup)
-        except Damaged as error:
+        except (Damaged, RecordRefused) as error:
             raise CommandError(f"nothing was restored: {error}; choose another back-up with --number") from error
         names = sorted(set(map(repository_key, only))) or [name for name in backup.repositories if not _is_system(name)]
         if absent := [name for name in names if name not in backup.repositories or _is_system(name)]:

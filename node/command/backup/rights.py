@@ -10,7 +10,7 @@ from collections.abc import Set as AbstractSet
 
 from node.access.records import KEYS_TAG, REGISTER, name_of
 from node.command.access.records import Record, change, records
-from node.command.access.transfer import possible_of, steps_of
+from node.command.access.transfer import as_stored, possible_of, steps_of
 from node.command.backup.folder import Backup, Folder
 from node.command.backup.objects import objects_of
 from node.command.backup.proof import saved_value
@@ -18,12 +18,14 @@ from node.command.backup.source import Source
 from node.command.client import get
 from node.command.output import CommandError, Exit
 
+NAMED_MAX = 20
+
 
 class Rights:
     """The saved records, and those of the cluster when the restore begins. Raises ``Damaged`` and ``CommandError``."""
 
     def __init__(self, source: Source, folder: Folder, backup: Backup) -> None:
-        self._url = source.url
+        self._source = source
         self._unsure = backup.unsure
         self._saved = _saved(folder, backup)
         closed = get(source.url, "/whoami").body.get("access") == "tokens"
@@ -33,7 +35,7 @@ class Rights:
         self._present = records(source.url) if closed else {}
         self._removed = {name for name, record in self._saved.items() if record.get("kind") == "removed"}
         possible, _ = possible_of(self._saved, self._saved.keys(), self._removed)
-        self._wanted = {name: self._saved[name] for name in self._removed} | possible
+        self._wanted = {name: self._saved[name] for name in self._removed} | as_stored(possible)
         self._own = {name: record for name, record in self._present.items() if record != self._wanted.get(name)}
         """Records that no earlier try of this restore has written."""
 
@@ -54,18 +56,31 @@ class Rights:
             return "the back-up has no accounts"
         if not self._is_new or others:
             own = "accounts" if not self._is_new else f"repositories ({min(others)})"
-            return f"this cluster has {own} of its own, so no accounts or rights were restored"
+            said = [f"this cluster has {own} of its own, so no accounts or rights were restored"]
+            return "; ".join([*said, *_bare((restored & self._saved.keys()) - self._present.keys())])
+        named = self._named()
         patch = {
             name: record
             for name, record in self._wanted.items()
-            if name not in self._present and ("/" not in name or (name in restored and name not in self._unsure))
+            if name not in named and ("/" not in name or (name in restored and name not in self._unsure))
         }
         for step in steps_of(patch, {}):
-            change(self._url, step, "not all accounts and rights are restored", look="gitquorum user list")
+            change(self._source.url, step, "not all accounts and rights are restored", look="gitquorum user list")
         said = [f"{len(patch)} accounts, groups, settings and hooks restored"]
         said += (f"{name} exists here, so its saved tokens do not work" for name in self._own if name in self._saved)
-        said += (f"{name} lacks its settings: set them again" for name in self._unsure if name in restored & self._saved.keys())
-        return "; ".join(said)
+        return "; ".join([*said, *_bare(restored & self._saved.keys() & set(self._unsure))])
+
+    def _named(self) -> set[str]:
+        """Every record that this cluster has ever had. One that an admin has removed since the last try must stay away."""
+        found = self._source.snapshot(REGISTER.key)
+        changes = self._source.changes(REGISTER.key, 0, found[0].position.version) if found else ()
+        tags = {update.ref for each in changes for request in each.requests for update in request.updates}
+        return set(map(name_of, tags - {KEYS_TAG}))
+
+
+def _bare(repositories: AbstractSet[str]) -> list[str]:
+    more = f" and {len(repositories) - NAMED_MAX} more" * (len(repositories) > NAMED_MAX)
+    return [f"set the settings of these again: {', '.join(sorted(repositories)[:NAMED_MAX])}{more}"] if repositories else []
 
 
 def _saved(folder: Folder, backup: Backup) -> dict[str, Record]:

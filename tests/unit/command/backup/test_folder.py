@@ -120,3 +120,27 @@ def test_nothing_is_removed_while_a_kept_backup_is_damaged(tmp_path: Path) -> No
         assert folder.numbers() == [1, 2, 3]
         (tmp_path / "aside").rename(tmp_path / kept[0])
         assert (prune(folder, 2), set(folder.files())) == ([1], set(kept))
+
+
+def test_links_in_the_folder_lead_to_no_other_file(tmp_path: Path) -> None:
+    others = [tmp_path / "other" / name for name in ("thesis", f"{'0' * 64}.pack")]
+    others[0].parent.mkdir()
+    for each in others:
+        each.write_text("mine")
+    with writing(tmp_path / "backups") as folder:
+        (folder.path / "files/00").symlink_to(others[0].parent)
+        (folder.path / "partial/file").symlink_to(others[0])
+        add(folder, snapshot())
+        prune(folder, 1)
+    assert [each.read_text() for each in others] == ["mine", "mine"]
+
+
+def test_the_parent_of_the_folder_need_not_be_readable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fsync(path: Path) -> None:
+        if path == tmp_path.resolve():
+            raise PermissionError(errno.EACCES, "Permission denied")
+
+    monkeypatch.setattr("node.command.backup.folder.fsync", fsync)
+    with writing(tmp_path / "backups") as folder:
+        add(folder, snapshot())
+        assert folder.numbers() == [1]

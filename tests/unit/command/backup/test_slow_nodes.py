@@ -9,7 +9,7 @@ import pytest
 
 from node.command.importing import portions
 from node.command.output import CommandError
-from node.ports.errors import PeerUnreachable, ReadUnavailable
+from node.ports.errors import PeerUnreachable, ReadUnavailable, StorageError
 from node.protocol.ids import NodeId
 from node.protocol.quorum import VoterSet
 from node.service.snapshots import NodeSnapshots
@@ -38,3 +38,14 @@ async def test_a_node_without_the_last_certificate_takes_it_from_a_peer() -> Non
     assert (await snapshots.proof(register)).entry == made.entry
     with pytest.raises(ReadUnavailable, match="certificate of version 1"):
         await snapshots.proof(register)
+
+
+async def test_a_pack_that_cannot_be_read_ends_early_so_that_other_repositories_are_saved() -> None:
+    context: Any = Mock()
+    context.store.inline.return_value = ()
+    context.journal.inline_pack = AsyncMock(return_value=None)
+    context.store.open_pack = AsyncMock(side_effect=StorageError("EIO"))
+    stream = await NodeSnapshots(context, Mock(get=AsyncMock(return_value=Mock())), Mock()).pack(Mock(), "pack-1")
+    assert stream is not None
+    assert [chunk async for chunk in stream] == []
+    context.damage_signs.tell.assert_called_once()
