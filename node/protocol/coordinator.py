@@ -529,8 +529,10 @@ class Coordinator:
 
     def _turn_is_over(self) -> bool:
         """C7: the owner of the highest round has proposed a change of its own, and this node has accepted it. A claim can no
-        longer undo that change: it would find it."""
+        longer undo that change: it would find it. A quorum above the majority may be slower than a claim, so it is awaited."""
         accepted, promised = self.record.accepted, self.record.promised
+        if self._reach.quorum > self.register.voters.majority and self.record.in_doubt is not None:
+            return False
         if accepted is None or accepted.change is None or accepted.ballot != promised or promised.round < self._seen_round:
             return False
         return accepted.change.requests[0].node == promised.node

@@ -475,6 +475,15 @@ class TestTurns:
         self.proposes(desk, whose)
         assert state(desk) is then
 
+    def test_c7_with_a_quorum_of_all_it_ends_with_the_decision(self) -> None:
+        desk = coordinator_desk(quorum="all")
+        desk.feed(submitted("t1", 9.0))
+        desk.foreign(PromiseOp(REPOSITORY, ballot(2, C, 0)))
+        self.proposes(desk, C)
+        assert (state(desk), desk.record.in_doubt is None) == (State.WAITING, False)
+        desk.learn(desk.record.in_doubt)  # type: ignore[arg-type]
+        assert state(desk) is State.CLAIMING
+
     def test_c7_a_node_without_a_majority_does_not_spin_after_that(self) -> None:
         desk = self.overtaken()
         desk.feed(Suspected(frozenset({B, C})))
