@@ -317,7 +317,9 @@ class Config(BaseSettings):
     join_quiet_packs: int = Field(default=20, ge=1, description="More packs than these are joined when a repository is quiet.")
     join_quiet_s: Positive = Field(default=120.0, description="Time without a change after which a repository is quiet.")
     bitmap_objects: int = Field(
-        default=50_000, ge=0, description="Objects from which a repository gets a bitmap, which makes clones cheap. 0: none."
+        default=50_000,
+        ge=0,
+        description="Objects from which a repository gets a bitmap, for cheap clones. 0: no new ones.",
     )
     sweep_days: float = Field(
         default=14.0, gt=0, le=36_500, description="A sweep keeps what any ref has reached within so many days."

@@ -41,7 +41,8 @@ class Joinery(Protocol):
         ...
 
     async def make_bitmap(self, register: Register) -> None:
-        """For the packs and refs of ``register``. It takes the place of the last one."""
+        """For the packs and refs of ``register``. It takes the place of the last one. It may take minutes, so it runs
+        beside other jobs: a peer waits for those."""
         ...
 
 

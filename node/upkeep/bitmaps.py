@@ -23,6 +23,8 @@ class Bitmaps:
     """Of one node."""
 
     def __init__(self, context: Context) -> None:
+        self.busy = False
+        """Whether one is being made. The caller begins no other."""
         self._context = context
         self._again_at = Latest[RepoId, float](FAILED_MAX)
 
@@ -43,6 +45,7 @@ class Bitmaps:
         """The packs of ``register`` are synced, and none goes meanwhile. Raises nothing."""
         context, began_at = self._context, self._context.clock.now()
         assert context.store.joinery is not None
+        self.busy = True
         try:
             await context.store.joinery.make_bitmap(register)
         except NodeError as error:
@@ -50,3 +53,5 @@ class Bitmaps:
             log.warning("bitmap not made", repository=register.repository, reason=str(error))
         else:
             log.info("bitmap made", repository=register.repository, ms=round((context.clock.now() - began_at) * 1000))
+        finally:
+            self.busy = False

@@ -212,7 +212,7 @@ class Packing:
         swept = repository in self._swept
         self._swept.discard(repository)
         try:
-            left_s = await removal.round(repository)
+            left_s = await removal.round(repository, urgent=swept)
             if swept and not await self._context.journal.care.erase_deleted():
                 raise NotNow("the journal's log cannot be cut off now")
             wait_s, swept = left_s, False

@@ -61,6 +61,7 @@ class FileRepair:
             async with self._examiner.still(repository) as register:
                 name = register.name
             await self._context.store.repair_index(name)
+            self._context.moves.checked(register)  # K5: its bitmap is gone
             actions.append("the index over all packs made again")
 
     async def write_anew(self, register: Register) -> None:

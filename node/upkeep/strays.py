@@ -17,6 +17,7 @@ from node.upkeep.bitmaps import Bitmaps
 PAGES_S = 5.0
 """The git processes of pages belong to other processes, which end them after so long."""
 
+BITMAP_LATER_S = 2.0
 SYNC_LOOK_S, SYNC_LOOKS = 0.25, 40
 
 log = structlog.get_logger()
@@ -41,9 +42,9 @@ class StrayRemoval:
         files = await self._strays.survey(register.name)
         return any(name not in register.packs for name in (*files.shown, *files.hidden_s))
 
-    async def round(self, repository: RepoId) -> float | None:
+    async def round(self, repository: RepoId, *, urgent: bool = False) -> float | None:
         """Renews the bitmap, and takes each stray one step further. Returns in how many seconds there is more to do. Raises
-        ``NodeError``."""
+        ``NodeError``. ``urgent``: the strays were swept, and wait for no bitmap."""
         replica = await self._registry.get(repository)
         if not await replica.place(patient=True):  # else a join that waits for the disk would leave its strays unseen
             raise NotNow("its last changes are not placed yet")
@@ -56,9 +57,11 @@ class StrayRemoval:
         hide = files.shown - needed
         hidden_s = {name: age_s for name, age_s in files.hidden_s.items() if name not in needed}
         delete = {name for name, age_s in hidden_s.items() if age_s >= self._keep_s}
-        if await self.bitmaps.due(register):  # K5: first, for the last bitmap goes with the strays that it names
+        if bitmap_due := await self.bitmaps.due(register):  # K5: first, for the last one goes with the strays that it names
             await self._durable(register)
-            await self.bitmaps.make(register)
+            if not (urgent or delete or self.bitmaps.busy):
+                await self.bitmaps.make(register)
+                bitmap_due = False
         if hide or delete:
             await self._durable(register)
             await self._step(register, hide, delete)
@@ -66,7 +69,7 @@ class StrayRemoval:
         waits_s = [self._keep_s - age_s - spent_s for name, age_s in hidden_s.items() if name not in delete]
         if any(name not in register.packs and name not in hidden_s for name in (*files.shown, *files.hidden_s)):
             waits_s.append(self._keep_s)  # hidden a moment ago, or needed by a change that may be aborted
-        return min(waits_s, default=None)
+        return min([*waits_s, BITMAP_LATER_S] if bitmap_due else waits_s, default=None)
 
     def _needed(self, register: Register) -> set[str] | None:
         """The packs that must stay, at this moment. ``None``: that is not known."""

@@ -79,7 +79,7 @@ class DiskJoinery:
             files = make_bitmap(bench, folder, packs, {ref.oid for ref in register.refs.values()})
             self._repositories.adopt_index(register.name, files, packs)
 
-        await self._in_turn(make)
+        await at_bench(self._git, self._quarantine, NICE, make)
 
     async def _in_turn(self, work: Callable[[Bench], T]) -> T:
         """K8."""

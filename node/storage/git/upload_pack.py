@@ -38,6 +38,7 @@ _OURS = re.compile(r"error: (?!object \w+ is a )|fatal: (Out of memory|mmap fail
 SETTINGS = {
     "pack.threads": "2",
     "pack.useBitmaps": "true",
+    "pack.allowPackReuse": "false",  # else git copies a delta of a pushed thin pack without its base, if no ref reaches that
     "uploadpack.allowSidebandAll": "true",
     "uploadpackfilter.sparse:oid.allow": "false",
 }

@@ -1,6 +1,8 @@
 """K5, on a whole node with real git: a large repository has a bitmap, whatever happens to its packs."""
 
+import asyncio
 import os
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -9,12 +11,17 @@ from structlog.testing import capture_logs
 
 from node.access.rules import Credential
 from node.ports.errors import PackRefused
+from node.ports.service import Command
+from node.protocol.ids import ZERO_OID, Oid, RefName
+from node.protocol.outcome import OutcomeKind
+from node.protocol.register import Register
 from node.replica import applier
 from node.storage.git import joinery
 from node.storage.git.multi_pack_index import beside_index, bitmap_of, named_in_index, trailed
+from node.storage.git.upload_pack import SETTINGS
 from node.upkeep import packing, strays
 from tests.kit.joined import files_of, pack_files, push
-from tests.kit.runtime import A, Cluster, until
+from tests.kit.runtime import A, Cluster, stream, until
 from tests.kit.storage import MAIN, NAME, Thing, git, history
 
 LARGE: dict[str, Any] = {"bitmap_objects": 600, "replaced_packs_keep_s": 0.05}
@@ -25,6 +32,7 @@ def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applier, "SYNC_DELAY_S", 0.02)
     monkeypatch.setattr(packing, "TICK_S", 0.02)
     monkeypatch.setattr(strays, "SYNC_LOOK_S", 0.02)
+    monkeypatch.setattr(strays, "BITMAP_LATER_S", 0.02)
     monkeypatch.setattr(joinery, "NICE", 0)
 
 
@@ -74,16 +82,52 @@ async def test_the_regular_rewrite_of_the_index_leaves_it_alone(tmp_path: Path) 
         assert bitmap_of(folder) == before
 
 
-async def test_a_sweep_leaves_one_for_what_stays(tmp_path: Path) -> None:
-    async with Cluster((A,), disks=tmp_path, **LARGE) as cluster:
+async def test_a_sweep_does_not_wait_for_the_next_one(tmp_path: Path) -> None:
+    async with Cluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 0.5}) as cluster:
         await cluster.create()
         await grown(cluster, None, 300)
         await push(cluster, A, "refs/heads/gone", None, gone := history(100, b"gone"))
-        await covered(cluster, 2)
+        folder, bench = await covered(cluster, 2), cluster[A].store.joinery
+        make, seen = bench.make_bitmap, []
+
+        async def watched(register: Register) -> None:
+            seen.append(gone[-1].oid in git("-C", folder, "cat-file", "--batch-all-objects", "--batch-check"))
+            await make(register)
+
+        bench.make_bitmap = watched
         await push(cluster, A, "refs/heads/gone", gone[-1], [])
         await cluster[A].service.mark(NAME, by=Credential(), now=True)
-        folder = await covered(cluster, 1)
-        assert gone[-1].oid not in git("-C", folder, "cat-file", "--batch-all-objects", "--batch-check")
+        await covered(cluster, 1)
+        assert seen == [False]
+
+
+async def test_a_clone_gets_no_delta_without_its_base(tmp_path: Path) -> None:
+    """A forced push from a shallow clone. Its thin pack is the largest, and stands on a file that no ref reaches any more."""
+    work, text = tmp_path / "work", "".join(f"{number**7}\n" for number in range(500))
+    git("init", "--quiet", work)
+
+    async def pushed(old: Oid, *amend: str) -> Oid:
+        git("-C", work, "add", "--all")
+        git("-C", work, "-c", "user.name=a", "-c", "user.email=a@b", "commit", "--quiet", "--message=m", *amend)
+        new = Oid(git("-C", work, "rev-parse", "HEAD").strip())
+        words = ["git", "pack-objects", "--revs", "--stdout", "--thin", "--shallow", "--quiet"]
+        tips = f"{new}\n" + f"^{old}\n" * (old != ZERO_OID)
+        made = await asyncio.to_thread(subprocess.run, words, cwd=work, input=tips.encode(), capture_output=True, check=True)
+        outcome = await cluster[A].service.push(NAME, [Command(RefName(MAIN), old, new)], stream(made.stdout), by=Credential())
+        assert outcome.kind is OutcomeKind.COMMITTED
+        return new
+
+    (tmp_path / "disks").mkdir()
+    async with Cluster((A,), disks=tmp_path / "disks", **LARGE) as cluster:
+        await cluster.create()
+        (work / "a").write_text(text)
+        first = await pushed(ZERO_OID)
+        (work / "a").write_text(f"{text}more\n")
+        for number in range(800):
+            (work / f"f{number}").write_text(str(number))
+        await pushed(first, "--amend")
+        server = " ".join(["git", *(f"-c {key}={value}" for key, value in SETTINGS.items()), "upload-pack"])
+        git("clone", "--quiet", "--bare", "--upload-pack", server, f"file://{await covered(cluster, 2)}", tmp_path / "clone")
 
 
 async def test_a_damaged_one_is_found_and_made_anew(tmp_path: Path) -> None:
