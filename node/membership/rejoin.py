@@ -184,6 +184,7 @@ class Rejoining:
                     await context.journal.lives.forget(damage.repository)
                     context.journal.repaired(damage)
             await self._registry.place_all()
+            await context.journal.care.erase_deleted()  # K3: history has brought small packs that are swept
             await call_roll(context)
             await self._seen.keep_all()
             founders = tuple({journal for _, record in self._heard.values() for journal in record.founders})

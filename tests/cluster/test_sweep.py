@@ -1,6 +1,7 @@
 """A password is pushed with stock git, taken back, and swept: no file of any node has it."""
 
 import secrets
+import shutil
 from contextlib import closing
 from pathlib import Path
 
@@ -56,3 +57,25 @@ def test_a_pushed_password_is_in_no_file_after_a_sweep(tmp_path: Path, work: Wor
         for node in NODES:
             assert cluster.clone(node, name, tmp_path / f"copy-{node}").tip() == good
         assert "damage found" not in cluster.cli("verify", name).said
+
+
+def test_a_node_that_rejoins_after_a_sweep_does_not_keep_the_password_in_its_journal(tmp_path: Path, work: Work) -> None:
+    """It learns the history, and peers still give it the replaced packs."""
+    with closing(Cluster(tmp_path / "cluster", "direct")) as cluster:
+        cluster.up()
+        name, password, good = cluster.create(), secrets.token_hex(12), work.commit("good")
+        work.git("push", cluster.url(1, name), "main")
+        (work.path / "secret").write_text(password)
+        work.git(*STORED, "add", "secret")
+        work.commit()
+        work.git(*STORED, "push", cluster.url(1, name), "main")
+        work.git("push", "--force", cluster.url(1, name), f"{good}:refs/heads/main")
+        cluster.kill(3)
+        cluster.cli("repo", "sweep", name, "--now", "--yes")
+        shutil.rmtree(cluster.home / "node-3" / "data")
+        cluster.start(3)
+        cluster.agree(name)
+        journal = Path("node-3/data/.journal")
+        wait(
+            lambda: journal not in {path.parent for path in holders(cluster, password)}, 20, "its journal has no password", 0.5
+        )
