@@ -14,18 +14,19 @@ LOOK_S = 0.5
 
 AFTER_NOW = (
     "Each node that is up deletes the old files after replaced_packs_keep_s (10 minutes); the others when they are back.\n"
-    "Clones and back-ups still have them, and a clone can push them again. If it was a password, change it."
+    "Clones and back-ups still have what was removed, and a clone can push it again. If it was a password, change it."
 )
 
 
 def sweep(url: str, name: str, output: Output, confirm: Callable[[str], bool], *, now: bool, wait_s: float) -> None:
     path = f"{path_of(repository_name(name))}/sweep"
     if not (before := get(url, path)).ok:
-        raise refuse(before, name)
+        raise refuse(before, f"{name} was not swept")
     if now and not confirm(f"Remove from {name}, for good, everything that no branch or tag reaches now?"):
         raise CommandError(f"{name} was not swept")
     marked = settled(write(url, "POST", path, {"now": now}, look=f"gitquorum audit --repo {name}"), f"{name} was not swept")
-    with output.waiting(f"sweeping {name}; it keeps what refs have reached since version {marked['keeps_from']} …"):
+    kept = "only what branches and tags reach now" if now else f"what refs have reached since version {marked['keeps_from']}"
+    with output.waiting(f"sweeping {name}; it keeps {kept} …"):
         after = _ended(url, path, name, wait_s)
     result = {**marked, "running": after is None, "size_before": before.body["size"], "size": after and after["size"]}
     if after is None:

@@ -170,6 +170,8 @@ class Folder:
 @contextmanager
 def writing(path: Path) -> Iterator[Folder]:
     """Makes the folder if it is new or empty. No other command uses it meanwhile. Raises ``CommandError``."""
+    if os.path.isfile(path):
+        raise CommandError(f"{path} is a file: name a new or an empty folder", Exit.USAGE)
     try:
         path.mkdir(0o700, parents=True, exist_ok=True)
         found = set(os.listdir(path)) - {"lost+found"}

@@ -41,7 +41,7 @@ def restore(
             raise CommandError(f"nothing was restored: {error}; choose another back-up with --number") from error
         names = sorted(set(map(repository_key, only))) or [name for name in backup.repositories if not _is_system(name)]
         if absent := [name for name in names if name not in backup.repositories or _is_system(name)]:
-            raise CommandError(f"back-up {number} has no {absent[0]} to restore; try an earlier --number", Exit.NOT_FOUND)
+            raise CommandError(f"back-up {number} has no {absent[0]} to restore: check the name and --number", Exit.NOT_FOUND)
         output.progress(f"restoring back-up {number} of {backup.at}")
         for name in backup.missed:
             output.warning(f"this back-up has missed {name}: it has an older state of it, or none")

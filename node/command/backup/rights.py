@@ -66,8 +66,9 @@ class Rights:
         }
         for step in steps_of(patch, {}):
             change(self._source.url, step, "not all accounts and rights are restored", look="gitquorum user list")
-        said = [f"{len(patch)} accounts, groups, settings and hooks restored"]
-        said += (f"{name} exists here, so its saved tokens do not work" for name in self._own if name in self._saved)
+        said = [f"{len(patch)} records of accounts, groups, settings and hooks restored"]
+        for name in self._own.keys() & self._saved.keys():
+            said.append(f"{name} exists here, so its old tokens do not work; run: gitquorum token create NAME --user {name}")
         return "; ".join([*said, *_bare(restored & self._saved.keys() & set(self._unsure))])
 
     def _named(self) -> set[str]:

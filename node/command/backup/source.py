@@ -36,7 +36,7 @@ class Source:
     def __init__(self, url: str) -> None:
         self.url = url
         self._connection = connection_to(url, SILENCE_S)
-        self.signers = msgspec.json.decode(self._get("", "snapshots cannot be read", self._all), type=Signers)
+        self.signers = msgspec.json.decode(self._get("", "back-ups cannot be made or restored", self._all), type=Signers)
 
     def close(self) -> None:
         self._connection.close()
@@ -44,16 +44,17 @@ class Source:
     def repositories(self) -> set[RepoId]:
         """All that a majority of the members knows, deleted ones included: one node may have missed a creation."""
         found: set[RepoId] = set()
-        needed, refusal = len(self.signers.keys) // 2 + 1, ""
+        needed, refusals = len(self.signers.keys) // 2 + 1, dict[str, str]()
         for member in self.signers.keys:
             try:
                 found.update(self._known(member))
             except CommandError as error:
-                refusal = str(error)
+                refusals[member] = str(error)
                 continue
             if not (needed := needed - 1):
                 return found
-        raise CommandError(f"a back-up needs a majority of the nodes: {refusal}", Exit.UNAVAILABLE)
+        said = f"a back-up needs a majority of the nodes, and has no list from {', '.join(refusals)}; see: gitquorum status"
+        raise CommandError(f"{said}\n{refusals.popitem()[1]}", Exit.UNAVAILABLE)
 
     def _known(self, member: NodeId) -> Iterator[RepoId]:
         """A repository that changes meanwhile moves to the end of the list, so none is passed over."""

@@ -9,11 +9,21 @@ from typer.core import TyperGroup
 from node.command.line.options import At, Json, url_of
 from node.command.output import Output
 
+MEANT = {
+    **dict.fromkeys(("list", "ls", "show", "check", "status"), "gitquorum backup verify FOLDER"),
+    "create": "gitquorum backup FOLDER",
+    "restore": "gitquorum restore FOLDER",
+    "help": "gitquorum backup --help",
+}
+"""Words that are no folder: all code would be copied there."""
+
 
 class _Backups(TyperGroup):
     """``backup FOLDER`` is short for ``backup make FOLDER``."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        if args and args[0] in MEANT:
+            ctx.fail(f"Did you mean: {MEANT[args[0]]}? For a folder of that name, write ./{args[0]}")
         short = args and args[0] not in (*self.commands, "--help")
         return super().parse_args(ctx, ["make", *args] if short else args)
 

@@ -17,6 +17,8 @@ from node.command.output import CommandError, Exit, Output
 START_TIMEOUT_S = 30.0
 """Without news from the node. One that rejoins says how many repositories it still waits for."""
 START_S_MAX = 600.0
+TELL_S = 15.0
+"""How often a start that takes long says why."""
 
 
 def kill_node(home: Home, name: str, output: Output) -> dict[str, Any]:
@@ -38,13 +40,13 @@ def start_node(home: Home, name: str, output: Output, environ: Mapping[str, str]
         check_ports([node])
         process = processes.start(node, environ=environ)
         with output.waiting(f"starting {node.id} …"):
-            _wait_alive(node)
+            _wait_alive(node, output)
     output.progress(f"{node.id}: started (pid {process.pid})")
     return {"node": node.id, "started": True, "pid": process.pid}
 
 
-def _wait_alive(node: NodePlace) -> None:
-    began_at = news_at = time.monotonic()
+def _wait_alive(node: NodePlace, output: Output) -> None:
+    began_at = news_at = told_at = time.monotonic()
     reason = ""
     while True:
         try:
@@ -62,6 +64,9 @@ def _wait_alive(node: NodePlace) -> None:
             raise CommandError(
                 f"{node.id} does not serve after {now - began_at:.0f} s{reason} (log: {node.log})", Exit.UNAVAILABLE
             )
+        if reason and now >= told_at + TELL_S:
+            output.progress(f"{node.id} does not serve yet{reason}")
+            told_at = now
         time.sleep(POLL_S)
 
 

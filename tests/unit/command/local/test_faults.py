@@ -11,15 +11,16 @@ from node.command.local import faults
 from node.command.output import CommandError
 
 
-def wait_for(left: Iterable[int]) -> None:
-    """Each look at the clock takes a second. The node serves when no repository is ``left``."""
+def wait_for(left: Iterable[int]) -> Mock:
+    """Each look at the clock takes a second. The node serves when no repository is ``left``. Returns the output."""
     answers = (NodeAnswer(503 if number else 200, {"detail": f"it waits for {number} repositories"}) for number in left)
     with patch.multiple(faults, get=Mock(side_effect=answers), time=Mock(monotonic=count().__next__), processes=Mock()):
-        faults._wait_alive(Mock())
+        faults._wait_alive(Mock(), output := Mock())
+    return output
 
 
-def test_a_long_rejoin_is_no_failure() -> None:
-    wait_for(reversed(range(100)))
+def test_a_long_rejoin_is_no_failure_and_says_why_it_takes_long() -> None:
+    assert "does not serve yet: it waits for" in wait_for(reversed(range(100))).progress.call_args.args[0]
 
 
 @pytest.mark.parametrize(("left", "seconds"), [(repeat(7), 31), (count(1), 600)], ids=["stuck", "endless"])
