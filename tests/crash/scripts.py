@@ -19,6 +19,7 @@ from node.protocol.ids import ZERO_OID, Ballot, NodeId, RefName
 from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Vote, VoteKind
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
+from node.protocol.register import Register
 from node.service.push import whole
 from node.upkeep.replacing import NotReplaced
 from tests.crash.subject import Subject
@@ -131,6 +132,11 @@ async def _with_two_packs(script: Script, node: Subject) -> bool:
     return True
 
 
+def _only_listed_packs(node: Subject, register: Register) -> bool:
+    folder = node.store.path(str(NAME))
+    return folder.is_dir() and pack_files(folder) == files_of(register)  # the fault "gone" takes the folder
+
+
 async def _join(script: Script, node: Subject) -> bool:
     """K2, K5, then both rounds of K4. A doubt of an earlier life may be settled on the way, and be this very join."""
     replica, (joining, removal) = await node.replica(), packing_parts(node.runtime)
@@ -147,7 +153,7 @@ async def _join(script: Script, node: Subject) -> bool:
     if len(replica.register.packs) > 1:
         return False
     node.tell("committed", version=replica.register.position.version, digest=replica.register.position.digest)
-    return pack_files(node.store.path(str(NAME))) == files_of(replica.register)
+    return _only_listed_packs(node, replica.register)
 
 
 async def _with_a_deleted_branch(script: Script, node: Subject) -> bool:
@@ -181,7 +187,7 @@ async def _sweep(script: Script, node: Subject) -> bool:
     if len(replica.register.packs) > 1:
         return False
     node.tell("committed", version=replica.register.position.version, digest=replica.register.position.digest)
-    return erased and pack_files(node.store.path(str(NAME))) == files_of(replica.register)
+    return erased and _only_listed_packs(node, replica.register)
 
 
 # ---------------------------------------------------------------- as voter
