@@ -10,6 +10,7 @@ from node.latest import Latest
 from node.ports.errors import HistorySkipped, NodeError
 from node.protocol.change import PackRef
 from node.protocol.ids import ORIGIN, NodeId, RepoId
+from node.protocol.joining import size_of
 from node.protocol.messages import (
     INLINE_PACK_BYTES_MAX,
     INLINE_TOTAL_BYTES_MAX,
@@ -21,7 +22,7 @@ from node.protocol.messages import (
     SnapshotWanted,
 )
 from node.protocol.register import Register
-from node.protocol.snapshot import Snapshot, is_shorter
+from node.protocol.snapshot import PACKS_MAX, Snapshot, is_shorter
 from node.replica.context import Context
 from node.replica.registry import Registry
 
@@ -52,6 +53,8 @@ class PeerHistory:
         needed = (entry.change for entry in entries if entry.change.position.version > register.deleted_at_version)
         wanted = [pack for change in needed for pack in change.packs] if question.with_packs and not far else []
         packs = await self._riding_along(register, wanted)
+        if question.to_catch_up and _are_gone(register, wanted, packs):
+            entries, packs, far = entries[:1], (), True
         return HistoryPage(repository, entries, register.position, register.deleted_at_version, packs, far)
 
     async def snapshot(self, sender: NodeId, question: SnapshotWanted) -> SnapshotPage:
@@ -90,3 +93,10 @@ class PeerHistory:
             log.info("small packs not included", repository=register.repository, error=str(error))
             self._context.damage_signs.tell(register, str(error))
             return ()
+
+
+def _are_gone(register: Register, wanted: Iterable[PackRef], along: Iterable[InlinePack]) -> bool:
+    """K9: whether small packs were replaced, and are deleted. The peer would ask every node for each of them, in vain."""
+    here = {pack.sha256 for pack in along}
+    replaced = (pack for pack in wanted if pack.name not in register.packs and size_of(pack) <= INLINE_PACK_BYTES_MAX)
+    return len(register.packs) <= PACKS_MAX and any(pack.sha256 not in here for pack in replaced)

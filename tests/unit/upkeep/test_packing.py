@@ -233,8 +233,12 @@ async def test_a_node_that_was_away_while_packs_were_deleted_catches_up(tmp_path
         for node in (A, B):
             cluster[node].store._stage.small._held.clear()  # a minute later
         cluster[C]._runtime = away
-        cluster.network.down.discard(C)
-        assert (await tidy(cluster, 1)).refs[MAIN].oid == tip.oid
+        with capture_logs() as logs:
+            cluster.network.down.discard(C)
+            assert (await tidy(cluster, 1)).refs[MAIN].oid == tip.oid
+        reasons = [line["reason"] for line in logs if line["event"] == "history is not the way"]
+        assert reasons
+        assert not [reason for reason in reasons if "cannot be downloaded" in reason], "it is told that they are gone"
 
 
 async def test_access_rights_are_joined_too_and_can_be_read_afterwards(tmp_path: Path) -> None:
