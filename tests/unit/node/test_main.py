@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 import typer
+from structlog.testing import capture_logs
 
 import node.__main__ as command
 from node.command import doctor
@@ -147,9 +148,10 @@ def test_doctor_warns_before_a_certificate_expires(
     (found,) = doctor.configurations(home, cluster)
     assert found.state == state
     if state != "problem":
-        capsys.readouterr()
-        assert run(Home(node.folder), "doctor", "--json") == Exit.FAILED, "the node does not run"
-        assert asdict(found) in json.loads(capsys.readouterr().out), "the folder of one node is enough"
+        with capture_logs():  # a server that other tests share may still log, in this process
+            capsys.readouterr()
+            assert run(Home(node.folder), "doctor", "--json") == Exit.FAILED, "the node does not run"
+            assert asdict(found) in json.loads(capsys.readouterr().out), "the folder of one node is enough"
 
 
 def test_doctor_compares_what_nodes_say_of_their_machines() -> None:
