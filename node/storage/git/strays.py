@@ -128,7 +128,9 @@ def _survey(packs: Path) -> PackFiles:
     for pack in {file.partition(".")[0] for file in files} - shown:
         if (last := next((pack + suffix for suffix in (HIDDEN, ".pack") if pack + suffix in files), None)) is not None:
             with suppress(FileNotFoundError):
-                hidden_s[pack] = abs(now - os.lstat(f"{packs}/{last}").st_ctime)  # a clock may have been set back
+                found = os.lstat(f"{packs}/{last}")
+                since = found.st_mtime if last.endswith(HIDDEN) else found.st_ctime
+                hidden_s[pack] = abs(now - since)  # a clock may have been set back
     return PackFiles(shown, hidden_s)
 
 
@@ -137,6 +139,7 @@ def _hide(base: str) -> None:
         os.unlink(base + HIDDEN)  # between two links to one file, rename(2) does nothing
     with suppress(FileNotFoundError):
         os.rename(f"{base}.idx", base + HIDDEN)
+        os.utime(base + HIDDEN)  # its age. The change time would move again when a link on the stage is removed
 
 
 def _delete(base: str, gone: set[str]) -> int:

@@ -1,6 +1,7 @@
 """K4 on one disk: the steps that take a pack out of a repository, beside git and beside changes that need it again."""
 
 import asyncio
+import os
 import threading
 from collections.abc import Collection
 from contextlib import aclosing
@@ -61,6 +62,16 @@ async def test_each_step_leaves_a_repository_that_is_whole_and_not_suspected(joi
         assert git("-C", joined.folder, "fsck", "--strict", "--no-progress") == ""
         assert not await objects.suspicion(REPOSITORY)
     assert pack_files(joined.folder) == files_of(joined.after)
+
+
+async def test_the_age_of_a_hidden_pack_counts_from_then_whatever_happens_to_its_links(joined: Joined, tmp_path: Path) -> None:
+    base = f"{joined.folder}/objects/pack/{joined.first.name}"
+    os.utime(f"{base}.idx", (0, 0))
+    os.link(f"{base}.idx", tmp_path / "staged")
+    await joined.hide()
+    await asyncio.sleep(0.3)
+    os.unlink(tmp_path / "staged")
+    assert 0.25 < (await joined.strays.survey(REPOSITORY)).hidden_s[joined.first.name] < 600
 
 
 async def test_peers_get_a_hidden_pack_and_git_does_not(joined: Joined) -> None:
