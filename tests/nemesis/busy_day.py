@@ -129,6 +129,8 @@ class Day:
             return {}
 
     def tidy(self) -> bool:
+        if any(any(self.cluster.folder_of(node, self.name).glob("objects/pack/*.replaced")) for node in NODES):
+            return False  # there may be thousands, and their checksums would take a core
         first, *others = map(self.packs, NODES)
         shown = sum(name.endswith(".idx") for name in first)
         if self.cluster.get(NODES[0], f"/repos/{self.name}/sweep").body.get("running", True):
@@ -155,7 +157,10 @@ class Day:
             for job in jobs:
                 job.result()
         ended_at = time.monotonic()
-        wait(self.tidy, dose.quiet * 2 + dose.keep + 60, "each node has the same few packs", 0.5)
+        try:
+            wait(self.tidy, dose.quiet * 2 + dose.keep + 60, "each node has the same few packs", 0.5)
+        except AssertionError as late:
+            self.violations.append(str(late))
         tidy_s = time.monotonic() - ended_at
         acknowledged = [each for each in pushed if each.fate is Fate.ACKNOWLEDGED]
         self._judge({each.new for each in acknowledged})
