@@ -14,7 +14,7 @@ GIT_VERSION_MIN = (2, 34)
 
 
 class Joinery(Protocol):
-    """One job at a time, at the lowest priority (K8). Methods raise ``PackRefused`` and ``StorageError``."""
+    """One job and one bitmap at a time, at the lowest priority (K8). Methods raise ``PackRefused`` and ``StorageError``."""
 
     async def join(self, name: str, packs: Sequence[PackRef]) -> PackRef:
         """Stages one pack with the objects of these packs of repository ``name``. It is not checked yet."""

@@ -1,4 +1,5 @@
-"""Decides when this node joins (``joining.py``) or sweeps (``sweeping.py``) a repository, and when it looks for strays.
+"""Decides when this node joins (``joining.py``) or sweeps (``sweeping.py``) a repository, and when it looks for strays and
+renews a bitmap (``strays.py``).
 
 It goes by the changes that are applied and by the scrub. One node does the work: the one that decided the change which made it
 due. The others step in much later, one after another. K8: one job at a time, and it gives way to pushes that queue.

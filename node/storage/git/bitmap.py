@@ -24,7 +24,7 @@ def make_bitmap(bench: Bench, repository: Path, packs: Sequence[PackRef], tips: 
     source, linked = repository / "objects" / "pack", bench.folder / "pack"
     names = {pack.name for pack in packs}
     _link(source, linked, names)
-    with suppress(FileNotFoundError):  # git takes over what the last bitmap says, which is much faster
+    with suppress(FileNotFoundError):  # git takes over what the last bitmap says, and need not walk that history again
         if (old := bitmap_of(repository)) and trailed(old) and trailed(repository / INDEX_OVER_PACKS):
             _link(source, linked, named_in_index(repository) - names)
             for file in (*beside_index(source), source / PART_INDEX):
