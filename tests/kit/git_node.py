@@ -1,5 +1,6 @@
 """A real node, alone in its cluster, with real git on its disk. A test hears what the API asks of it, and can make it fail."""
 
+import asyncio
 import os
 import subprocess
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
@@ -62,13 +63,16 @@ class GitNode:
         return register.position
 
     async def mirror(self, client: Path, name: str) -> None:
-        """Push every ref of a repository, past the API."""
+        """Push every ref of a repository, past the API. Its quarantine is gone afterwards."""
         lines = git("for-each-ref", "--format=%(objectname) %(refname)", cwd=client).decode().splitlines()
         commands = [Command(ref, ZERO_OID, Oid(oid)) for oid, ref in (line.split(" ") for line in lines)]
         pack = git("pack-objects", "--quiet", "--all", "--revs", "--stdout", cwd=client)
         outcome = await self.cluster[A].service.push(RepositoryName.parse(name), commands, stream(pack), by=Credential())
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
         await self.place(name)
+        async with asyncio.timeout(30):
+            while self.quarantines():  # noqa: ASYNC110 - a thread removes it after the answer, and tells nobody
+                await asyncio.sleep(0.005)
 
     async def place(self, name: str) -> None:
         """Tests look at the files as soon as a push is answered."""
