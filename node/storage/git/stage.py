@@ -47,7 +47,7 @@ REAP_S = 1.0
 UNCLAIMED_S = 2 * 3600.0
 """Twice as long as a peer may take to download a pack (``node.replica.distribute``); counted from the last request for it."""
 UNPROPOSED_S = 600.0
-"""The same for a pack that no client waits for. K3: it must be gone soon after a sweep."""
+"""The same for a pack that no client waits for, and for a broken download. K3: it must be gone soon after a sweep."""
 WRITE_BYTES = 1024**2
 """Downloads are written in pieces of this size, each with one call to a thread."""
 
@@ -163,9 +163,10 @@ class DiskStage:
         return {name for key, version, name in self._held.values() if key == repository and version > placed}
 
     def let_go(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
-        """These packs are absent, so ``change`` does not hold them."""
+        """These packs are absent, so ``change`` does not hold them. A broken download may have left a part of one."""
         for pack in packs:
             self._strike(pack.sha256, change.position.digest)
+            self.keep(pack.sha256, UNPROPOSED_S)
 
     def keep(self, sha256: Digest, wait_s: float | None = None) -> None:
         """The pack was received or asked for. It is removed later if no change names it."""
@@ -211,7 +212,7 @@ class DiskStage:
     def _due(self) -> list[Digest]:
         """The packs whose time has come. From now on they count as absent."""
         now = time.monotonic()
-        due = [sha256 for sha256, at in self._condemned.items() if at < now]
+        due = [sha256 for sha256, at in self._condemned.items() if at < now and sha256 not in self._downloads]
         for sha256 in due:
             del self._condemned[sha256]
             self.small.drop_released(sha256)
@@ -317,9 +318,12 @@ class DiskStage:
             raise DiskFull("disk full")
         parts = [self.folder / f"{pack.sha256}{suffix}.part" for suffix in (".pack", ".idx")]
         sizes = (pack.size_bytes, pack.index_size_bytes)
-        for part, size, index in zip(parts, sizes, (False, True), strict=True):
-            await self._resume(part, size, partial(read, index))
-        await self._threads.finish(self._accept, pack, *parts)
+        try:
+            for part, size, index in zip(parts, sizes, (False, True), strict=True):
+                await self._resume(part, size, partial(read, index))
+            await self._threads.finish(self._accept, pack, *parts)
+        finally:
+            self.keep(pack.sha256, UNPROPOSED_S)
 
     async def _resume(self, part: Path, size: int, read: Callable[[int], AsyncIterator[bytes]]) -> None:
         offset = await self._threads.run(_usable, part, size)
@@ -376,13 +380,13 @@ class DiskStage:
 
     async def close(self) -> None:
         """Ends the downloads. Their parts stay for the next start if the journal still names them."""
-        if self._reaper is not None:
-            self._reaper.cancel()
         tasks = [task for task, _ in self._downloads.values()]
         for task in tasks:
             task.cancel()
         if tasks:
             await asyncio.wait(tasks)
+        if self._reaper is not None:
+            self._reaper.cancel()
 
 
 def _verify_all(packs: Iterable[tuple[PackRef, InlinePack]]) -> None:

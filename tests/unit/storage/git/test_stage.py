@@ -173,6 +173,38 @@ async def test_a_broken_download_goes_on_where_it_stopped(objects: DiskObjects, 
     assert resumed >= 100_000
 
 
+@pytest.mark.parametrize("looked_for", [False, True])
+async def test_a_broken_download_that_nobody_takes_up_goes(
+    objects: DiskObjects, source: DiskObjects, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, looked_for: bool
+) -> None:
+    """K3: it may have a password."""
+    monkeypatch.setattr(stage_module, "UNPROPOSED_S", 0.2)
+    monkeypatch.setattr(stage_module, "REAP_S", 0.0)
+    value, (pack, holder) = await created(objects), await large(source)
+    holder.fail_after = 100_000
+    with pytest.raises(NoAnswer):
+        await objects.stage_downloaded(pack, holder.read)
+    assert os.listdir(tmp_path / "data" / ".stage")
+    if looked_for:
+        assert await objects.missing(moved(value, {}, [pack], "again")) == (pack,)
+    await until(lambda: not os.listdir(tmp_path / "data" / ".stage"), every_s=0.01)
+
+
+async def test_a_download_that_was_taken_up_keeps_its_part(
+    objects: DiskObjects, source: DiskObjects, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(stage_module, "UNPROPOSED_S", 0.2)
+    monkeypatch.setattr(stage_module, "REAP_S", 0.01)
+    pack, holder = await large(source)
+    holder.fail_after = 100_000
+    with pytest.raises(NoAnswer):
+        await objects.stage_downloaded(pack, holder.read)
+    holder.fail_after = 1 << 62
+    holder.gate.clear()
+    asyncio.get_running_loop().call_later(0.4, holder.gate.set)
+    await objects.stage_downloaded(pack, holder.read)
+
+
 async def test_callers_that_want_the_same_pack_share_one_download(objects: DiskObjects, source: DiskObjects) -> None:
     pack, holder = await large(source)
     holder.gate.clear()
