@@ -49,6 +49,7 @@ class Restoring:
             if self._lossy:
                 await self._keep_copy()
             await self._learn_history(loaded.synced)
+            self._tell_upkeep()
             return await self._take_over()
         except HistoryRefused as error:
             if not error.divergent:
@@ -104,6 +105,13 @@ class Restoring:
                 synced = await self._apply(synced)
         if synced < self._register.position.version:
             await self._apply(synced)
+
+    def _tell_upkeep(self) -> None:
+        """K3, K4: an old copy of the disk, or an early page of history, may have brought packs that are replaced by now."""
+        if self._register.marked:
+            self._context.moves.changed(self._register, None, mine=False)
+        else:
+            self._context.moves.checked(self._register)
 
     async def _unsorted(self, synced: int) -> bool:
         """Whether a folder may have packs from before a deletion, or from after it. Only the last value says which stay."""

@@ -24,7 +24,7 @@ from node.protocol.change import ChangeKind, PackRef
 from node.protocol.ids import ZERO_OID, NodeId, Oid, RefName
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
-from node.replica import applier
+from node.replica import applier, catch_up
 from node.storage.git import joinery
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
@@ -121,6 +121,26 @@ async def test_every_node_loses_what_no_ref_reaches_and_nothing_else(tmp_path: P
         assert cluster[B].service.state().maintenance.startswith("1 sweep replaced 3 packs and saved ")
         activity = await cluster[C].service.overview.activity(lambda _: True, 20, earlier=True)
         assert {each.kind for each in activity.pushes} == {ChangeKind.CREATE, ChangeKind.UPDATE}
+
+
+async def test_a_node_that_rejoins_hides_the_swept_packs_that_history_has_brought(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The first page of history is placed before the sweep is known. Nobody uses the repository afterwards."""
+    monkeypatch.setattr(catch_up, "HISTORY_PAGE", 4)
+    monkeypatch.setattr(strays, "PAGES_S", 0.05)
+    async with Cluster(disks=tmp_path) as cluster:
+        await with_garbage(cluster)
+        await mark(cluster)
+        replica = await cluster[A].replica()
+        await until(lambda: not replica.register.marked_packs, 30, every_s=0.02)
+        await cluster[C].release().stop()
+        cluster[C].wipe()
+        cluster[C].store = DiskObjects(tmp_path / "empty", GitLimits(free_bytes_min=0))
+        await cluster[C].start()
+        folder = cluster[C].store.path(str(NAME)) / "objects" / "pack"
+        await until(lambda: any(folder.glob("*.replaced")), 30, every_s=0.02)
+        await until(lambda: {path.stem for path in folder.glob("*.idx")} == set(replica.register.packs), every_s=0.02)
 
 
 async def test_what_refs_reached_lately_stays_until_its_days_are_over(tmp_path: Path) -> None:
