@@ -1,5 +1,7 @@
 """K5: when a node makes the bitmap of a large repository. Each node does this for itself, and only speed depends on it."""
 
+import asyncio
+
 import structlog
 
 from node.latest import Latest
@@ -23,10 +25,14 @@ class Bitmaps:
     """Of one node."""
 
     def __init__(self, context: Context) -> None:
-        self.busy = False
-        """Whether one is being made. The caller begins no other."""
         self._context = context
         self._again_at = Latest[RepoId, float](FAILED_MAX)
+        self._making: dict[RepoId, asyncio.Timeout] = {}
+
+    @property
+    def busy(self) -> bool:
+        """Whether one is being made. The caller begins no other."""
+        return bool(self._making)
 
     async def due(self, register: Register) -> bool:
         """Whether the bitmap is missing, names a replaced pack, or lacks much. Raises ``NodeError``."""
@@ -41,17 +47,25 @@ class Bitmaps:
             return True
         return sum(register.packs[name].pack.index_size_bytes for name in covered) < total * (1 - UNCOVERED_MAX)
 
-    async def make(self, register: Register) -> None:
-        """The packs of ``register`` are synced, and none goes meanwhile. Raises nothing."""
+    def call_off(self, repository: RepoId) -> None:
+        """Ends ``make`` for this repository, if it runs."""
+        if (limit := self._making.get(repository)) is not None and not limit.expired():
+            limit.reschedule(0)
+
+    async def make(self, register: Register, within_s: float | None) -> bool:
+        """The packs of ``register`` are synced, and none goes meanwhile. Raises nothing. False: it was called off, or late."""
         context, began_at = self._context, self._context.clock.now()
         assert context.store.joinery is not None
-        self.busy = True
         try:
-            await context.store.joinery.make_bitmap(register)
+            async with asyncio.timeout(within_s) as self._making[register.repository]:
+                await context.store.joinery.make_bitmap(register)
+        except TimeoutError:
+            return False
         except NodeError as error:
             self._again_at[register.repository] = context.clock.now() + AGAIN_S
             log.warning("bitmap not made", repository=register.repository, reason=str(error))
         else:
             log.info("bitmap made", repository=register.repository, ms=round((context.clock.now() - began_at) * 1000))
         finally:
-            self.busy = False
+            del self._making[register.repository]
+        return True

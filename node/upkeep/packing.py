@@ -95,7 +95,10 @@ class Packing:
             if not (self._plans or self._sweeps or self._strays_at or self._rounds or self._working):
                 await moves.wait()
             await asyncio.sleep(TICK_S)
-            for move in moves.take():
+            taken = moves.take()
+            if any(move.marked is not None or move.swept for move in taken):
+                self._tasks.spawn(self._renew_copies())
+            for move in taken:
                 self._plan(move)
                 self._plan_sweep(move)
                 await self._look(move, self._removal)
@@ -137,8 +140,6 @@ class Packing:
     def _plan_sweep(self, move: Move) -> None:
         context, register = self._context, move.register
         repository, now = register.repository, context.clock.now()
-        if move.marked is not None or move.swept:
-            self._tasks.spawn(self._renew_copies())
         if move.swept and register.exists:
             self._sweeps.pop(repository, None)
             self._swept.add(repository)
@@ -165,6 +166,8 @@ class Packing:
         with suppress(NodeError):  # whoever has checked the folder reports its damage
             if not (register := move.register).exists:
                 return
+            if move.swept:
+                removal.bitmaps.call_off(register.repository)
             if move.replaced or (move.checked and await removal.any_beside(register)) or await removal.bitmaps.due(register):
                 self._strays_in(register.repository, 0.0)
 
@@ -213,7 +216,7 @@ class Packing:
         swept = repository in self._swept
         self._swept.discard(repository)
         try:
-            left_s = await removal.round(repository, urgent=swept)
+            left_s = await removal.round(repository, urgent=lambda: swept or repository in self._swept)
             if swept and not await self._context.journal.care.erase_deleted():
                 raise NotNow("the journal's log cannot be cut off now")
             wait_s, swept = left_s, False

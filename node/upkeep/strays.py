@@ -3,9 +3,11 @@ leave the same, and a pack that is pushed again is no stray any more. ``storage/
 """
 
 import asyncio
+from collections.abc import Callable
 
 import structlog
 
+from node.latest import Latest
 from node.ports.errors import DiskFailed, NodeError
 from node.ports.packing import Strays
 from node.protocol.ids import RepoId
@@ -18,6 +20,7 @@ PAGES_S = 5.0
 """The git processes of pages belong to other processes, which end them after so long."""
 
 BITMAP_LATER_S = 2.0
+SWEPT_MAX = 4096
 SYNC_LOOK_S, SYNC_LOOKS = 0.25, 40
 
 log = structlog.get_logger()
@@ -36,15 +39,17 @@ class StrayRemoval:
         self._strays = strays
         self.bitmaps = Bitmaps(context)
         self._keep_s = context.config.replaced_packs_keep_s
+        self._swept_go_at = Latest[RepoId, float](SWEPT_MAX)
+        """K3: by then the swept packs are due for deletion, so a bitmap that is not ready gives way."""
 
     async def any_beside(self, register: Register) -> bool:
         """Whether the folder has packs that ``register`` does not list. No replica is loaded for this."""
         files = await self._strays.survey(register.name)
         return any(name not in register.packs for name in (*files.shown, *files.hidden_s))
 
-    async def round(self, repository: RepoId, *, urgent: bool = False) -> float | None:
+    async def round(self, repository: RepoId, *, urgent: Callable[[], bool] = lambda: False) -> float | None:
         """Renews the bitmap, and takes each stray one step further. Returns in how many seconds there is more to do. Raises
-        ``NodeError``. ``urgent``: the strays were swept, and wait for no bitmap."""
+        ``NodeError``. ``urgent``: whether strays were swept, before or meanwhile; they wait for no bitmap."""
         replica = await self._registry.get(repository)
         if not await replica.place(patient=True):  # else a join that waits for the disk would leave its strays unseen
             raise NotNow("its last changes are not placed yet")
@@ -59,12 +64,14 @@ class StrayRemoval:
         delete = {name for name, age_s in hidden_s.items() if age_s >= self._keep_s}
         if bitmap_due := await self.bitmaps.due(register):  # K5: first, for the last one goes with the strays that it names
             await self._durable(register)
-            if not (urgent or delete or self.bitmaps.busy):
-                await self.bitmaps.make(register)
-                bitmap_due = False
+            if not (urgent() or delete or self.bitmaps.busy):
+                left_s = self._swept_go_at.get(repository, 0.0) - self._context.clock.now()
+                bitmap_due = not await self.bitmaps.make(register, left_s if left_s > 0 else None)
         if hide or delete:
             await self._durable(register)
             await self._step(register, hide, delete)
+        if urgent():
+            self._swept_go_at[repository] = self._context.clock.now() + self._keep_s + BITMAP_LATER_S
         spent_s = self._context.clock.now() - began_at
         waits_s = [self._keep_s - age_s - spent_s for name, age_s in hidden_s.items() if name not in delete]
         if any(name not in register.packs and name not in hidden_s for name in (*files.shown, *files.hidden_s)):

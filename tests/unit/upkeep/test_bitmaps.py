@@ -101,6 +101,26 @@ async def test_a_sweep_does_not_wait_for_the_next_one(tmp_path: Path) -> None:
         assert seen == [False]
 
 
+async def test_swept_packs_are_hidden_and_deleted_although_no_bitmap_ever_ends(tmp_path: Path) -> None:
+    async with Cluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 1.5}) as cluster:
+        begun = []
+
+        async def endless(register: Register) -> None:
+            begun.append(register.marked)
+            await asyncio.Event().wait()
+
+        cluster[A].store.joinery.make_bitmap = endless
+        await cluster.create()
+        await grown(cluster, None, 300)
+        await push(cluster, A, "refs/heads/gone", None, gone := history(1, b"gone"))
+        await push(cluster, A, "refs/heads/gone", gone[-1], [])
+        await until(lambda: begun)
+        await cluster[A].service.mark(NAME, by=Credential(), now=True)
+        replica, folder = await cluster[A].replica(), cluster[A].store.path(str(NAME))
+        await until(lambda: len(replica.register.packs) == 1 and pack_files(folder) == files_of(replica.register), 30, 0.02)
+        await until(lambda: begun[-1], every_s=0.02)
+
+
 async def test_a_clone_gets_no_delta_without_its_base(tmp_path: Path) -> None:
     """A forced push from a shallow clone. Its thin pack is the largest, and stands on a file that no ref reaches any more."""
     work, text = tmp_path / "work", "".join(f"{number**7}\n" for number in range(500))
