@@ -10,7 +10,9 @@ from node.command.output import CommandError, Exit, Output
 from node.command.repos import path_of, repository_name
 from node.command.writes import settled, write
 
-LOOK_S = 0.5
+LOOK_S, LOOK_S_MAX = 0.5, 15.0
+"""The node logs each look of an operator, so looks get rarer."""
+LARGE_BYTES = 20 * 10**6
 
 AFTER_NOW = (
     "Each node that is up deletes the old files after replaced_packs_keep_s (10 minutes); the others when they are back.\n"
@@ -26,28 +28,30 @@ def sweep(url: str, name: str, output: Output, confirm: Callable[[str], bool], *
         raise CommandError(f"{name} was not swept")
     marked = settled(write(url, "POST", path, {"now": now}, look=f"gitquorum audit --repo {name}"), f"{name} was not swept")
     kept = "only what branches and tags reach now" if now else f"what refs have reached since version {marked['keeps_from']}"
-    with output.waiting(f"sweeping {name}; it keeps {kept} …"):
+    size = before.body["size"]
+    slow = f"; nodes pack and check all of its {_size(size)}, which takes minutes" if size >= LARGE_BYTES else ""
+    with output.waiting(f"sweeping {name}; it keeps {kept}{slow} …"):
         after = _ended(url, path, name, wait_s)
-    result = {**marked, "running": after is None, "size_before": before.body["size"], "size": after and after["size"]}
+    result = {**marked, "running": after is None, "size_before": size, "size": after and after["size"]}
     if after is None:
         output.result(result, f"the sweep of {name} goes on")
         if wait_s:
             raise CommandError(f"it has not ended within {wait_s:g} s; look for 'not swept' in: gitquorum logs", Exit.UNKNOWN)
         return
-    said = f"swept {name}: {_size(before.body['size'])} before, {_size(after['size'])} now"
+    said = f"swept {name}: {_size(size)} before, {_size(after['size'])} now"
     output.result(result, f"{said}\n{AFTER_NOW}" if now else said)
 
 
 def _ended(url: str, path: str, name: str, wait_s: float) -> dict[str, Any] | None:
-    give_up_at = time.monotonic() + wait_s
-    while time.monotonic() < give_up_at:
+    began_at = time.monotonic()
+    while (spent_s := time.monotonic() - began_at) < wait_s:
         with suppress(NodeSilent):  # it may be restarting
             state = get(url, path)
             if state.ok and not state.body["running"]:
                 return dict(state.body)
             if not state.ok and state.status < 429:
                 raise refuse(state, name)
-        time.sleep(LOOK_S)
+        time.sleep(min(max(LOOK_S, spent_s / 10), LOOK_S_MAX, wait_s - spent_s))
     return None
 
 

@@ -1,0 +1,27 @@
+"""``gitquorum repo sweep`` while a large repository keeps it waiting."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from node.command import sweep
+from node.command.output import Output
+
+
+def test_a_long_sweep_is_announced_and_does_not_fill_the_access_log(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    pauses: list[float] = []
+
+    def get(url: str, path: str) -> SimpleNamespace:
+        return SimpleNamespace(ok=True, body={"running": sum(pauses) < 600, "size": 324_500_000})
+
+    monkeypatch.setattr(sweep, "time", SimpleNamespace(monotonic=lambda: sum(pauses), sleep=pauses.append))
+    monkeypatch.setattr(sweep, "get", get)
+    monkeypatch.setattr(sweep, "write", lambda *_, **__: SimpleNamespace(ok=True, status=200, body={"keeps_from": 4}))
+    sweep.sweep("http://node", "git/git", Output(), lambda _: True, now=True, wait_s=3600)
+    said = capsys.readouterr()
+    assert "324.5 MB, which takes minutes" in said.err
+    assert "swept git/git: " in said.out
+    assert len(pauses) < 100
+    assert sum(pauses) <= 600 + sweep.LOOK_S_MAX
