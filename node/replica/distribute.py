@@ -18,8 +18,8 @@ TRANSFER_TIMEOUT_S = 3600.0
 STRAGGLERS_S = 0.25
 CHECKED_BYTES_PER_S = 25e6
 """How fast a peer with a slow disk checks and syncs a pack after its last byte. The stall time allows for that."""
-JOINED_S, JOINED_BYTES_PER_S = 30.0, 1e6
-"""The same for a joined pack, which its git reads at the lowest priority (K2)."""
+JOINED_S, JOINED_BYTES_PER_S = 300.0, 1e5
+"""The same for a joined pack (K2). Its git gets only what others leave of the processor, and giving up throws all work away."""
 
 
 @dataclass(slots=True, eq=False)
@@ -88,21 +88,22 @@ class Distributor:
         return bool(pending)
 
     async def _stage_on(self, peer: NodeId, message: Stage) -> str:
-        """Returns empty, or why ``peer`` could not stage the packs. Gives up only if the transfer stalls."""
+        """Returns empty, or why ``peer`` could not stage the packs. Gives up if the transfer stalls, or the peer is silent."""
         packs, size = message.packs, sum(pack.size_bytes for pack in message.packs)
-        patience_s = self._config.stage_stall_timeout_s + size / CHECKED_BYTES_PER_S
-        if message.replaces:
-            patience_s += JOINED_S + size / JOINED_BYTES_PER_S
-        transfer = _Transfer(self._clock.now())
+        stall_s = self._config.stage_stall_timeout_s + size / CHECKED_BYTES_PER_S
+        patience_s = stall_s + (JOINED_S + size / JOINED_BYTES_PER_S if message.replaces else 0)
+        transfer = _Transfer(heard_at := self._clock.now())
         keys = [(peer, pack.sha256) for pack in packs]
         for key in keys:
             self._transfers.setdefault(key, set()).add(transfer)
-        asking = asyncio.create_task(self._peers.ask(peer, message, timeout_s=TRANSFER_TIMEOUT_S))
+        asking = asyncio.create_task(self._peers.ask(peer, message, timeout_s=max(TRANSFER_TIMEOUT_S, patience_s)))
         try:
             while not asking.done():
                 await asyncio.wait({asking}, timeout=0.5)
-                if not asking.done() and self._clock.now() - transfer.moved_at > patience_s:
-                    return f"{peer} staged nothing for {patience_s:.0f} s"
+                now = self._clock.now()
+                heard_at = max(heard_at, transfer.moved_at) if peer in self._peers.silent else now
+                if not asking.done() and (now - transfer.moved_at > patience_s or now - heard_at > stall_s):
+                    return f"{peer} staged nothing for {now - transfer.moved_at:.0f} s"
             reply = asking.result()
         except TransportError as error:
             return f"{peer} {error}"

@@ -1,0 +1,49 @@
+"""How long a node waits for a peer that checks a joined pack (K2)."""
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any
+
+from node.protocol.change import PackRef
+from node.protocol.ids import Digest, NodeId
+from node.protocol.messages import Stage, Staged
+from node.replica.distribute import Distributor
+from tests.kit.runtime import A, B, C, Cluster, simulated
+from tests.kit.storage import NAME
+
+LARGE = PackRef("pack-" + "a" * 40, Digest("b" * 64), 324_000_000, Digest("c" * 64), 12_000_000)
+
+
+async def checked(takes_s: float, silent: frozenset[NodeId] = frozenset()) -> tuple[str, float]:
+    """(the problem, after how many seconds)."""
+
+    async def ask(to: NodeId, message: Stage, *, timeout_s: float) -> Staged:
+        await asyncio.sleep(takes_s)
+        return Staged(message.repository, True)
+
+    now = asyncio.get_running_loop().time
+    peers = SimpleNamespace(ask=ask, suspected=frozenset(), silent=silent)
+    context: Any = SimpleNamespace(config=Cluster().config(A), clock=SimpleNamespace(now=now), peers=peers)
+    began_at = now()
+    problem = await Distributor(context).on_peers(NAME, (LARGE,), lambda _: None, replaces=("pack-" + "d" * 40,))
+    return problem, now() - began_at
+
+
+@simulated
+async def test_a_busy_peer_may_take_half_an_hour_for_a_large_one() -> None:
+    """For git's own history two busy peers needed more than 378 s, and the sweep began again."""
+    assert (await checked(1800.0))[0] == ""
+
+
+@simulated
+async def test_a_peer_that_never_answers_is_given_up_in_the_end() -> None:
+    problem, after_s = await checked(1e6)
+    assert "staged nothing" in problem
+    assert after_s < 3600
+
+
+@simulated
+async def test_a_silent_peer_is_given_up_soon() -> None:
+    problem, after_s = await checked(1800.0, frozenset({B, C}))
+    assert "staged nothing" in problem
+    assert after_s < 60
