@@ -9,6 +9,7 @@
 This layer decides nothing: only the journal knows what is committed. All work on files happens in threads.
 """
 
+import asyncio
 import os
 import shutil
 import time
@@ -336,7 +337,13 @@ class DiskObjects:
         held = self._stage.small.get(pack.sha256)
         if held is not None:
             return _memory((held.index if index else held.pack)[offset:])
-        file = await self._threads.run(self._open, name, pack, index, offset)
+        opening = self._threads.finish(self._open, name, pack, index, offset)
+        try:
+            file = await opening
+        except asyncio.CancelledError:
+            if opening.exception() is None and (unwanted := opening.result()) is not None:
+                unwanted.close()
+            raise
         if file is not None:
             self._stage.asked(pack.sha256)
         return None if file is None else _Reading(file, self._threads)

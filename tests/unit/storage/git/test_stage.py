@@ -5,6 +5,7 @@ import os
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -370,6 +371,24 @@ async def test_open_pack_serves_from_the_repository_and_can_be_closed_early(obje
     await chunks.aclose()  # type: ignore[attr-defined]
     with pytest.raises(StopAsyncIteration):
         await anext(chunks)
+
+
+async def test_a_peer_that_hangs_up_while_its_pack_is_opened_leaves_no_open_file(
+    source: DiskObjects, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (pack, _), files, real = await large(source), [], source._open
+    loop = asyncio.get_running_loop()
+
+    def overtaken(*arguments: Any) -> Any:
+        files.append(real(*arguments))
+        loop.call_soon_threadsafe(opening.cancel)
+        return files[-1]
+
+    monkeypatch.setattr(source, "_open", overtaken)
+    opening = asyncio.create_task(source.open_pack(str(NAME), pack, False, 0))
+    with pytest.raises(asyncio.CancelledError):
+        await opening
+    assert files[0].closed
 
 
 async def test_two_pushes_of_one_transaction_do_not_share_a_folder(objects: DiskObjects) -> None:
