@@ -187,6 +187,7 @@ async def test_a_node_whose_disk_is_behind_says_so(node: Behind, monkeypatch: py
     monkeypatch.setattr("node.replica.host.PLACE_S", 0.05)
     monkeypatch.setattr(second_look, "LOOK_S", 30.0)
     monkeypatch.setattr(node.cluster[C].runtime.healing, "failed", lambda *_: asyncio.sleep(0, False))
+    monkeypatch.setattr(node.cluster[C].runtime.healing, "whole", lambda *_, **__: asyncio.sleep(0))  # it may wait for still()
     async with (await node.cluster[C].replica()).still():
         answer = await node.push(node.seen, EMPTY_PACK)
     assert b"missing necessary objects (this node has not written the latest pushes to its disk yet; try again)" in answer.body

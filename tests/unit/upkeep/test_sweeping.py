@@ -343,6 +343,7 @@ async def test_a_pack_that_a_late_peer_downloads_leaves_the_stage_within_15_minu
         await (await cluster[B].replica()).place()
         cluster[C]._runtime = away
         cluster.network.down.discard(C)
+        await until(lambda: not any(insides.peers(cluster[node].runtime).suspected for node in cluster.nodes), every_s=0.02)
         await cluster.read(C)
         await push(cluster, A, TOPIC, gone[-1], [])
         await mark(cluster)
