@@ -19,6 +19,7 @@ from node.protocol.register import Register
 from node.protocol.rejoin import Restore
 from node.protocol.set_aside import Cause
 from node.replica.materialise import place
+from node.replica.moves import Moves
 from node.replica.replay import replay
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
@@ -245,7 +246,7 @@ async def test_a_deletion_is_not_applied_again_where_packs_of_what_came_after_it
 async def test_an_accepted_loss_keeps_a_copy_of_packs_that_no_journal_knows(journal: SqliteJournal, store: DiskObjects) -> None:
     """[they were strays, and went ten minutes later]"""
     value = await pushed(journal, store, NAME)
-    context: Any = SimpleNamespace(config=CONFIG, journal=journal, store=store, clock=LoopClock())
+    context: Any = SimpleNamespace(config=CONFIG, journal=journal, store=store, clock=LoopClock(), moves=Moves(128))
     wanted = Restore(NAME.key, CONFIG.voters, NO_BALLOT, None, value.position, ())
     rescued = store.path(str(NAME)).parents[1] / ".rescued"
     assert await Restoring(context, wanted, lossy=True).restore() == ""
