@@ -9,6 +9,7 @@ import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 from pathlib import Path
 
 import pytest
@@ -213,11 +214,12 @@ def test_a_push_that_nobody_answers_is_unknown_then_settled_and_tx_show_tells_ho
     else:
         cluster.resume(2)
         cluster.resume(3)
-    with timed() as seconds:
-        cluster.agree(name)
-        shown = wait(lambda: told(cluster, refused.transaction, 1), 10, "the doubtful push is settled")
-        print(f"\n{cluster.broker}, {fate}: unknown after {refused.seconds:.2f} s, {shown['outcome']} within {seconds():.2f} s")  # noqa: T201
-        assert seconds() < 12
+    back_at = time.time()
+    cluster.agree(name)
+    shown = wait(lambda: told(cluster, refused.transaction, 1), 30, "the doubtful push is settled")
+    settled_s = datetime.fromisoformat(str(shown["settled_at"])).timestamp() - back_at  # the command's own start does not count
+    print(f"\n{cluster.broker}, {fate}: unknown after {refused.seconds:.2f} s, {shown['outcome']} after {settled_s:.2f} s")  # noqa: T201
+    assert settled_s < 12
     assert shown["settled_by"], shown
     held = where(cluster, name, doubtful)
     assert held == ({1, 2, 3} if shown["outcome"] == "committed" else set())
