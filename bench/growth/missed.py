@@ -30,7 +30,8 @@ def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
         fill(cluster, repository, size)
         changes, level_s = _version(cluster, 1, repository) - 1, _back_s(cluster, repository)
         cluster.kill(AWAY)
-        shutil.rmtree(cluster.node(AWAY).data)
+        data = cluster.node(AWAY).data
+        data.rename(f"{data}-lost-{size}")  # a git may have outlived the node, and write while the folder is removed
         yield {"level_s": level_s, "changes": changes, "empty_s": _back_s(cluster, repository), "copy_s": _copy_s(cluster)}
 
 
