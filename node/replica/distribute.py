@@ -1,6 +1,7 @@
 """O3: copies large packs to a quorum before their change exists, so that a slow transfer delays its own push only.
 
-The peers download from this node, so this node sees the progress of every transfer. Only a stalled transfer times out.
+The peers download from this node, so this node sees the progress of every transfer. A transfer that moves never times out.
+The check of a joined pack (K2) shows no progress, so a peer that answers heartbeats gets much longer for it.
 """
 
 import asyncio

@@ -55,7 +55,7 @@ class Moves:
             move.filled = mine
 
     def checked(self, register: Register) -> None:
-        """Its files were compared with ``register``: by the scrub, a rejoin, or for the first git since the start."""
+        """Its folder may have strays: the scrub, a rejoin or the first git since the start has been there."""
         (self._moves.get(register.repository) or self._new(register)).checked = True
 
     def walked(self, register: Register) -> None:

@@ -3,6 +3,7 @@
 A small pack (O1) waits in memory from its prepare until the journal has it. From then on the journal's copy counts, and the one
 in memory is only a cache. A large pack is a claim check: ``.stage/{sha256}.pack`` and ``.idx``. They are complete, verified and
 fsynced before they get these names. ``.part`` files are downloads, which continue from their length.
+A part that nobody continues goes after ``UNPROPOSED_S``.
 
 Two changes may name the same pack (a retry under a new id, the same push into two repositories). So a change that looks for its
 packs (``missing``) becomes one of their holders, until it is applied or discarded. A pack without holders is condemned, and
