@@ -52,7 +52,9 @@ def test_strong_reads_during_a_takeover_never_go_back_and_end_with_what_was_fini
     work.git("push", cluster.url(2, name), f"HEAD:{MAIN}")
     cluster.arm(fault, 1)
     doubtful = work.commit()
-    seen: list[str] = []
+    # A read that begins beside the push may wait for the takeover, and see only its end. So one is made before.
+    seen = [wait(lambda: main(cluster, 2, name), 10, "node-2 answers a strong read")]
+    assert seen == [first]
     with ThreadPoolExecutor(1) as pool:
         pushing = pool.submit(work.git, "push", cluster.url(1, name), f"HEAD:{MAIN}", ok=False)
         give_up_at = time.monotonic() + 2 * DEADLINE_S + 10
@@ -62,7 +64,6 @@ def test_strong_reads_during_a_takeover_never_go_back_and_end_with_what_was_fini
         assert pushing.result().code != 0
     assert cluster.fired(1, fault) == 1, "the fault did not fire"
     cluster.start(1)
-    assert seen[0] == first, "the reads began before the push"
     assert seen == sorted(seen, key=[first, doubtful].index), "a read went back"
     assert {main(cluster, node, name) for node in (1, 2, 3)} == {doubtful}
 
