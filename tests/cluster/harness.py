@@ -38,6 +38,8 @@ ABORT_S = 0.6
 
 NODES = (1, 2, 3)
 READY_TIMEOUT_S = 60.0
+PATIENCE_S = 60.0
+"""For what must only happen eventually. A bound that the product promises is asserted by itself."""
 UP_TIMEOUT_S = 300.0
 """Longer than ``up`` itself waits for broker and nodes, so that it is the one to say what was wrong."""
 LOCAL = {"X-Gitquorum-Consistency": "local"}
@@ -168,9 +170,6 @@ class Work:
         path.write_text(f"#!/bin/sh\n{script}\n")
         path.chmod(0o755)
 
-    def is_ancestor(self, old: str, new: str) -> bool:
-        return self.git("merge-base", "--is-ancestor", old, new, ok=False).code == 0
-
 
 # ---------------------------------------------------------------- the cluster
 
@@ -263,6 +262,7 @@ class Cluster:
         if self._tainted or not self.ready():
             self.broken = True
             self.up()
+            self.wait_ready()  # ``up`` waits for a quorum only
             self.broken = False
             self._tainted.clear()
         self._marks = {node: self._log(node).stat().st_size for node in NODES}
@@ -284,6 +284,10 @@ class Cluster:
             if not ready.ok or any(peer["state"] != "alive" for peer in health.body["peers"]):
                 return False
         return True
+
+    def wait_ready(self) -> None:
+        """A node that has just started or woken up suspects its peers for a while, and they suspect it."""
+        wait(self.ready, READY_TIMEOUT_S, "every node trusts its peers")
 
     # ------------------------------------------------------------ the command
 
@@ -322,12 +326,12 @@ class Cluster:
         for pid in pids:
             os.kill(pid, signal.SIGKILL)
         for pid in pids:
-            wait(lambda pid=pid: not _alive(pid), 10, f"pid {pid} ends")  # type: ignore[misc]
+            wait(lambda pid=pid: not _alive(pid), PATIENCE_S, f"pid {pid} ends")  # type: ignore[misc]
 
     def start(self, *nodes: int) -> None:
         """Starts killed nodes, several of them in parallel. Returns when they serve."""
         if len(nodes) == 1:
-            self.cli("start", str(nodes[0]), timeout_s=100)
+            self.cli("start", str(nodes[0]), timeout_s=UP_TIMEOUT_S)
         else:
             self.up()
         for node in nodes:
@@ -343,7 +347,7 @@ class Cluster:
         self.cli("up", *self._wish(), env=env, timeout_s=UP_TIMEOUT_S)
         for node in nodes:
             self._tainted[node] = "armed"
-        wait(self.ready, READY_TIMEOUT_S, "the cluster is ready again")
+        self.wait_ready()
 
     def fired(self, node: int, fault: str) -> int:
         """How often this fault has fired since the test began."""
@@ -385,7 +389,7 @@ class Cluster:
         self.cli("broker", "kill")
 
     def broker_start(self) -> None:
-        self.cli("broker", "start", timeout_s=90)
+        self.cli("broker", "start", timeout_s=UP_TIMEOUT_S)
         self._broker_tainted = False
 
     def pid(self, node: int) -> int:
@@ -393,8 +397,8 @@ class Cluster:
         config = str(self.home / f"node-{node}" / "node.toml")
         found = [process for process in _processes() if config in _command(process)]
         pids = {process.pid for process in found}
-        # A child of the node that has not become a git process yet still has the node's command line.
-        own = [process.pid for process in found if _parent(process) not in pids]
+        # A child of the node that has not become a git process yet still has the node's command line. It may have ended since.
+        own = [process.pid for process in found if _parent(process) not in {0, *pids}]
         assert len(own) == 1, f"node-{node} runs {len(own)} times"
         return own[0]
 
@@ -475,21 +479,26 @@ class Cluster:
     def version(self, node: int, name: str) -> int:
         return int(self.local(node, f"/repos/{name}").body["version"])
 
-    def agree(self, name: str, *nodes: int, timeout_s: float = 10.0) -> int:
+    def agree(self, name: str, *nodes: int, timeout_s: float = PATIENCE_S) -> int:
         """Waits until these replicas are current, with equal digests and histories; returns the version."""
         asked = nodes or NODES
+        histories: list[list[tuple[int, str, list[str]]]] = []
 
         def equal() -> bool:
             seen = self.replicas(asked[0], name)
-            return {seen[node]["state"] for node in asked if node in seen} == {"current"} and (
-                len({seen[node]["digest"] for node in asked}) == 1
-            )
+            if {seen[node]["state"] for node in asked if node in seen} != {"current"}:
+                return False
+            if len({seen[node]["digest"] for node in asked}) != 1:
+                return False
+            histories[:] = [
+                [(change["version"], change["digest"], txns_of(change)) for change in self.history(node, name)]
+                for node in asked
+            ]
+            longest = max(histories, key=len)  # a change may be decided between two of these questions
+            assert all(history == longest[: len(history)] for history in histories), histories
+            return all(history == longest for history in histories)
 
         wait(equal, timeout_s, f"{name} current and equal on {asked}")
-        histories = [
-            [(change["version"], change["digest"], txns_of(change)) for change in self.history(node, name)] for node in asked
-        ]
-        assert all(history == histories[0] for history in histories), histories
         return len(histories[0])
 
     def agree_on_absence(self, name: str) -> None:
@@ -499,14 +508,15 @@ class Cluster:
             def gone(node: int = node) -> bool:
                 return self.local(node, f"/repos/{name}").status == 404
 
-            wait(gone, 10, f"node-{node} knows that {name} is gone")
+            wait(gone, PATIENCE_S, f"node-{node} knows that {name} is gone")
 
     # ------------------------------------------------------------ the disk
 
     def bare(self, node: int, name: str) -> Path:
         """The folder follows a push within a second (F2). A running node is made to write it now: it tells its size."""
-        with suppress(NodeSilent):
-            request(self.url(node), "GET", f"/repos/{name}", headers=LOCAL, timeout_s=2)
+        if self._tainted.get(node) != "paused":
+            with suppress(NodeSilent):
+                self.local(node, f"/repos/{name}")
         return self.folder_of(node, name)
 
     def folder_of(self, node: int, name: str) -> Path:
@@ -531,8 +541,9 @@ class Cluster:
         return found - {".lock"}
 
     @contextmanager
-    def leaving_nothing(self, *, stage: bool = True, timeout_s: float = 5.0) -> Iterator[None]:
-        """The block must leave no file behind on any node, except those in the repositories."""
+    def leaving_nothing(self, *, stage: bool = True, timeout_s: float = 20.0) -> Iterator[None]:
+        """The block must leave no file behind on any node, except those in the repositories. The patience is well below the
+        minute after which the stage drops a pack by itself."""
         before = {node: self.leftovers(node, stage=stage) for node in NODES}
         yield
         for node in NODES:

@@ -6,9 +6,12 @@ a fault which never fired fails the test.
 """
 
 import re
+import shutil
+import sqlite3
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from datetime import datetime
 from pathlib import Path
 
@@ -19,6 +22,7 @@ from tests.cluster.harness import (
     ABORT_S,
     DEADLINE_S,
     NODES,
+    PATIENCE_S,
     Cluster,
     Ran,
     Work,
@@ -45,6 +49,23 @@ def clear(ran: Ran) -> str:
     lines = [line for line in ran.err.splitlines() if "remote rejected" in line or line.startswith("remote: ")]
     assert lines, f"no line says why:\n{ran.said}"
     return lines[-1]
+
+
+def refused_push(work: Work, url: str) -> tuple[Ran, float]:
+    """A push that may fail, and the seconds that git waited for the node: from each request to the end of its answer, by git's
+    own trace. What git does before and between them takes seconds on a busy machine, and is not the node's time."""
+    trace = work.path / ".git" / "curl-trace"
+    trace.unlink(missing_ok=True)
+    ran = work.git("push", url, "HEAD:main", ok=False, GIT_TRACE_CURL=str(trace))
+    steps = re.findall(rb"^(\d\d):(\d\d):([\d.]+) +\S+ +(=> Send header: (?:GET|POST) |<= Recv )", trace.read_bytes(), re.M)
+    waited_s = last_at = 0.0
+    for hours, minutes, seconds, what in steps:
+        at = 3600 * int(hours) + 60 * int(minutes) + float(seconds)
+        if what == b"<= Recv ":
+            waited_s += (at - last_at) % 86_400
+        last_at = at
+    assert 0 < waited_s < ran.seconds, f"git's trace is not understood: {steps}"
+    return ran, waited_s
 
 
 def where(cluster: Cluster, name: str, oid: str) -> set[int]:
@@ -78,28 +99,28 @@ def test_two_of_three_go_on_one_alone_refuses_and_both_come_back_by_themselves(c
     cluster.cli("kill", "node-2")
     cluster.tainted(2)
     third = work.commit()
-    refused = work.git("push", url, "HEAD:main", ok=False)
+    refused, waited_s = refused_push(work, url)
     line = clear(refused)
-    assert refused.seconds < DEADLINE_S + GIT_S
+    assert waited_s < DEADLINE_S + GIT_S
     assert "node-2" in line
     assert "node-3" in line
     for _ in range(3):
-        later = work.git("push", url, "HEAD:main", ok=False)
+        later, later_s = refused_push(work, url)
         assert "node-2" in clear(later)
-        assert later.seconds < GIT_S, "refused at once"
+        assert later_s < GIT_S, "refused at once"
 
     cluster.start(2)
     cluster.start(3)
     with timed() as seconds:
         cluster.agree(name, timeout_s=10)
-        print(f"\n{cluster.broker}: refused after {refused.seconds:.2f} s; equal {seconds():.2f} s after both served again")  # noqa: T201
+        print(f"\n{cluster.broker}: refused after {waited_s:.2f} s; equal {seconds():.2f} s after both served again")  # noqa: T201
         assert seconds() < 10
     for node in NODES:
         assert cluster.refs(node, name)["refs/heads/main"] in (second, third)
     held = where(cluster, name, third)
     assert held in (set(), {1, 2, 3})
     if "outcome unknown" in line:
-        shown = wait(lambda: told(cluster, refused.transaction, 1), 10, "the doubtful push is settled")
+        shown = settled(cluster, refused.transaction, 1)
         assert shown["outcome"] == ("committed" if held else "aborted")
         assert shown["settled_by"]
     else:
@@ -116,13 +137,13 @@ def test_peers_that_fall_silent_cost_one_deadline_and_no_more(cluster: Cluster, 
     work.commit()
     cluster.pause(2)
     cluster.pause(3)
-    refused = work.git("push", url, "HEAD:main", ok=False)
+    refused, waited_s = refused_push(work, url)
     cluster.resume(2)
     cluster.resume(3)
     line = clear(refused)
     assert "node-2" in line
     assert "node-3" in line
-    assert refused.seconds < DEADLINE_S + 1.0 + GIT_S / 2
+    assert waited_s < DEADLINE_S + 1.0 + GIT_S / 2
     cluster.agree(name)
 
 
@@ -143,11 +164,11 @@ def test_a_push_through_a_node_that_wakes_up_behind_is_taken(cluster: Cluster, w
         pack = work.pack(new, seen)
         with ThreadPoolExecutor(1) as pool:
             pushed = pool.submit(push, cluster.url(2), name, [(ZERO, new, f"refs/heads/b{number}")], pack)
-            wait(lambda: cluster.knocking(2) == 1, 10, "the push waits at the frozen node")
+            wait(lambda: cluster.knocking(2) == 1, PATIENCE_S, "the push waits at the frozen node")
             cluster.resume(2)
             report = pushed.result()
         assert (report.unpack, report.refs) == ("ok", {f"refs/heads/b{number}": "ok"})
-        wait(cluster.ready, 10, "node-2 is trusted again")
+        cluster.wait_ready()
         behind = cluster.log(2).count("caught up for a push")
     print(f"\n{cluster.broker}: behind in {behind} of {rounds} pushes")  # noqa: T201
     assert behind, "node-2 was never behind"
@@ -164,27 +185,32 @@ def test_a_push_that_loses_its_quorum_on_the_way_is_answered_in_time_and_settled
     cluster.kill(3)
     doubtful = work.commit()
     work.hook("pre-push", cluster.will_be_killed(2))
-    refused = work.git("push", url, "HEAD:main", ok=False)
+    refused, waited_s = refused_push(work, url)
     line = clear(refused)
-    assert refused.seconds < DEADLINE_S + GIT_S + ABORT_S
+    assert waited_s < DEADLINE_S + GIT_S + ABORT_S
     assert re.search(r"quorum not reached|outcome unknown|nothing was sent", line), line
     assert "node-2" in line
     cluster.start(2, 3)
+    shown = settled(cluster, refused.transaction, 1) if "outcome unknown" in line else None
+    cluster.wait_ready()
     cluster.agree(name)
     held = where(cluster, name, doubtful)
     assert held in (set(), {1, 2, 3})
-    if "outcome unknown" in line:
-        shown = wait(lambda: told(cluster, refused.transaction, 1), 10, "the doubtful push is settled")
+    if shown:
         assert (shown["outcome"] == "committed") == bool(held)
     else:
         assert not held, "aborted is for ever"
     assert cluster.ls_remote(2, name) == {"refs/heads/main": doubtful if held else first}
 
 
-def told(cluster: Cluster, txn: str, node: int) -> dict[str, object] | None:
-    """What ``tx show`` says, once it is certain."""
-    shown = cluster.tx_show(txn, node)
-    return shown if shown["outcome"] in ("committed", "aborted") else None
+def settled(cluster: Cluster, txn: str, node: int) -> dict[str, object]:
+    """What ``tx show`` says, once it is certain. Until then the replicas may agree on the version before."""
+
+    def certain() -> dict[str, object] | None:
+        shown = cluster.tx_show(txn, node)
+        return shown if shown["outcome"] in ("committed", "aborted") else None
+
+    return wait(certain, PATIENCE_S, f"node-{node} can tell what became of {txn}")
 
 
 @pytest.mark.parametrize(
@@ -201,13 +227,22 @@ def test_a_push_that_nobody_answers_is_unknown_then_settled_and_tx_show_tells_ho
     work.git("push", url, "HEAD:main")
     doubtful = work.commit()
     work.hook("pre-push", cluster.will_be_paused(2, 3))
-    refused = work.git("push", url, "HEAD:main", ok=False)
+    refused, waited_s = refused_push(work, url)
+    for _ in range(3):
+        if "nothing was sent" not in clear(refused):
+            break
+        # Git took so long after its hook that node 1 suspected both already. That is not the case which this test is about.
+        cluster.resume(2)
+        cluster.resume(3)
+        cluster.wait_ready()
+        work.hook("pre-push", cluster.will_be_paused(2, 3))
+        refused, waited_s = refused_push(work, url)
     line = clear(refused)
     assert "outcome unknown" in line, line
     assert "node-2" in line, "it names the nodes"
     assert "node-3" in line
     assert f"/transactions/{refused.transaction}?repo={name}&base=2 " in line
-    assert refused.seconds < DEADLINE_S + ABORT_S + GIT_S
+    assert waited_s < DEADLINE_S + ABORT_S + GIT_S
     if fate == "restarts":
         cluster.kill(2, 3)
         cluster.start(2, 3)
@@ -215,10 +250,12 @@ def test_a_push_that_nobody_answers_is_unknown_then_settled_and_tx_show_tells_ho
         cluster.resume(2)
         cluster.resume(3)
     back_at = time.time()
+    cluster.wait_ready()
     cluster.agree(name)
-    shown = wait(lambda: told(cluster, refused.transaction, 1), 30, "the doubtful push is settled")
+    shown = settled(cluster, refused.transaction, 1)
+    cluster.agree(name)
     settled_s = datetime.fromisoformat(str(shown["settled_at"])).timestamp() - back_at  # the command's own start does not count
-    print(f"\n{cluster.broker}, {fate}: unknown after {refused.seconds:.2f} s, {shown['outcome']} after {settled_s:.2f} s")  # noqa: T201
+    print(f"\n{cluster.broker}, {fate}: unknown after {waited_s:.2f} s, {shown['outcome']} after {settled_s:.2f} s")  # noqa: T201
     assert settled_s < 12
     assert shown["settled_by"], shown
     held = where(cluster, name, doubtful)
@@ -245,33 +282,30 @@ def test_a_coordinator_that_dies_between_votes_and_commit_is_finished_by_another
     name = cluster.create()
     first = work.commit()
     work.git("push", cluster.url(2, name), "HEAD:main")
+    cluster.agree(name)
     cluster.arm(fault, 1)
     doubtful = work.commit()
     cut = work.git("push", cluster.url(1, name), "HEAD:main", ok=False)
-    died_at = time.monotonic()
+    died_at = time.time()
     assert cut.code != 0
     assert cluster.fired(1, fault) == 1, "the fault did not fire"
-    wait(
-        lambda: all(len(cluster.history(node, name)) == 3 for node in (2, 3)),
-        2 * DEADLINE_S,
-        "the others settle within two deadlines",
-    )
-    settled_s = time.monotonic() - died_at
+    wait(lambda: all(len(cluster.history(node, name)) == 3 for node in (2, 3)), PATIENCE_S, "the others settle")
+    learned = [datetime.fromisoformat(cluster.history(node, name)[2]["committed_at"]) for node in (2, 3)]
+    settled_s = max(learned).timestamp() - died_at  # by the nodes' records: this process may look late
     print(f"\n{cluster.broker}, {fault}: settled {settled_s:.2f} s after the coordinator's death")  # noqa: T201
     assert settled_s < 2 * DEADLINE_S
-    cluster.agree(name, 2, 3, timeout_s=2)
+    cluster.agree(name, 2, 3)
     assert cluster.ls_remote(3, name) == {"refs/heads/main": doubtful}, first
     cluster.start(1)
     cluster.agree(name)
     assert where(cluster, name, doubtful) == {1, 2, 3}
     (txn,) = txns_of(cluster.history(2, name)[2])
-    for node in NODES:
-        shown = wait(lambda node=node: told(cluster, txn, node), 10, f"node-{node} can tell")  # type: ignore[misc]
+    told = {node: settled(cluster, txn, node) for node in NODES}
+    for shown in told.values():
         assert shown["outcome"] == "committed"
         assert shown["version"] == 3
         assert shown["node_id"] == "node-1"
-    shown = cluster.tx_show(txn, 1)
-    assert re.search(r"decided by node-[123] at ballot|found in history", str(shown["settled_by"])), shown
+    assert re.search(r"decided by node-[123] at ballot|found in history", str(told[1]["settled_by"])), told[1]
 
 
 @pytest.mark.slow
@@ -281,15 +315,17 @@ def test_voters_that_die_after_a_yes_leave_a_doubt_that_their_return_settles(rab
     name = cluster.create()
     first = work.commit()
     work.git("push", cluster.url(1, name), "HEAD:main")
+    cluster.agree(name)  # else the prepare of that push may set off the fault
     cluster.arm("after-accept", 2, 3)
     doubtful = work.commit()
     refused = work.git("push", cluster.url(1, name), "HEAD:main", ok=False)
     line = clear(refused)
     assert "outcome unknown" in line, line
-    wait(lambda: cluster.fired(2, "after-accept") == cluster.fired(3, "after-accept") == 1, 2, "both faults fire")
+    wait(lambda: cluster.fired(2, "after-accept") == cluster.fired(3, "after-accept") == 1, PATIENCE_S, "both faults fire")
     cluster.start(2, 3)
+    shown = settled(cluster, refused.transaction, 1)
+    cluster.wait_ready()
     cluster.agree(name)
-    shown = wait(lambda: told(cluster, refused.transaction, 1), 10, "the doubtful push is settled")
     held = where(cluster, name, doubtful)
     assert held == ({1, 2, 3} if shown["outcome"] == "committed" else set())
     assert cluster.ls_remote(2, name) == {"refs/heads/main": doubtful if held else first}
@@ -300,11 +336,12 @@ def test_one_voter_that_dies_after_its_yes_is_not_missed(direct: Cluster, work: 
     name = direct.create()
     work.commit()
     work.git("push", direct.url(1, name), "HEAD:main")
+    direct.agree(name)
     direct.arm("after-accept", 2)
     work.commit()
     pushed = work.git("push", direct.url(1, name), "HEAD:main")
     assert "committed on 2/3" in pushed.err
-    assert direct.fired(2, "after-accept") == 1
+    wait(lambda: direct.fired(2, "after-accept") == 1, PATIENCE_S, "the fault fires")  # the answer does not wait for node 2
     direct.start(2)
     assert direct.agree(name) == 3
 
@@ -333,7 +370,7 @@ class Pusher(threading.Thread):
                 self.acknowledged.append((time.monotonic(), oid))
             else:
                 self.refused.append((time.monotonic(), pushed))
-                self._ended.wait(0.1)
+                self._ended.wait(0.5)  # a broker that starts needs the processors
 
     def stop(self) -> None:
         self._ended.set()
@@ -351,10 +388,15 @@ def test_a_broker_killed_during_pushes_costs_clean_failures_and_no_acknowledged_
     for pusher in pushers:
         pusher.start()
     try:
-        time.sleep(1.5)
+        wait(lambda: all(len(pusher.acknowledged) >= 2 for pusher in pushers), PATIENCE_S, "pushes work")
         cluster.broker_kill()
         killed_at = time.monotonic()
         time.sleep(2.5)
+        wait(
+            lambda: all(pusher.refused and pusher.refused[-1][0] > killed_at for pusher in pushers),
+            PATIENCE_S,
+            "the broker's death is noticed",
+        )
         for node in NODES:
             assert cluster.ls_remote(node, name), "reads need no broker"
             assert cluster.get(node, f"/repos/{name}").ok
@@ -367,8 +409,8 @@ def test_a_broker_killed_during_pushes_costs_clean_failures_and_no_acknowledged_
         back_at = time.monotonic()
         wait(
             lambda: all(pusher.acknowledged and pusher.acknowledged[-1][0] > back_at for pusher in pushers),
-            5,
-            "pushes work again within 5 s",
+            PATIENCE_S,
+            "pushes work again",
         )
         firsts = [min(at for at, _ in pusher.acknowledged if at > back_at) - back_at for pusher in pushers]
         time.sleep(1)
@@ -378,9 +420,9 @@ def test_a_broker_killed_during_pushes_costs_clean_failures_and_no_acknowledged_
     cluster.agree(name)
     counts = [(len(pusher.acknowledged), len(pusher.refused)) for pusher in pushers]
     print(f"\n(acknowledged, refused) {counts}; first pushes {firsts} s after the broker's return")  # noqa: T201
-    for pusher in pushers:
-        assert any(at > killed_at for at, _ in pusher.refused), "the broker's death was noticed"
-        assert len([at for at, _ in pusher.acknowledged if at < killed_at]) >= 2
+    for pusher, first_s in zip(pushers, firsts, strict=True):
+        began = [at - ran.seconds - back_at for at, ran in pusher.refused if at - back_at < first_s]
+        assert max(began) < 5, "a push that begins 5 s after the broker's return is taken"
         reasons = "quorum not reached|nothing was sent|outcome unknown|not in reach"
         for _, ran in pusher.refused:
             assert re.search(reasons, clear(ran)), ran.said
@@ -388,7 +430,7 @@ def test_a_broker_killed_during_pushes_costs_clean_failures_and_no_acknowledged_
                 reasons += "|stale: it is at"  # that push may be committed between a later one's two requests
         for node in NODES:
             tip = cluster.refs(node, name)[pusher.branch]
-            lost = [oid for _, oid in pusher.acknowledged if not pusher.work.is_ancestor(oid, tip)]
+            lost = {oid for _, oid in pusher.acknowledged} - set(pusher.work.git("rev-list", tip).out.split())
             assert not lost, f"node-{node} lost {lost}"
             git("fsck", "--strict", cwd=cluster.bare(node, name))
 
@@ -407,6 +449,7 @@ def test_what_was_acknowledged_survives_the_death_of_all_nodes_at_once(cluster: 
         expected[name][f"refs/heads/b{number}"] = oid
     cluster.kill(*NODES)
     cluster.up()
+    cluster.wait_ready()
     for name in names:
         for node in NODES:
             assert cluster.ls_remote(node, name) == expected[name]  # first: it waits until the last push is settled (J1)
@@ -419,17 +462,31 @@ def test_what_was_acknowledged_survives_the_death_of_all_nodes_at_once(cluster: 
             assert ran.code == 0, f"{bare}: {ran.said}"
 
 
-def test_a_push_that_was_not_synced_is_replayed_from_the_journal(direct: Cluster, work: Work) -> None:
+def synced_version(cluster: Cluster, node: int, name: str, copy: Path) -> int:
+    """By the journal of a dead node. A copy is read, for SQLite would tidy the files."""
+    shutil.copytree(cluster.home / f"node-{node}" / "data" / ".journal", copy)
+    with closing(sqlite3.connect(copy / "journal.sqlite")) as journal:
+        return int(journal.execute("SELECT synced FROM registers WHERE repository = ?", (name,)).fetchone()[0])
+
+
+def test_a_push_that_was_not_synced_is_replayed_from_the_journal(direct: Cluster, work: Work, tmp_path: Path) -> None:
     """As after a power cut: the node is killed before it synced the repository, and the repository's files are lost."""
     name = direct.create()
     first = work.commit()
     work.git("push", direct.url(1, name), "HEAD:main")
-    synced = set((direct.bare(1, name) / "objects" / "pack").iterdir())
-    time.sleep(1.6)  # synced by now (replica.SYNC_DELAY_S)
-    second = work.commit()
-    work.git("push", direct.url(1, name), "HEAD:main", "HEAD:refs/heads/new")
-    bare = direct.bare(1, name)
-    direct.kill(1)
+    for version in range(3, 8):  # the kill must come within a second of the push; on a busy machine it may be too late
+        synced = set((direct.bare(1, name) / "objects" / "pack").iterdir())
+        time.sleep(1.6)  # synced by now (replica.SYNC_DELAY_S)
+        second = work.commit()
+        work.git("push", direct.url(1, name), "HEAD:main", "HEAD:refs/heads/new")
+        bare = direct.bare(1, name)
+        direct.kill(1)
+        if synced_version(direct, 1, name, tmp_path / f"journal-{version}") < version:
+            break
+        direct.start(1)
+        direct.wait_ready()
+    else:
+        pytest.fail("node-1 always synced before it was killed")
     assert direct.disk_refs(1, name) == {"refs/heads/main": second, "refs/heads/new": second}
     for path in set((bare / "objects" / "pack").iterdir()) - synced:
         path.unlink()
@@ -439,7 +496,7 @@ def test_a_push_that_was_not_synced_is_replayed_from_the_journal(direct: Cluster
     direct.start(1)
     assert direct.disk_refs(1, name) == direct.refs(1, name) == {"refs/heads/main": second, "refs/heads/new": second}
     git("fsck", "--strict", cwd=bare)
-    assert direct.agree(name) == 3, first
+    assert direct.agree(name) == version, first
 
 
 @pytest.mark.slow
@@ -451,10 +508,10 @@ def test_a_node_killed_right_after_it_answered_shows_the_push_on_its_disk(rabbit
         work.git("push", cluster.url(1, name), "HEAD:main")
         cluster.kill(1)
         cluster.start(1)
+        cluster.wait_ready()
         assert cluster.ls_remote(1, name) == {"refs/heads/main": oid}  # it may have died before its commit was written (J1)
         assert cluster.disk_refs(1, name) == cluster.refs(1, name) == {"refs/heads/main": oid}
         git("fsck", "--strict", cwd=cluster.bare(1, name))
-        wait(cluster.ready, 20, "all well again")
     cluster.agree(name)
 
 
@@ -475,5 +532,5 @@ def test_a_lagging_node_catches_up_with_small_and_large_packs_and_deletions(dire
     direct.agree(fresh)
     assert direct.disk_refs(3, name) == {"refs/heads/main": work.tip(), "refs/tags/v1": work.tip()}
     git("fsck", "--strict", cwd=direct.bare(3, name))
-    wait(lambda: direct.local(3, f"/repos/{doomed}").status == 404, 10, "node-3 learns of the deletion")
-    assert not direct.bare(3, doomed).exists()
+    wait(lambda: direct.local(3, f"/repos/{doomed}").status == 404, PATIENCE_S, "node-3 learns of the deletion")
+    wait(lambda: not direct.folder_of(3, doomed).exists(), 20, "node-3 removes the folder")
