@@ -16,7 +16,7 @@ from threading import Barrier
 
 import pytest
 
-from tests.cluster.harness import DEADLINE_S, GIT, NODES, Cluster, Ran, Work, git, wait
+from tests.cluster.harness import DEADLINE_S, GIT, NODES, PATIENCE_S, Cluster, Ran, Work, git, wait
 
 pytestmark = pytest.mark.cluster
 
@@ -138,6 +138,7 @@ def test_readers_under_a_stream_of_pushes_never_go_back_in_time(cluster: Cluster
     name = cluster.create()
     order = [work.commit(f"commit {number}") for number in range(15)]
     seen: list[str] = []
+    refused = 0
     with ThreadPoolExecutor(1) as pool:
 
         def push_all() -> None:
@@ -148,6 +149,11 @@ def test_readers_under_a_stream_of_pushes_never_go_back_in_time(cluster: Cluster
         while not pushing.done():
             for node in (2, 3, 1):
                 answer = cluster.get(node, f"/repos/{name}/refs")
+                if answer.status == 503 and answer.body["type"] == "/problems/read-unavailable":
+                    refused += 1  # the node, or both of its peers, stood still for a second
+                    assert refused <= 3, answer
+                    cluster.wait_ready()
+                    continue
                 assert answer.ok, answer
                 seen += [ref["oid"] for ref in answer.body["refs"]]
         pushing.result()
@@ -162,7 +168,7 @@ def test_a_killed_client_leaves_its_push_whole_or_absent(cluster: Cluster, work:
     first = work.commit()
     work.git("push", cluster.url(1, name), "HEAD:main")
     oid = work.commit(size=3_000_000)
-    with cluster.leaving_nothing(stage=False, timeout_s=10):
+    with cluster.leaving_nothing(stage=False):
         for delay_s in (0.03, 0.08, 0.15):
             pushing = subprocess.Popen(
                 [GIT, "-C", str(work.path), "push", "-q", cluster.url(1, name), "HEAD:main"],
@@ -175,7 +181,7 @@ def test_a_killed_client_leaves_its_push_whole_or_absent(cluster: Cluster, work:
             pushing.wait(10)
             assert cluster.ls_remote(2, name)["refs/heads/main"] in (first, oid)
     # A push whose client is gone may still be under way, and win.
-    wait(lambda: work.git("push", cluster.url(1, name), "HEAD:main", ok=False).code == 0, 5, "pushed in the end")
+    wait(lambda: work.git("push", cluster.url(1, name), "HEAD:main", ok=False).code == 0, PATIENCE_S, "pushed in the end")
     assert cluster.ls_remote(3, name) == {"refs/heads/main": oid}
     cluster.agree(name)
     git("fsck", "--strict", cwd=cluster.bare(1, name))

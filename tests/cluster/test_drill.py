@@ -11,7 +11,7 @@ import psutil
 import pytest
 
 from node.command.output import Exit
-from tests.cluster.harness import NODES, Cluster, Work, free_port_range, wait
+from tests.cluster.harness import NODES, PATIENCE_S, UP_TIMEOUT_S, Cluster, Work, free_port_range, wait
 
 pytestmark = pytest.mark.cluster
 
@@ -23,7 +23,8 @@ def staging(tmp_path: Path) -> Iterator[Cluster]:
     cluster.folder.mkdir()
     cluster.base_port = free_port_range(len(NODES))
     ports = ("--base-port", str(cluster.base_port))
-    cluster.cli("up", *ports, "--broker", "direct", timeout_s=120, env={"GITQUORUM_DRILLS": "true"})
+    cluster.cli("up", *ports, "--broker", "direct", timeout_s=UP_TIMEOUT_S, env={"GITQUORUM_DRILLS": "true"})
+    cluster.wait_ready()  # a drill refuses a cluster that is not well
     yield cluster
     cluster.close()
 
@@ -35,8 +36,8 @@ def test_a_drill_proves_what_was_acknowledged_and_leaves_everything_as_it_was(st
     work.git("push", staging.url(1, name), "HEAD:main")
     staging.agree(name)
     before = staging.replicas(1, name)
-    wait(staging.ready, 30, "all is well")
-    ran = staging.cli("drill", "--yes", "--json", "--rounds", "1", "--hold", "2", "--recovery", "60", ok=False, timeout_s=110)
+    staging.wait_ready()
+    ran = staging.cli("drill", "--yes", "--json", "--rounds", "1", "--hold", "2", "--recovery", "60", ok=False, timeout_s=300)
     seen = ran.json()
     assert [(each["fault"], each["node"]) for each in seen["rounds"]] == [
         ("kill", "node-1"),
@@ -58,9 +59,8 @@ def test_a_drill_proves_what_was_acknowledged_and_leaves_everything_as_it_was(st
         assert environ["GITQUORUM_DRILLS"] == "true", "a killed node is started as it was"
     # What passes depends on the machine's speed; that the verdict fits what was seen does not.
     assert (ran.code == Exit.OK) == seen["ok"] == all(each["ok"] for each in seen["rounds"])
-    assert staging.cli("repo", "list", "--json").json()[0]["repo_id"] == name
-    assert len(staging.cli("repo", "list", "--json").json()) == 1
-    wait(staging.ready, 30, "all is well again")
+    staging.wait_ready()
+    assert [each["repo_id"] for each in staging.cli("repo", "list", "--json").json()] == [name]
     staging.agree(name)
     after = staging.replicas(1, name)
     assert {node: each["digest"] for node, each in after.items()} == {node: each["digest"] for node, each in before.items()}
@@ -71,17 +71,17 @@ def test_a_drill_that_is_interrupted_undoes_its_fault(staging: Cluster) -> None:
     command = [sys.executable, "-P", "-m", "node", "-C", str(staging.home), "drill", "--yes", "--only", "pause", "--hold", "50"]
     victim = psutil.Process(staging.pid(1))
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as drill:
-        wait(lambda: victim.status() == psutil.STATUS_STOPPED, 30, "node-1 is paused")
+        wait(lambda: victim.status() == psutil.STATUS_STOPPED, PATIENCE_S, "node-1 is paused")
         other = staging.cli("drill", "--yes", "--only", "pause", ok=False)
         assert other.code == Exit.UNAVAILABLE, other.said
         drill.send_signal(signal.SIGTERM)
-        out, err = drill.communicate(timeout=30)
+        out, err = drill.communicate(timeout=PATIENCE_S)
     assert drill.returncode == Exit.FAILED, err
     assert "interrupted" in err
     assert "Traceback" not in err
     assert not out
     assert victim.status() != psutil.STATUS_STOPPED
-    wait(staging.ready, 30, "all is well again")
+    staging.wait_ready()
     assert staging.cli("repo", "list", "--json").json() == []
 
 

@@ -12,7 +12,7 @@ from threading import Event, Thread
 
 import pytest
 
-from tests.cluster.harness import NODES, Cluster, Work, wait
+from tests.cluster.harness import NODES, PATIENCE_S, Cluster, Work, wait
 from tests.cluster.test_rejoining import REJOIN_S, data, incarnation, standing, whole
 
 pytestmark = pytest.mark.cluster
@@ -64,10 +64,10 @@ class Pushes:
         thread.start()
         try:
             yield
+            wait(lambda: len(self.acknowledged) > before, PATIENCE_S, "a push is acknowledged")  # the block may end at once
         finally:
             enough.set()
             thread.join()
-        assert len(self.acknowledged) > before, "no push was acknowledged meanwhile"
 
 
 def copy_in_use(what: Path, old: Path) -> None:

@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.cluster.harness import NODES, Cluster, Work, wait
+from tests.cluster.harness import NODES, PATIENCE_S, Cluster, Work, wait
 from tests.kit.figures import Figures
 
 pytestmark = pytest.mark.cluster
@@ -18,7 +18,8 @@ pytestmark = pytest.mark.cluster
 
 def scraped(cluster: Cluster, node: int, until: Callable[[Figures], bool]) -> Figures:
     """One text serves the scrapes of a second."""
-    return wait(lambda: now if until(now := Figures.at(cluster.metrics_url(node))) else None, 20, "the metrics show it", 0.3)
+    url = cluster.metrics_url(node)
+    return wait(lambda: now if until(now := Figures.at(url)) else None, PATIENCE_S, "the metrics show it", 0.3)
 
 
 @pytest.mark.slow
@@ -56,7 +57,13 @@ def test_metrics_answer_while_the_clients_port_is_full_and_the_peers_are_gone(di
     direct.kill(2, 3)
     crowd = [socket.create_connection(("127.0.0.1", direct.base_port)) for _ in range(20)]
     try:
-        now = scraped(direct, 1, lambda now: now("behind_seconds") > 0)
+        now = scraped(
+            direct,
+            1,
+            lambda now: (
+                now("behind_seconds") > 0 and not now("peer_up") and now("gate_refused_total", gate="connections") >= 12
+            ),
+        )
     finally:
         for each in crowd:
             each.close()
@@ -68,6 +75,7 @@ def test_metrics_answer_while_the_clients_port_is_full_and_the_peers_are_gone(di
 def test_one_id_finds_the_lines_of_three_nodes(direct: Cluster, work: Work) -> None:
     direct.start_with({"GITQUORUM_LOG_LEVEL": "debug"}, *NODES)
     name = direct.create()
+    direct.agree(name)  # a node that lags would catch up, and not vote
     work.commit()
     txn = work.git("push", direct.url(2, name), "main").transaction
 
@@ -76,4 +84,4 @@ def test_one_id_finds_the_lines_of_three_nodes(direct: Cluster, work: Work) -> N
         return {(line["node"], line["event"]) for line in found}
 
     wanted = {("node-1", "voted"), ("node-3", "voted"), ("node-2", "transaction ended"), ("node-2", "request")}
-    wait(lambda: lines() == wanted, 20, f"the logs have {wanted}")
+    wait(lambda: lines() == wanted, PATIENCE_S, f"the logs have {wanted}")

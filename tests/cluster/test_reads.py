@@ -8,7 +8,7 @@ from contextlib import contextmanager
 import pytest
 
 from node.command.client import request
-from tests.cluster.harness import DEADLINE_S, Cluster, Work, timed, wait
+from tests.cluster.harness import PATIENCE_S, Cluster, Work, timed, wait
 from tests.kit.wire import Reply, call
 
 pytestmark = pytest.mark.cluster
@@ -36,6 +36,11 @@ def main(cluster: Cluster, node: int, name: str) -> str | None:
     return refs(answer).get(MAIN)
 
 
+def served(cluster: Cluster, node: int, name: str, timeout_s: float = PATIENCE_S) -> str:
+    """What the first strong read shows that is not refused. One is refused if the peers stand still for a second."""
+    return wait(lambda: main(cluster, node, name), timeout_s, f"node-{node} serves a strong read")
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("cluster", "fault"),
@@ -50,14 +55,15 @@ def test_strong_reads_during_a_takeover_never_go_back_and_end_with_what_was_fini
     name = cluster.create()
     first = work.commit()
     work.git("push", cluster.url(2, name), f"HEAD:{MAIN}")
+    cluster.agree(name)
     cluster.arm(fault, 1)
     doubtful = work.commit()
     # A read that begins beside the push may wait for the takeover, and see only its end. So one is made before.
-    seen = [wait(lambda: main(cluster, 2, name), 10, "node-2 answers a strong read")]
+    seen = [served(cluster, 2, name)]
     assert seen == [first]
     with ThreadPoolExecutor(1) as pool:
         pushing = pool.submit(work.git, "push", cluster.url(1, name), f"HEAD:{MAIN}", ok=False)
-        give_up_at = time.monotonic() + 2 * DEADLINE_S + 10
+        give_up_at = time.monotonic() + PATIENCE_S
         while doubtful not in seen or not pushing.done():
             assert time.monotonic() < give_up_at, "nobody finished the change"
             seen += [shown for node in (2, 3) if (shown := main(cluster, node, name)) is not None]
@@ -65,7 +71,7 @@ def test_strong_reads_during_a_takeover_never_go_back_and_end_with_what_was_fini
     assert cluster.fired(1, fault) == 1, "the fault did not fire"
     cluster.start(1)
     assert seen == sorted(seen, key=[first, doubtful].index), "a read went back"
-    assert {main(cluster, node, name) for node in (1, 2, 3)} == {doubtful}
+    assert {served(cluster, node, name) for node in (1, 2, 3)} == {doubtful}
 
 
 def test_a_node_that_wakes_up_behind_shows_strong_readers_what_it_missed(cluster: Cluster, work: Work) -> None:
@@ -88,7 +94,7 @@ def test_a_node_that_wakes_up_behind_shows_strong_readers_what_it_missed(cluster
                 pool.submit(get, cluster, 3, path, *headers)
                 for headers in ((LOCAL,), (), (LOCAL, {"X-Gitquorum-Min-Version": str(version)}))
             ]
-            wait(lambda: cluster.knocking(3) == 3, 10, "the reads wait at the frozen node")
+            wait(lambda: cluster.knocking(3) == 3, PATIENCE_S, "the reads wait at the frozen node")
             cluster.resume(3)
             local, strong, mine = (each.result() for each in asked)
             while strong.status == 503:  # it suspects everybody for a moment: its own heartbeats had no answer in time
@@ -100,7 +106,7 @@ def test_a_node_that_wakes_up_behind_shows_strong_readers_what_it_missed(cluster
         assert strong.headers["x-gitquorum-version"] == mine.headers["x-gitquorum-version"] == str(version)
         marks = [each.headers["x-gitquorum-consistency"] for each in (local, strong, mine)]
         assert marks == ["local", "linearizable", "local"]
-        wait(cluster.ready, 10, "node-3 is trusted again")
+        cluster.wait_ready()
     print(f"\n{cluster.broker}: a local read was behind in {behind} of {rounds} rounds")  # noqa: T201
     assert behind, "node-3 was never behind"
 
@@ -108,12 +114,12 @@ def test_a_node_that_wakes_up_behind_shows_strong_readers_what_it_missed(cluster
 @contextmanager
 def cut_off(cluster: Cluster, node: int) -> Iterator[None]:
     """It neither hears nor is heard by its peers; clients reach it."""
-    begun = request(cluster.url(node), "PUT", "/drill/isolation", body={"seconds": 60.0}, timeout_s=5)
+    begun = request(cluster.url(node), "PUT", "/drill/isolation", body={"seconds": 60.0}, timeout_s=30)
     assert begun.ok, begun
     try:
         yield
     finally:
-        assert request(cluster.url(node), "DELETE", "/drill/isolation", timeout_s=5).ok
+        assert request(cluster.url(node), "DELETE", "/drill/isolation", timeout_s=30).ok
 
 
 @pytest.mark.slow
@@ -122,8 +128,8 @@ def test_under_a_partition_strong_reads_are_refused_and_local_ones_served_and_ma
     name = cluster.create()
     first = work.commit()
     work.git("push", cluster.url(1, name), f"HEAD:{MAIN}")
-    version = cluster.agree(name)
     cluster.start_with({"GITQUORUM_DRILLS": "true"}, 3)
+    version = cluster.agree(name)  # after the restart: the node may have died before its commit was written (J1)
     git_local = ("-c", "http.extraHeader=X-Gitquorum-Consistency: local")
     with cut_off(cluster, 3):
         second = work.commit()
@@ -139,12 +145,11 @@ def test_under_a_partition_strong_reads_are_refused_and_local_ones_served_and_ma
             assert refs(stale) == {MAIN: first}
             assert stale.headers["x-gitquorum-consistency"] == "local"
             assert stale.headers["x-gitquorum-version"] == str(version)
-            assert main(cluster, 1, name) == main(cluster, 2, name) == second, "the majority reads on"
+            assert served(cluster, 1, name, 10) == served(cluster, 2, name, 10) == second, "the majority reads on"
             time.sleep(0.5)
         assert work.git("ls-remote", cluster.url(3, name), ok=False).code != 0
         assert first in work.git(*git_local, "ls-remote", cluster.url(3, name)).out
         ahead = get(cluster, 3, f"/repos/{name}", LOCAL, {"X-Gitquorum-Min-Version": str(version + 1)})
         assert (ahead.status, ahead.json["type"]) == (503, "/problems/version-not-reached"), ahead
         assert "retry-after" in ahead.headers
-    shown = wait(lambda: main(cluster, 3, name), 10, "node-3 serves strong reads again")
-    assert shown == second, "the first one that is served is right"
+    assert served(cluster, 3, name) == second, "the first one that is served is right"

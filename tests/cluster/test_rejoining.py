@@ -28,7 +28,7 @@ def data(cluster: Cluster, node: int) -> Path:
 
 def health(url: str) -> dict[str, Any]:
     try:
-        answer = get(url, "/health", 3.0)
+        answer = get(url, "/health", 15.0)
     except NodeSilent:
         return {"standing": "silent"}
     return dict(answer.body)
@@ -39,7 +39,10 @@ def standing(cluster: Cluster, node: int) -> str:
 
 
 def incarnation(cluster: Cluster, node: int) -> int:
-    return int(health(cluster.url(node))["incarnation"])
+    def said() -> dict[str, Any] | None:
+        return found if "incarnation" in (found := health(cluster.url(node))) else None
+
+    return int(wait(said, REJOIN_S, f"node-{node} answers")["incarnation"])
 
 
 def pushed(cluster: Cluster, work: Work, name: str, count: int = 1, node: int = 1) -> str:
@@ -51,7 +54,7 @@ def pushed(cluster: Cluster, work: Work, name: str, count: int = 1, node: int = 
 
 def whole(cluster: Cluster, name: str) -> None:
     wait(cluster.ready, REJOIN_S, "the cluster is ready again")
-    cluster.agree(name, 1, 2, 3, timeout_s=30)
+    cluster.agree(name, 1, 2, 3)
 
 
 @pytest.mark.slow
@@ -79,6 +82,7 @@ def test_an_older_copy_of_a_data_directory_is_noticed(direct: Cluster, work: Wor
     direct.kill(3)
     shutil.copytree(data(direct, 3), tmp_path / "old", symlinks=True)
     direct.start(3)
+    direct.wait_ready()  # so that its peers hear how far its journal gets
     before = incarnation(direct, 3)
     pushed(direct, work, name, 2)
     direct.agree(name, 1, 2, 3)

@@ -123,6 +123,7 @@ def test_large_files_go_through_every_node_in_little_memory(roomy: Path) -> None
                 step("{} files of {} MiB made".format(*FILES[node]))
                 pushed = git("push", cluster.url(node, name), "main", cwd=source, timeout_s=TIMEOUT_S)
                 assert "committed on" in pushed.err
+                cluster.agree(name, timeout_s=TIMEOUT_S)  # a read waits 5 s; the third node may need longer for its copy
                 step(f"pushed through node-{node}")
                 git(
                     "-c",
@@ -136,7 +137,6 @@ def test_large_files_go_through_every_node_in_little_memory(roomy: Path) -> None
                 )
                 assert Work(copy).tip("main") == tip
                 step(f"fetched through node-{reader}")
-            cluster.agree(name, timeout_s=TIMEOUT_S)
             for node in NODES:
                 packs = sorted((cluster.bare(node, name) / "objects" / "pack").glob("*.pack"))
                 damage(packs[node % len(packs)])

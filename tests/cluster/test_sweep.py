@@ -1,5 +1,6 @@
 """A password is pushed with stock git, taken back, and swept: no file of any node has it."""
 
+import os
 import secrets
 import shutil
 from contextlib import closing
@@ -18,7 +19,8 @@ STORED = ("-c", "core.compression=0", "-c", "pack.compression=0", "-c", "pack.wi
 
 def holders(cluster: Cluster, password: str) -> list[Path]:
     found = []
-    for path in (path for node in NODES for path in (cluster.home / f"node-{node}").rglob("*")):
+    folders = (each for node in NODES for each in os.walk(cluster.home / f"node-{node}"))  # rglob fails if a folder vanishes
+    for path in (Path(folder, file) for folder, _, files in folders for file in files):
         try:
             if path.is_file() and password.encode() in path.read_bytes():
                 found.append(path.relative_to(cluster.home))

@@ -20,7 +20,10 @@ def test_an_aborted_push_arrives_as_spans_with_a_link_to_its_client(direct: Clus
     name = direct.create()
     work.commit()
     with receiver() as jaeger:
-        direct.start_with({"GITQUORUM_OTLP_URL": jaeger.url, "GITQUORUM_TRACE_SHARE": "1", "GITQUORUM_QUORUM": "all"}, 1)
+        tracing = {"GITQUORUM_OTLP_URL": jaeger.url, "GITQUORUM_TRACE_SHARE": "1"}
+        # However long git takes after its hook, node 3 is not suspected yet: then nothing would be sent, and nothing aborted.
+        direct.start_with({**tracing, "GITQUORUM_QUORUM": "all", "GITQUORUM_SUSPECT_AFTER_S": "15"}, 1)
+        direct.agree(name)
         created = direct.post(1, "/repos", {"repo_id": f"{name}-2"}, {"traceparent": TRACEPARENT}).body["transaction_id"]
         work.hook("pre-push", direct.will_be_paused(3))
         refused = work.git(
