@@ -16,6 +16,7 @@ from api.server.server import listen, serve
 from node.tls import ServerCertificate
 from tests.kit.certificates import certify
 from tests.kit.fake_service import FakeService, make_config
+from tests.kit.stalls import ignore_stalls
 
 QUICK = Limits(
     header_timeout_s=0.6, keep_alive_s=1.0, body_stall_s=0.6, write_stall_s=0.8, linger_s=0.5, crowded_patience_s=0.4, drain_s=3
@@ -75,6 +76,7 @@ class Client:
 async def serving(
     tmp_path: Path, limits: Limits = QUICK, app: Any = None, *, tls: bool = False, **settings: Any
 ) -> AsyncIterator[Server]:
+    ignore_stalls()
     service = FakeService()
     if tls:
         settings["tls_certificate"], settings["tls_key"] = certify(tmp_path)

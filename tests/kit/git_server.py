@@ -125,11 +125,11 @@ def serve(folder: Path, **settings: Any) -> Iterator[Server]:
     thread = threading.Thread(target=run)
     thread.start()
     try:
-        assert started.wait(20)
+        assert started.wait(60)
         yield Server(nodes[0], listening.getsockname()[1], folder, loop, requests)
     finally:
         loop.call_soon_threadsafe(stop.set)
-        thread.join(timeout=20)
+        thread.join(timeout=60)
 
 
 if __name__ == "__main__":

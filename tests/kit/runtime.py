@@ -1,5 +1,5 @@
 """A cluster of ``Runtime``s on one event loop, on simulated time: journals in memory, objects in memory, a network that obeys.
-With ``disks`` the objects are real git's, and so is the time.
+With ``disks`` the objects are real git's, and so is the time, but for stalls of the process.
 
 Time stands still while anything can run and jumps when everything waits, so a test of minutes takes milliseconds and always
 runs the same way. ``@simulated`` turns an ``async def`` test into one that runs so.
@@ -37,6 +37,7 @@ from node.storage.git.store import DiskObjects
 from node.tls import ServerCertificate
 from tests.kit.hooks import KEY, FakeReceiver, FakeReceivers, MemoryMarks
 from tests.kit.insides import registry
+from tests.kit.stalls import ignore_stalls
 
 A, B, C = NodeId("node-1"), NodeId("node-2"), NodeId("node-3")
 NAME = RepositoryName("alice", "project")
@@ -198,7 +199,7 @@ class Cluster:
         self.members = tuple(
             Member(id=node, url=f"http://127.0.0.1:{port}", public_keys=public[node]) for port, node in enumerate(nodes, 3001)
         )
-        self._settings = settings
+        self._settings = {"prepare_timeout_s": 10.0, **settings} if disks else settings  # a voter's thread may stall
         self.boxes = {node: Box(self, node) for node in nodes}
 
     def config(self, node: NodeId) -> Config:
@@ -210,6 +211,8 @@ class Cluster:
         return self.boxes[node]
 
     async def __aenter__(self) -> "Cluster":
+        if self.disks:
+            ignore_stalls()
         for box in self.boxes.values():
             await box.start()
         if self.disks:

@@ -9,6 +9,7 @@ from pika.exceptions import ChannelWrongStateError
 
 from broker import connection
 from broker.connection import BACKOFF_FIRST_S, BACKOFF_LAST_S, Link, Session
+from tests.kit.stalls import ignore_stalls
 
 
 async def never(session: Session) -> None:
@@ -146,6 +147,7 @@ async def test_a_link_stopped_during_a_handshake_ends_and_closes_its_socket() ->
 @asynccontextmanager
 async def silent() -> AsyncIterator[tuple[str, asyncio.Semaphore]]:
     """A port that takes connections and says nothing; the semaphore counts those that were closed from the other end."""
+    ignore_stalls()
     ended = asyncio.Semaphore(0)
 
     async def listen(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

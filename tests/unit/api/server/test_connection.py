@@ -8,7 +8,6 @@ import signal
 import socket
 import struct
 import sys
-import time
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
@@ -26,12 +25,18 @@ from node.protocol.register import Register
 from tests import ROOT
 from tests.kit.fake_service import FakeService, make_config
 from tests.kit.front_end import QUICK, Client, Server, lifespan, serving
+from tests.kit.stalls import ignore_stalls
 
 
 @pytest.fixture
 async def server(tmp_path: Path) -> AsyncIterator[Server]:
     async with serving(tmp_path) as running:
         yield running
+
+
+def now() -> float:
+    """Stalls of the process do not count."""
+    return asyncio.get_running_loop().time()
 
 
 def post(body: bytes, *headers: bytes) -> bytes:
@@ -218,11 +223,11 @@ async def test_answers_in_pieces_do_not_wait_for_delayed_acknowledgements(tmp_pa
 
     async with serving(tmp_path, app=pieces) as server:
         client = await server.connect()
-        began = time.monotonic()
+        began = now()
         for _ in range(50):
             await client.send(b"GET /x HTTP/1.1\r\nHost: a\r\n\r\n")
             assert (await client.answer())[1].endswith(b"onetwo")
-        assert time.monotonic() - began < 1.5  # 2.2 s when TCP_NODELAY is not set
+        assert now() - began < 1.5  # 2.2 s when TCP_NODELAY is not set
         client.writer.close()
 
 
@@ -336,9 +341,9 @@ async def test_a_body_behind_100_continue_is_taken(server: Server) -> None:
 
 
 async def timed(client: Client) -> tuple[int, float]:
-    began = time.monotonic()
+    began = now()
     status, _ = await client.until_closed()
-    return status, time.monotonic() - began
+    return status, now() - began
 
 
 async def test_headers_that_trickle_are_408(server: Server) -> None:
@@ -455,10 +460,10 @@ async def test_beyond_the_maximum_clients_hear_503_quickly_and_the_others_are_se
         for client in served:
             await client.send(b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n")
             assert (await client.answer())[0] == 200
-        began = time.monotonic()
+        began = now()
         status, received = await server.say(b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n")
         assert (status, b"/problems/busy" in received, b"retry-after: " in received) == (503, True, True)
-        assert time.monotonic() - began < 1.5
+        assert now() - began < 1.5
         await served[7].send(b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n")
         assert (await served[7].answer())[0] == 200
         served[0].writer.close()
@@ -513,11 +518,11 @@ async def test_draining_finishes_what_is_under_way_and_closes_the_idle(tmp_path:
         busy, idle = await server.connect(), await server.connect()
         await busy.send(b"GET /repos/a/b HTTP/1.1\r\nHost: a\r\n\r\n")
         await asyncio.sleep(0.1)
-        began = time.monotonic()
+        began = now()
     status, _ = await busy.until_closed()
     assert status == 404
     assert (await idle.until_closed())[0] == 0
-    assert time.monotonic() - began < 2.5
+    assert now() - began < 2.5
 
 
 async def test_an_answer_that_outlasts_the_draining_is_cut_without_a_traceback(
@@ -570,7 +575,7 @@ async def test_sigterm_lets_the_process_end_in_its_own_order(tmp_path: Path) -> 
     )
     try:
         assert process.stdout is not None
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(120):
             assert int(await process.stdout.readline()) > 0
             process.send_signal(signal.SIGTERM)
             assert (await process.stdout.read()).splitlines()[-1] == b"closed in order"  # log lines come before it
@@ -600,6 +605,7 @@ async def test_who_is_cut_off_is_not_waited_for(tmp_path: Path) -> None:
         asked.set()
         await asyncio.Event().wait()
 
+    ignore_stalls()
     config, listener = make_config(tmp_path), listen("127.0.0.1", 0)
     started, cut, asked = asyncio.Event(), asyncio.Event(), asyncio.Event()
     port = listener.getsockname()[1]

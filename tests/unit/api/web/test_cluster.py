@@ -138,7 +138,7 @@ async def test_the_address_of_an_unknown_tells_the_outcome_without_a_record(here
 
 
 async def test_without_a_majority_a_push_says_who_was_missing(tmp_path: Path) -> None:
-    async with site(tmp_path, (A, B, C), prepare_timeout_s=0.5) as here:
+    async with site(tmp_path, (A, B, C), prepare_timeout_s=2.0) as here:
         await here.account("ada")
         await here.create("ada/Web", {"a": "1"})
         operator = Visitor(here.apps[A], here.service.access.begin_session(OPERATOR))

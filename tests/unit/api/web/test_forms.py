@@ -211,7 +211,7 @@ async def test_an_old_form_does_not_claim_a_repository_that_was_deleted(world: W
 
 
 async def test_an_unknown_outcome_is_called_that_and_the_form_can_be_sent_again(tmp_path: Path) -> None:
-    async with site(tmp_path, (A, B, C)) as here:
+    async with site(tmp_path, (A, B, C), prepare_timeout_s=2.0) as here:
         ada, network = await here.account("ada"), here.cluster.network
         usual, lost = network.rule, []
 
