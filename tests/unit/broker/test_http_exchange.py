@@ -13,6 +13,8 @@ from broker import http_exchange
 from broker.http_exchange import OVERHEAD_BYTES_MAX, REFUSAL_BYTES_MAX, Dropped, HttpPeer, MalformedAnswer, Unreachable
 from node.tls import ServerCertificate
 from tests.kit.certificates import certify
+from tests.kit.runtime import until
+from tests.kit.stalls import ignore_stalls
 
 Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nyes"
@@ -48,6 +50,7 @@ class Server:
 
 @asynccontextmanager
 async def peer_of(serve: Serve, connections_max: int = 4, path: str = "") -> AsyncIterator[HttpPeer]:
+    ignore_stalls()
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
     peer = HttpPeer(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}{path}", connections_max)
     try:
@@ -97,9 +100,8 @@ async def test_an_idle_connection_is_not_used_when_it_is_old(monkeypatch: pytest
         await asyncio.gather(post(peer), post(peer))
         monkeypatch.setattr(http_exchange, "IDLE_S", 0.0)
         await post(peer)
-        await asyncio.sleep(0.05)
+        await until(lambda: server.ended >= 2)
     assert server.connections == 3
-    assert server.ended >= 2
 
 
 @pytest.mark.parametrize(
@@ -213,9 +215,11 @@ async def test_a_cancelled_exchange_takes_its_connection_with_it() -> None:
     """Its answer would be taken for the next one's."""
     server = Server(OK.replace(b"yes", b"old"), OK, wait_s=0.1)
     async with peer_of(server, connections_max=1) as peer:
-        with pytest.raises(TimeoutError):
-            async with asyncio.timeout(0.03):
-                await post(peer)
+        posting = asyncio.create_task(post(peer))
+        await until(lambda: bool(server.requests), every_s=0)
+        posting.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await posting
         assert await post(peer) == (200, b"yes")
     assert server.connections == 2
 
@@ -298,9 +302,10 @@ async def test_a_peer_behind_tls_is_asked_if_its_certificate_is_good_or_only_too
 
 
 async def test_stopping_ends_what_is_under_way_and_lets_nothing_begin() -> None:
-    async with peer_of(Server(OK, wait_s=5)) as peer:
+    server = Server(OK, wait_s=5)
+    async with peer_of(server) as peer:
         under_way = asyncio.create_task(post(peer))
-        await asyncio.sleep(0.05)
+        await until(lambda: bool(server.requests))
         await peer.stop()
         with pytest.raises(Dropped):
             await under_way

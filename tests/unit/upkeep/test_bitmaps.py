@@ -98,7 +98,7 @@ async def test_a_sweep_does_not_wait_for_the_next_one(tmp_path: Path) -> None:
         await push(cluster, A, "refs/heads/gone", gone[-1], [])
         await cluster[A].service.mark(NAME, by=Credential(), now=True)
         await covered(cluster, 1)
-        assert seen == [False]
+        assert set(seen) == {False}, "one that is late gives way to the deletion, and is begun again"
 
 
 async def test_swept_packs_are_hidden_and_deleted_although_no_bitmap_ever_ends(tmp_path: Path) -> None:

@@ -94,6 +94,7 @@ async def test_the_node_that_decided_joins_and_every_node_deletes(tmp_path: Path
 
 async def test_a_quiet_repository_is_joined_by_another_node_if_the_first_does_not(tmp_path: Path) -> None:
     async with Cluster(disks=tmp_path, join_quiet_packs=2, join_quiet_s=0.5, replaced_packs_keep_s=0.05) as cluster:
+        cluster[A].store.joinery.join = lambda *_: asyncio.Event().wait()  # however late it is stopped
         await cluster.create()
         await pushes(cluster, (A, A, A))
         await cluster.read(B)

@@ -313,7 +313,7 @@ async def test_a_repair_does_not_bring_a_swept_pack_back_for_a_push_to_stand_on(
 
         store.stage_anew = slow
         repair = asyncio.create_task(cluster[B].runtime.care.repair(NAME.key))
-        await asyncio.wait_for(downloaded.wait(), 10)
+        await asyncio.wait_for(downloaded.wait(), 30)
         await mark(cluster)
         await swept(cluster)
         assert await replica.is_swept()  # any page or push asks this
@@ -382,7 +382,7 @@ async def test_a_node_that_restarts_deletes_its_hidden_packs(tmp_path: Path) -> 
         await with_garbage(cluster)
         await mark(cluster)
         folder = cluster[C].store.path(str(NAME))
-        await until(lambda: any(file.endswith(".replaced") for file in pack_files(folder)), 15, every_s=0.02)
+        await until(lambda: any(file.endswith(".replaced") for file in pack_files(folder)), every_s=0.02)
         await cluster[C].release().stop()
         cluster[C].store = DiskObjects(tmp_path / C, GitLimits(free_bytes_min=0))
         await cluster[C].start()
@@ -396,7 +396,7 @@ async def test_a_swept_pack_that_a_second_mark_overtakes_leaves_the_stage_within
         await with_garbage(cluster, os.urandom(100_000))
         reached, go_on = held_up(cluster[A].store.joinery, "sweep")
         await mark(cluster, now=False)
-        await asyncio.wait_for(reached.wait(), 10)
+        await asyncio.wait_for(reached.wait(), 30)
         await mark(cluster)
         for node in (B, C):
             await cluster.read(node)

@@ -15,8 +15,9 @@ from hypothesis import strategies as st
 from api.git import body as git_body
 from api.git.body import BodyMalformed, BodyTimeout, BodyTooLarge, ClientGone, RequestBody
 from tests.kit.fake_service import make_config
+from tests.kit.runtime import simulated
 
-CONFIG = make_config(Path("/nowhere"), body_timeout_s=0.05, gzip_ratio_max=100)
+CONFIG = make_config(Path("/nowhere"), body_timeout_s=50, gzip_ratio_max=100)
 
 
 def body_of(
@@ -106,6 +107,7 @@ async def test_a_damaged_or_unknown_encoding_is_refused(data: bytes, encoding: b
         await read(body_of([data], {b"content-encoding": encoding}))
 
 
+@simulated
 async def test_a_silent_client_is_cut_off() -> None:
     with pytest.raises(BodyTimeout, match="nothing"):
         await read(body_of([b"x"], cut="stall"))
@@ -116,17 +118,20 @@ async def test_a_client_that_hangs_up_is_noticed() -> None:
         await read(body_of([b"x"], cut="hang up"))
 
 
+@simulated
 async def test_a_client_that_trickles_is_cut_off_though_it_is_never_silent() -> None:
     with pytest.raises(BodyTimeout, match="less than"):
-        await read(body_of([b"x"] * 50, pause_s=0.01))
+        await read(body_of([b"x"] * 50, pause_s=10))
 
 
+@simulated
 async def test_time_that_the_server_takes_does_not_count_against_the_client() -> None:
     body = body_of([b"x"] * 4)
     async for _ in body.pieces(100, "it"):
-        await asyncio.sleep(0.04)
+        await asyncio.sleep(40)
 
 
+@simulated
 async def test_skipping_ends_at_its_bounds() -> None:
     body = body_of([b"x" * 10] * 10)
     await body.skip(35, 1)

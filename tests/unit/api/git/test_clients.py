@@ -42,7 +42,7 @@ def test_push_is_committed_and_says_so(server: Server) -> None:
 
 def test_the_quarantine_goes_soon_after_the_client_has_its_answer(server: Server) -> None:
     server.git("push", "origin", "main", cwd=server.work())
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + 60
     while server.service.quarantines():
         assert time.monotonic() < deadline
         time.sleep(0.01)

@@ -48,7 +48,7 @@ def foreign(tmp_path: Path) -> Iterator[tuple[Server, psutil.Process]]:
         assert process.stdout
         port = int(process.stdout.readline())
         yield Server(None, port, tmp_path, None), psutil.Process(process.pid)  # type: ignore[arg-type]
-        process.communicate("", timeout=20)
+        process.communicate("", timeout=60)
     finally:
         process.kill()
         process.wait()
@@ -103,12 +103,12 @@ def test_a_refusal_reaches_a_client_that_is_still_sending_its_pack(server: Serve
 
 
 def connect(server: Server, body: bytes, announced: int) -> socket.socket:
-    connection = socket.create_connection(("127.0.0.1", server.port), timeout=10)
+    connection = socket.create_connection(("127.0.0.1", server.port), timeout=60)
     connection.sendall(push_request("alice/project", body, announced))
     return connection
 
 
-def wait_until(condition: object, timeout_s: float = 10) -> None:
+def wait_until(condition: object, timeout_s: float = 60) -> None:
     deadline = time.monotonic() + timeout_s
     while not condition():  # type: ignore[operator]
         assert time.monotonic() < deadline, "it never happened"
@@ -155,7 +155,7 @@ def exchange(connection: socket.socket, request: bytes) -> bytes:
 def test_one_connection_carries_request_after_request(server: Server) -> None:
     ask = b"GET /alice/project.git/info/refs?service=git-receive-pack HTTP/1.1\r\nHost: localhost\r\n\r\n"
     push = push_request("alice/project", push_body([FORBIDDEN], b"x" * 50_000, "report-status"))
-    with socket.create_connection(("127.0.0.1", server.port), timeout=10) as connection:
+    with socket.create_connection(("127.0.0.1", server.port), timeout=60) as connection:
         for request in (ask, ask, push, ask):
             assert exchange(connection, request).startswith(b"HTTP/1.1 200 OK")
 

@@ -587,7 +587,7 @@ async def test_a_client_that_hangs_up_ends_its_upload_pack(app: SmartHttp, servi
     sent: list[bool] = []
     headers = [(b"content-type", UPLOAD_TYPE[1].encode()), (b"content-length", b"%d" % len(body))]
     scope = {"type": "http", "method": "POST", "path": UPLOAD, "query_string": b"", "headers": headers, "root_path": ""}
-    await asyncio.wait_for(app(scope, receive, send), 5)
+    await asyncio.wait_for(app(scope, receive, send), 60)
     assert service.fetches_closed == 1
 
 

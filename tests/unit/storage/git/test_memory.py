@@ -16,6 +16,7 @@ from node.storage.git.memory import machine_bytes
 from node.storage.git.process import Git, GitLimits, Spawned
 from node.storage.git.store import DiskObjects
 from node.storage.threads import Threads
+from tests.kit.runtime import until
 from tests.kit.storage import NAME, blob, filled, pack_of
 
 MIB = 1024**2
@@ -46,33 +47,41 @@ def test_the_largest_ends_when_the_sum_is_too_much_and_the_watch_ends_with_the_l
     assert not large.killed, "there is room for both"
     last = holder(git, 50)
     try:
-        assert large.process.wait(10) < 0
+        assert large.process.wait(60) < 0
         watch.join(0.2)
         assert [one.killed for one in (small, large, last)] == [False, True, False]
     finally:
         for one in (small, large, last):
             one.end()
         threads.close()
-    watch.join(10)
+    watch.join(60)
     assert not watch.is_alive()
 
 
-async def test_a_push_and_a_fetch_that_are_ended_hear_why(tmp_path: Path) -> None:
+async def test_a_push_and_a_fetch_that_are_ended_hear_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     roomy = DiskObjects(tmp_path, GitLimits(warm_max=0, free_bytes_min=0))
     value = await filled(roomy)
     await roomy.close()
     store = DiskObjects(tmp_path, GitLimits(warm_max=0, free_bytes_min=0, memory_together_bytes_max=1))
     pack = pack_of(blob(os.urandom(MIB)))
+    watched, add = list[Spawned](), store._git.memory.add
+
+    def watch(process: Spawned) -> None:
+        watched.append(process)
+        add(process)
+
+    monkeypatch.setattr(store._git.memory, "add", watch)
 
     async def rest() -> AsyncIterator[bytes]:
-        await asyncio.sleep(0.5)
-        yield pack[1000:]
+        yield pack[1000:-1000]
+        await until(lambda: any(process.killed for process in watched), every_s=0.01)
+        yield pack[-1000:]
 
     with pytest.raises(ShortOfMemory):
         await store.receive(NAME, TxnId("ended"), pack[:1000], rest())
     assert not list((tmp_path / ".quarantine").iterdir())
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("node.storage.git.upload_pack._feed", lambda *_: asyncio.sleep(10))  # git waits for its request
+        patch.setattr("node.storage.git.upload_pack._feed", lambda *_: asyncio.sleep(60))  # git waits for its request
         with pytest.raises(ShortOfMemory):
             await anext(store.upload_pack(value.name, protocol="", request=b"0000"))
     await store.close()

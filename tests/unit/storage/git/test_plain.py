@@ -102,9 +102,9 @@ def test_a_bomb_costs_the_loop_no_more_than_a_plain_pack() -> None:
     source = BLOB, b"a" * 65_536
     bomb = mutants._number(65_536) + mutants._number(65_536 * 20_000) + b"\x80" * 20_000
     packs = [pack_of((BLOB, bytes(50 * 10**6))), mutants.pack_of([entry_of(*source), entry_of(7, bomb, name_of(source))])]
-    began = time.process_time()
+    began = time.thread_time()
     assert [plain.PlainPacks(2**30).accept(pack, []) for pack in packs] == [None, None]
-    assert time.process_time() - began < 0.05
+    assert time.thread_time() - began < 0.05
 
 
 def test_many_small_steps_are_bounded_for_the_whole_pack() -> None:

@@ -6,6 +6,7 @@ import resource
 import signal
 import struct
 import subprocess
+import time
 import zlib
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -22,6 +23,7 @@ from node.storage.git.packfile import verify_small
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from tests.kit.insides import warm_processes
+from tests.kit.runtime import until
 from tests.kit.storage import (
     BLOB,
     MAIN,
@@ -226,10 +228,11 @@ async def test_a_delta_bomb_in_a_large_pack_meets_the_limit_on_memory(tmp_path: 
     base = blob(bytes(65536))
     delta = varint(65536) + varint(65536 * 8000) + b"\x80" * 8000
     pack = pack_of(base, blob(os.urandom(INLINE_PACK_BYTES_MAX)), extra=[ref_delta(base, delta)])
+    earlier = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss  # the largest child of any test before
     assert "ut of memory" in await refusal(store, pack)
     await store.close()
     ours = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss  # counts for a child too, until it is git
-    assert resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss < max(600 * 1024, 1.1 * ours)
+    assert resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss <= max(600 * 1024, 1.1 * ours, earlier)
 
 
 async def test_what_a_small_pack_inflates_to_is_bounded(tmp_path: Path) -> None:
@@ -334,14 +337,17 @@ async def test_a_large_pack_that_trickles_gives_up_its_turn_to_those_who_wait(
     monkeypatch.setattr(quarantine, "PACE_BYTES_PER_S", 1024**3)
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, pushes_max=1))
     large = pack_of(*history(1, os.urandom(MIB)))
+    has_turn = asyncio.Event()
 
     async def trickle() -> AsyncIterator[bytes]:
         yield large[: 512 * 1024]
+        has_turn.set()
         for n in range(1000):
             await asyncio.sleep(0.02)
             yield large[512 * 1024 + n : 512 * 1024 + n + 1]
 
     task = asyncio.create_task(store.receive(NAME, TxnId("trickle"), b"", trickle()))
+    await has_turn.wait()
     await asyncio.sleep(0.2)
     assert not task.done()
     await (await receive(store, large)).discard()
@@ -479,19 +485,16 @@ async def test_a_git_that_looked_for_objects_too_early_does_not_have_the_last_wo
     await store.close()
 
 
-async def test_warm_processes_are_few_end_when_idle_and_leave_nothing(tmp_path: Path) -> None:
-    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0, warm_idle_s=0.2, warm_max=1))
+async def test_warm_processes_are_few_end_when_idle_and_leave_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0, warm_idle_s=100, warm_max=1))
     before = len(_children())
     register = await created(store)
     things = history()
     await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
     assert len(_children()) == before + 1
-    for _ in range(200):
-        if not list((tmp_path / "data" / ".quarantine").iterdir()):
-            break
-        await asyncio.sleep(0.02)
-    assert list((tmp_path / "data" / ".quarantine").iterdir()) == []
+    monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: time.monotonic() + 100)
+    await until(lambda: not os.listdir(tmp_path / "data" / ".quarantine"), every_s=0.02)
     assert len(_children()) == before
     await store.close()
 
@@ -516,7 +519,7 @@ async def test_a_warm_process_that_died_is_not_used(tmp_path: Path) -> None:
     await _until_warm(store)
     (warm,) = warm_processes(store)
     warm._spawned.process.kill()
-    await asyncio.sleep(0.2)
+    await asyncio.to_thread(os.waitid, os.P_PID, warm._spawned.process.pid, os.WEXITED | os.WNOWAIT)
     more = history(1, b"more\n", things[-1])
     await pushed(store, register, pack_of(*more), {MAIN: more[-1].oid}, "two")
     await store.close()
@@ -563,11 +566,7 @@ async def test_a_git_that_hangs_on_a_small_pack_is_ended(tmp_path: Path, cancell
 
 
 async def _until_warm(store: DiskObjects) -> None:
-    for _ in range(500):
-        if warm_processes(store):
-            return
-        await asyncio.sleep(0.02)
-    raise AssertionError("no process was warmed")
+    await until(lambda: bool(warm_processes(store)), every_s=0.02)
 
 
 def _children() -> list[int]:

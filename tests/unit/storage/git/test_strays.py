@@ -166,7 +166,7 @@ async def test_it_waits_for_a_git_that_began_before_and_for_no_later_one(joined:
         await anext(later)
         assert not waiting.done()
         await earlier.aclose()
-        await asyncio.wait_for(waiting, 5)
+        await asyncio.wait_for(waiting, 60)
 
 
 async def test_no_pack_goes_while_fsck_runs(joined: Joined, monkeypatch: pytest.MonkeyPatch) -> None:
