@@ -35,18 +35,18 @@ def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
         for node in cluster.nodes:
             processes.start(node)
         cluster.wait_well(TIMEOUT_S)
-        _wait_quiet([_process(cluster, number) for number in (1, 2, 3)])
+        _wait_quiet([process_of(cluster, number) for number in (1, 2, 3)])
         processes.stop(cluster.nodes[:1], TIMEOUT_S)
         journal_kb = on_disk(configs[0].data_dir / ".journal")[1] / 1000 / size
         clean = _start(cluster)
         assert cluster.local(1, f"/repos/{name_of(size - 1)}").get("version") == 2, "node-1 does not have the last one"
         cluster.kill(1)
         files, _ = on_disk(configs[0].data_dir / f"{name_of(0)}.git")
-        yield {**clean, "killed_s": _ready_s(cluster), "journal_kb": journal_kb, "files": files}
+        yield {**clean, "killed_s": ready_s(cluster), "journal_kb": journal_kb, "files": files}
 
 
 def _start(cluster: Lab) -> Point:
-    start_s, process = _ready_s(cluster), _process(cluster, 1)
+    start_s, process = ready_s(cluster), process_of(cluster, 1)
     _wait_quiet([process])
     return {
         "start_s": start_s,
@@ -56,12 +56,12 @@ def _start(cluster: Lab) -> Point:
     }
 
 
-def _ready_s(cluster: Lab) -> float:
+def ready_s(cluster: Lab) -> float:
     started_at = cluster.start(1)
     return wait(lambda: why_not_ready(cluster.node(1)) is None, TIMEOUT_S, "node-1 takes writes") - started_at
 
 
-def _process(cluster: Lab, number: int) -> psutil.Process:
+def process_of(cluster: Lab, number: int) -> psutil.Process:
     process = processes.running(cluster.node(number))
     assert process is not None, f"node-{number} has ended"
     return process

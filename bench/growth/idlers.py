@@ -1,10 +1,12 @@
 """Makes idle repositories in the data directory of a stopped node: each is created, pushed to once, and synced.
 
-Everything goes through the journal's and the store's own functions, without votes and without an fsync for each. The changes
-depend on the repository's number only, so all nodes get the same. Signatures are zeros: nobody has to learn these changes.
+Everything goes through the journal's own functions, without votes and without an fsync for each. The store makes the first
+folder, and the others are copies. The changes depend on the repository's number only, so all nodes get the same. Signatures are
+zeros: nobody has to learn these changes.
 """
 
 import asyncio
+import os
 import subprocess
 from hashlib import sha256
 from pathlib import Path
@@ -44,6 +46,8 @@ class Idlers:
         self._tip = Oid(tip)
         self._pack = PackRef(f"pack-{pack[-20:].hex()}", _digest(pack), len(pack), _digest(index), len(index))
         self._inline = InlinePack(self._pack.sha256, pack, index)
+        self._files: dict[str, tuple[int, bytes | None]] = {}
+        """Of the first folder: mode and content. A folder has none."""
 
     async def add(self, data_dir: Path, node: NodeId, cluster: str, numbers: range, *, folders: bool = True) -> None:
         journal = SqliteJournal.open(data_dir, node=node, cluster=cluster)
@@ -82,8 +86,19 @@ class Idlers:
         return Certificate(change.repository, voters.digest, voters.majority, change.position, ballot, votes, votes[0])
 
     def _place(self, data_dir: Path, create: Change, push: Change) -> None:
-        after = Register(create.repository, self._voters).applied(create).applied(push)
-        Repositories(data_dir).apply((create, push), after, Sources({self._pack.sha256: self._inline}, data_dir / STAGE))
+        folder = f"{data_dir}/{create.name}.git"
+        for below, (mode, content) in self._files.items():
+            if content is None:
+                os.makedirs(folder + below, mode)
+            else:
+                os.write(file := os.open(folder + below, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), content)
+                os.close(file)
+        if not self._files:
+            after = Register(create.repository, self._voters).applied(create).applied(push)
+            Repositories(data_dir).apply((create, push), after, Sources({self._pack.sha256: self._inline}, data_dir / STAGE))
+            for path in (Path(folder), *sorted(Path(folder).rglob("*"))):
+                content = path.read_bytes() if path.is_file() else None
+                self._files[str(path).removeprefix(folder)] = path.stat().st_mode & 0o777, content
 
 
 def _digest(content: bytes) -> Digest:
