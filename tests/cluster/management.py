@@ -9,7 +9,7 @@ from urllib.error import HTTPError, URLError
 from urllib.parse import quote
 from urllib.request import Request, urlopen
 
-TIMEOUT_S = 10.0
+TIMEOUT_S = 60.0
 
 
 class ManagementSilent(Exception):

@@ -40,7 +40,7 @@ from node.protocol.messages import Refused
 from tests.cluster.brokers import ADMIN, GHOST, MEMBERS, ONE, THREE, TWO, Broker
 from tests.cluster.sources import sources
 from tests.cluster.test_amqp_transport import consumer, counters
-from tests.cluster.transports import amqp_cluster, codec, seen, until
+from tests.cluster.transports import PATIENCE_S, amqp_cluster, codec, seen, until
 from tests.kit.broker_samples import claim
 
 pytestmark = pytest.mark.cluster
@@ -127,7 +127,7 @@ def reject_own(channel: Any) -> None:
 
 def reject_one(channel: Any) -> None:
     """The next of node-1's inbox, to wherever that dead-letters."""
-    give_up_at = time.monotonic() + 10
+    give_up_at = time.monotonic() + PATIENCE_S
     while (method := channel.basic_get(inbox(ONE))[0]) is None:
         assert time.monotonic() < give_up_at, "nothing came"
     channel.basic_reject(method.delivery_tag, requeue=False)
@@ -253,7 +253,7 @@ def refused_when_opening(url: str, channels: int = 0) -> str:
 
 HOLD = """
 import sys, time, pika
-held, give_up_at = [], time.monotonic() + 20
+held, give_up_at = [], time.monotonic() + 60
 while len(held) < int(sys.argv[2]):
     try:
         held.append(pika.BlockingConnection(pika.URLParameters(sys.argv[1])))
@@ -286,7 +286,7 @@ def holding(url: str, connections: int) -> Iterator[None]:
 def in_the_end(attempt: Callable[[], str], wanted: str) -> str:
     """What an attempt is told once RabbitMQ has counted: it counts what was opened and closed a moment later. ``wanted`` is a
     part of it, or empty if nothing is refused."""
-    give_up_at = time.monotonic() + 20
+    give_up_at = time.monotonic() + PATIENCE_S
     while True:
         words = attempt()
         if (wanted in words if wanted else not words) or time.monotonic() > give_up_at:
@@ -358,8 +358,9 @@ async def test_an_inspect_queue_that_a_node_deletes_is_no_loss_to_the_others(bro
         assert await asyncio.to_thread(refusal, broker, ONE, lambda c: c.queue_delete(INSPECT_QUEUE)) == (0, "")
         assert isinstance(await two.ask(THREE, claim("node.2")), Refused)
         assert three.transport.up
+        before = consumer(two).reconnects
         consumer(two).session.lose("a test")
-        await until(lambda: consumer(two).reconnects >= 1 and two.transport.up, two)
+        await until(lambda: consumer(two).reconnects > before and two.transport.up, two)
         assert INSPECT_QUEUE in {queue["name"] for queue in await asyncio.to_thread(broker.api, f"queues/{VHOST}")}
 
 

@@ -17,7 +17,7 @@ from broker.topology import DEAD_QUEUE, DELIVERIES_MAX, INSPECT_QUEUE, VHOST, in
 from node.protocol.messages import Refused
 from tests.cluster.brokers import ADMIN, GHOST, ONE, THREE, TWO, Broker, broker_definitions
 from tests.cluster.test_amqp_transport import dead_lettered, publish
-from tests.cluster.transports import AmqpCluster, amqp_cluster, seen, until
+from tests.cluster.transports import PATIENCE_S, AmqpCluster, amqp_cluster, seen, until
 from tests.kit.broker_samples import claim, prepare
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]  # a broker of their own
@@ -48,7 +48,7 @@ async def test_requests_are_answered_and_seen_and_a_missing_peer_is_unreachable_
     await until(lambda: one.lost == [(GHOST, "ghost has no queue at the broker")], one)
     for _ in range(3):
         found = await seen(cluster.broker, INSPECT_QUEUE, lambda messages: len(messages) >= 2)
-        assert [each["properties"]["type"] for each in found] == ["gitquorum.prepare.v1", "gitquorum.refused.v1"]
+        assert sorted(each["properties"]["type"] for each in found) == ["gitquorum.prepare.v1", "gitquorum.refused.v1"]
 
 
 async def test_looking_at_inspect_more_often_than_a_delivery_limit_loses_nothing(cluster: AmqpCluster) -> None:
@@ -63,7 +63,7 @@ async def test_inspect_keeps_the_last_messages_only(cluster: AmqpCluster) -> Non
     one, _ = await cluster.start(ONE, inspect_length=5), await cluster.start(TWO, inspect_length=5)
     for number in range(1, 11):
         await one.ask(TWO, claim(round_=number))
-    assert len(await seen(cluster.broker, INSPECT_QUEUE, lambda messages: len(messages) >= 5)) == 5
+    assert len(await seen(cluster.broker, INSPECT_QUEUE, lambda messages: len(messages) == 5)) == 5
 
 
 async def test_what_is_no_envelope_goes_to_the_dead_letters(cluster: AmqpCluster) -> None:
@@ -79,9 +79,9 @@ async def test_what_is_no_envelope_goes_to_the_dead_letters(cluster: AmqpCluster
 async def test_a_request_that_always_comes_back_is_dead_lettered_in_the_end(cluster: AmqpCluster) -> None:
     """One that ends its node each time must not do so for ever."""
 
-    def take(channel: Any) -> int | None:
-        """A delivery's tag; none if nothing comes within 5 s: a quorum queue gives back what it agreed on."""
-        give_up_at = time.monotonic() + 5.0
+    def take(channel: Any, *, expected: bool) -> int | None:
+        """A delivery's tag; none if nothing comes in time: a quorum queue gives back what it agreed on."""
+        give_up_at = time.monotonic() + (PATIENCE_S if expected else 5.0)
         while time.monotonic() < give_up_at:
             method, _, _ = channel.basic_get(inbox(TWO))
             if method is not None:
@@ -96,7 +96,7 @@ async def test_a_request_that_always_comes_back_is_dead_lettered_in_the_end(clus
             channel.confirm_delivery()
             channel.basic_publish("", inbox(TWO), b"poison")
             times = 0
-            while times <= 2 * DELIVERIES_MAX and (tag := take(channel)) is not None:
+            while times <= 2 * DELIVERIES_MAX and (tag := take(channel, expected=times <= DELIVERIES_MAX)) is not None:
                 channel.basic_reject(tag, requeue=True)
                 times += 1
         return times

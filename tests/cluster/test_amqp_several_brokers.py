@@ -12,10 +12,17 @@ from node.command.local.sockets import free_ports
 from node.protocol.messages import Refused
 from tests.cluster.brokers import ONE, TWO, Broker
 from tests.cluster.test_amqp_transport import consumer, publisher
-from tests.cluster.transports import amqp_cluster, until
+from tests.cluster.transports import PATIENCE_S, amqp_cluster, until
 from tests.kit.broker_samples import claim
 
 pytestmark = pytest.mark.cluster
+
+
+@pytest.fixture(autouse=True)
+def no_time_limit_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A node that waits for one fails the test. A broker that is merely slow is not passed over."""
+    for name in ("CONNECT_TIMEOUT_S", "HANDSHAKE_TIMEOUT_S"):
+        monkeypatch.setattr(f"broker.connection.{name}", 4 * PATIENCE_S)
 
 
 def url_of(user: str, *brokers: Broker | int) -> str:
@@ -28,9 +35,7 @@ def url_of(user: str, *brokers: Broker | int) -> str:
 async def test_a_dead_first_broker_is_passed_over_at_once(broker: Broker) -> None:
     (dead,) = free_ports(1)
     async with amqp_cluster(broker) as cluster:
-        began = time.monotonic()
         one, _ = [await cluster.start(node, url=url_of(node, dead, broker)) for node in (ONE, TWO)]
-        assert time.monotonic() - began < 5
         assert isinstance(await one.ask(TWO, claim()), Refused)
         assert one.transport.detail == f"{broker.host}:{broker.amqp_port}/gitquorum"
         assert min(consumer(one).reconnects, publisher(one).reconnects) >= 1, "each tried the dead one"

@@ -23,7 +23,7 @@ from node.protocol.ids import NodeId, RepoId
 from node.protocol.lives import Life
 from node.protocol.messages import Refused
 from tests.cluster.brokers import ADMIN, ONE, PASSWORDS, THREE, TWO, Broker, broker_definitions
-from tests.cluster.transports import AmqpCluster, Correspondent, amqp_cluster, codec, seen, until, yes
+from tests.cluster.transports import PATIENCE_S, AmqpCluster, Correspondent, amqp_cluster, codec, seen, until, yes
 from tests.kit.broker_samples import REPO, claim, letters, prepare
 
 pytestmark = pytest.mark.cluster
@@ -142,7 +142,7 @@ async def test_connections_bear_readable_names_and_are_two_per_node(cluster: Amq
         return {item.get("client_properties", {}).get("connection_name", "") for item in found}
 
     wanted = {"gitquorum node-1 publish", "gitquorum node-1 consume"}
-    for _ in range(100):
+    for _ in range(600):
         if wanted <= await asyncio.to_thread(names):
             return
         await asyncio.sleep(0.1)
@@ -151,8 +151,9 @@ async def test_connections_bear_readable_names_and_are_two_per_node(cluster: Amq
 
 async def test_a_deleted_queue_is_declared_again(cluster: AmqpCluster) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
+    before = consumer(two).reconnects
     await asyncio.to_thread(cluster.broker.api, f"queues/{VHOST}/{inbox(TWO)}", method="DELETE")
-    await until(lambda: consumer(two).reconnects >= 1 and two.transport.up, two)
+    await until(lambda: consumer(two).reconnects > before and two.transport.up, two)
     assert isinstance(await one.ask(TWO, claim()), Refused)
 
 
@@ -188,6 +189,7 @@ async def test_nodes_do_without_the_dead_letters_where_they_may_not_make_them(cl
     await asyncio.to_thread(publish, cluster.broker, ONE, routing_key(ONE, TWO, "prepare"), b"no envelope")
     await until(lambda: dead_lettered(two) == 1, two)
     assert isinstance(await one.ask(TWO, claim()), Refused)
+    await asyncio.to_thread(cluster.broker.purge)  # the next test may need the queue, and start no cluster
 
 
 async def test_another_inspect_length_makes_the_queue_again_and_zero_removes_it(cluster: AmqpCluster) -> None:
@@ -239,8 +241,9 @@ LOOK = {"count": 10, "ackmode": "ack_requeue_true", "encoding": "auto"}
 async def test_a_lost_connection_is_made_again_and_mail_goes_on(cluster: AmqpCluster) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     for link in (consumer(two), publisher(two), consumer(one), publisher(one)):
+        before = link.reconnects
         link.session.lose("a test")
-        await until(lambda link=link: link.reconnects >= 1 and one.transport.up and two.transport.up, link)
+        await until(lambda link=link, n=before: link.reconnects > n and one.transport.up and two.transport.up, link)
         assert isinstance(await one.ask(TWO, claim()), Refused)
 
 
@@ -262,12 +265,13 @@ async def test_an_exception_in_a_callback_does_not_cost_the_connection(
     def broken(self: Codec, data: bytes) -> None:
         raise RuntimeError("a bug")
 
+    before = consumer(two).reconnects
     with monkeypatch.context() as patch:
         patch.setattr(Codec, "open", broken)
         one.post(TWO, claim())
         await until(lambda: consumer(two).session.callback_errors == 1, two)
     assert isinstance(await one.ask(TWO, claim()), Refused)
-    assert consumer(two).reconnects == 0
+    assert consumer(two).reconnects == before
 
 
 async def test_a_blocked_publisher_fails_fast_and_says_why(cluster: AmqpCluster) -> None:
@@ -289,7 +293,7 @@ async def test_a_broker_that_does_not_read_is_given_no_more(cluster: AmqpCluster
         while len(replies) < 100:  # the loop, which writes, has no turn meanwhile
             replies += one.post(TWO, prepare(pack_bytes=500_000))
     assert len(replies) >= 2
-    async with asyncio.timeout(20):
+    async with asyncio.timeout(PATIENCE_S):
         await asyncio.gather(*replies)
     assert isinstance(await one.ask(TWO, claim()), Refused)
 
@@ -326,14 +330,8 @@ async def test_a_killed_broker_fails_mail_fast_and_traffic_is_back_soon_after_it
         with pytest.raises(PeerUnreachable, match=r"127\.0\.0\.1"):
             one.post(TWO, prepare())
         await asyncio.to_thread(mortal_broker.start)
-        began = time.monotonic()
-        while True:
-            try:
-                await one.ask(TWO, prepare(), timeout_s=1)
-                break
-            except (PeerUnreachable, TimeoutError):
-                assert time.monotonic() - began < 5, one
-                await asyncio.sleep(0.05)
+        await until(lambda: all(transport.up for transport in cluster.transports), cluster.transports, 5.0)
+        assert isinstance(await one.ask(TWO, prepare()), Refused)
 
 
 async def test_the_operator_sees_the_management_ui_and_nothing_of_the_inboxes(broker: Broker) -> None:

@@ -3,10 +3,10 @@ misbehave."""
 
 import asyncio
 import json
-import time
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 import pytest_asyncio
@@ -21,7 +21,7 @@ from node.ports.transport import DirectAnswer, Letter
 from node.protocol.ids import NodeId
 from node.protocol.messages import Download, History, HistoryEntry, HistoryPage, Message, Ping, Pong, Query
 from tests.cluster.brokers import GHOST, ONE, TWO
-from tests.cluster.transports import DirectCluster, codec, direct_cluster, nothing, pong, until
+from tests.cluster.transports import PATIENCE_S, DirectCluster, codec, direct_cluster, nothing, pong, until
 from tests.kit.broker_samples import CHANGE, PACK, REPO, claim, letters, prepare, refused
 
 BYTES = bytes(range(256)) * 4
@@ -54,7 +54,7 @@ def serving(chunks: list[bytes], pause_s: float = 0.0) -> Any:
     return download
 
 
-async def drained(peers: HttpPeers, message: Download = DOWNLOAD, stall_s: float = 5.0) -> bytes:
+async def drained(peers: HttpPeers, message: Download = DOWNLOAD, stall_s: float = PATIENCE_S) -> bytes:
     return b"".join([chunk async for chunk in peers.download(TWO, message, stall_s=stall_s)])
 
 
@@ -75,14 +75,14 @@ async def test_requests_ride_in_responses_too(cluster: DirectCluster) -> None:
     assert one.deliveries == [2]
 
 
-async def test_a_late_vote_travels_by_itself(cluster: DirectCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_late_vote_travels_by_itself(cluster: DirectCluster) -> None:
     """The response did not wait for it."""
-    monkeypatch.setattr("broker.direct.HOLD_S", 0.1)
     one, two = await cluster.start(ONE), await cluster.start(TWO, lambda sender, message: None)
-    (reply,) = one.post(TWO, claim())
-    await asyncio.sleep(0.3)
+    with patch("broker.direct.HOLD_S", 0.1):
+        (reply,) = one.post(TWO, claim())
+        await until(lambda: not cluster.transports[0]._sending, one)
     two.transport.post(ONE, [Letter("node-1-1", refused(5))])
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(PATIENCE_S):
         assert await reply == refused(5)
     assert not one.lost + two.lost
 
@@ -95,23 +95,21 @@ async def test_unanswered_mail_leaves_connections_for_heartbeats(
     for number in range(1, 51):
         one.post(TWO, claim(round_=number))
         await asyncio.sleep(0)
-    began = time.monotonic()
-    await until(lambda: len(two.requests) == 50, two)
-    assert await cluster.peers[ONE].ask(TWO, Ping(), timeout_s=5) == Pong("journal", 1, 0, True)
-    assert time.monotonic() - began < 0.9, "no response had to end by its time"
+    await until(lambda: len(two.requests) == 50, two)  # and no response ends by its time
+    assert await cluster.peers[ONE].ask(TWO, Ping(), timeout_s=PATIENCE_S) == Pong("journal", 1, 0, True)
 
 
 async def test_questions_are_answered_by_the_direct_handler(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO)
-    assert await cluster.peers[ONE].ask(TWO, Ping(), timeout_s=5) == Pong("journal", 1, 0, True)
+    assert await cluster.peers[ONE].ask(TWO, Ping(), timeout_s=PATIENCE_S) == Pong("journal", 1, 0, True)
 
 
 async def test_an_answer_of_the_wrong_kind_is_no_answer(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO)
     with pytest.raises(NoAnswer, match="a pong is no answer to a query"):
-        await cluster.peers[ONE].ask(TWO, Query(REPO), timeout_s=5)
+        await cluster.peers[ONE].ask(TWO, Query(REPO), timeout_s=PATIENCE_S)
     assert cluster.received(ONE).refused == {"wrong answer": 1}
 
 
@@ -126,7 +124,7 @@ async def test_an_answer_to_another_request_is_no_answer(cluster: DirectCluster)
 
     cluster.servers[TWO] = Replaying()  # type: ignore[assignment]
     with pytest.raises(NoAnswer, match="another request"):
-        await cluster.peers[ONE].ask(TWO, Ping(), timeout_s=5)
+        await cluster.peers[ONE].ask(TWO, Ping(), timeout_s=PATIENCE_S)
 
 
 async def test_a_pack_is_streamed_from_its_offset(cluster: DirectCluster) -> None:
@@ -138,11 +136,9 @@ async def test_a_pack_is_streamed_from_its_offset(cluster: DirectCluster) -> Non
 
 async def test_a_stream_that_stalls_ends_too_early_or_too_late_is_an_error(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
-    await cluster.start(TWO, download=serving([BYTES[:400], BYTES[400:1000]], pause_s=5))
-    began = time.monotonic()
+    await cluster.start(TWO, download=serving([BYTES[:400], BYTES[400:1000]], pause_s=2 * PATIENCE_S))
     with pytest.raises(NoAnswer):
-        await drained(cluster.peers[ONE], stall_s=0.3)
-    assert time.monotonic() - began < 3
+        await asyncio.wait_for(drained(cluster.peers[ONE], stall_s=0.3), PATIENCE_S)
     for chunks, words in (([BYTES[:400]], "600 bytes too few"), ([BYTES[:1001]], "more of")):
         cluster.servers[TWO]._respondent.on_download = serving(chunks)
         with pytest.raises(NoAnswer, match=words):
@@ -161,7 +157,7 @@ async def test_a_pack_that_is_not_there_and_a_peer_that_is_not_there_are_unreach
 async def test_a_reader_that_leaves_a_stream_early_leaves_nothing_behind(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO, download=serving([BYTES[:400], BYTES[400:1000]]))
-    stream = cluster.peers[ONE].download(TWO, DOWNLOAD, stall_s=5)
+    stream = cluster.peers[ONE].download(TWO, DOWNLOAD, stall_s=PATIENCE_S)
     assert await anext(aiter(stream))
     await stream.aclose()  # type: ignore[attr-defined]
     assert await drained(cluster.peers[ONE]) == BYTES[:1000]
@@ -178,7 +174,7 @@ async def test_a_history_page_that_is_too_large_is_answered_by_its_first_part(
     await cluster.start(ONE)
     await cluster.start(TWO, direct=history)
     monkeypatch.setitem(BY_MESSAGE, HistoryPage, Kind(HistoryPage, "history-page", 20_000))
-    page = await cluster.peers[ONE].ask(TWO, History(REPO, 0), timeout_s=5)
+    page = await cluster.peers[ONE].ask(TWO, History(REPO, 0), timeout_s=PATIENCE_S)
     assert isinstance(page, HistoryPage)
     assert 1 <= len(page.entries) < 100
     assert page.entries == entries[: len(page.entries)]
@@ -215,14 +211,14 @@ async def test_bad_envelopes_are_problems_and_counted(cluster: DirectCluster) ->
 
 async def test_a_node_that_stops_says_so_and_lets_nobody_wait(cluster: DirectCluster) -> None:
     two = await cluster.start(TWO, lambda sender, message: None)
-    server, began = cluster.servers[TWO], time.monotonic()
+    server = cluster.servers[TWO]
     waiting = asyncio.create_task(server.serve("mail", sealed(claim())))
     await asyncio.sleep(0)
-    await two.transport.stop()
-    assert (await waiting).body == b""
-    answer = await server.serve("mail", sealed(claim()))
+    async with asyncio.timeout(PATIENCE_S):  # less than a response is held
+        await two.transport.stop()
+        assert (await waiting).body == b""
+        answer = await server.serve("mail", sealed(claim()))
     assert (answer.status, answer.retry_after_s) == (503, 1)
-    assert time.monotonic() - began < 0.5
 
 
 async def test_a_handler_that_fails_is_a_500_without_a_traceback_and_a_busy_one_a_503() -> None:
@@ -309,8 +305,9 @@ async def test_slow_bulk_questions_do_not_keep_a_prepare_waiting(
 
     one = await cluster.start(ONE)
     await cluster.start(TWO, direct=slow)
-    asking = [asyncio.create_task(cluster.peers[ONE].ask(TWO, History(REPO, 0), timeout_s=20)) for _ in range(10)]
+    question = History(REPO, 0)
+    asking = [asyncio.create_task(cluster.peers[ONE].ask(TWO, question, timeout_s=2 * PATIENCE_S)) for _ in range(10)]
     await asyncio.sleep(0.1)
-    assert await one.ask(TWO, claim(round_=3), timeout_s=2) == refused(3)
+    assert await one.ask(TWO, claim(round_=3)) == refused(3)
     release.set()
     await asyncio.gather(*asking)

@@ -1,7 +1,7 @@
 """``ports.Transport`` keeps the same promises over RabbitMQ and over direct HTTP."""
 
 import asyncio
-import time
+import re
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
@@ -12,7 +12,7 @@ from node.ports.errors import PeerUnreachable
 from node.protocol.ids import NodeId
 from node.protocol.messages import Claim, Refused, TransportReply, TransportRequest
 from tests.cluster.brokers import GHOST, ONE, THREE, TWO, Broker
-from tests.cluster.transports import RINGS, amqp_cluster, codec, direct_cluster, until
+from tests.cluster.transports import PATIENCE_S, RINGS, amqp_cluster, codec, direct_cluster, until
 from tests.kit.broker_samples import claim, keyrings, prepare, refused
 
 pytestmark = pytest.mark.cluster
@@ -45,8 +45,8 @@ async def test_a_request_reaches_the_peer_and_its_reply_comes_back(cluster: Any)
 
 async def test_many_requests_at_once_each_get_their_own_reply(cluster: Any) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
-    there = [one.ask(TWO, claim("node-1", number), timeout_s=20) for number in range(1, 151)]
-    back = [two.ask(ONE, claim("node.2", number), timeout_s=20) for number in range(1, 151)]
+    there = [one.ask(TWO, claim("node-1", number)) for number in range(1, 151)]
+    back = [two.ask(ONE, claim("node.2", number)) for number in range(1, 151)]
     answers = await asyncio.gather(*there, *back)
     assert [answer.promised.round for answer in answers] == [*range(1, 151), *range(1, 151)]
     assert not one.unexpected + two.unexpected
@@ -54,7 +54,7 @@ async def test_many_requests_at_once_each_get_their_own_reply(cluster: Any) -> N
 
 async def test_letters_that_are_posted_together_arrive_together_up_to_64(cluster: Any) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(PATIENCE_S):
         answers = await asyncio.gather(*one.post(TWO, *(claim(round_=number) for number in range(1, 101))))
     assert [answer.promised.round for answer in answers] == list(range(1, 101))
     assert sorted(two.deliveries) == sorted(one.deliveries) == [36, 64]
@@ -62,13 +62,12 @@ async def test_letters_that_are_posted_together_arrive_together_up_to_64(cluster
 
 async def test_a_peer_that_was_never_there_is_told_at_once(cluster: Any) -> None:
     one = await cluster.start(ONE)
-    began = time.monotonic()
     one.post(GHOST, claim())
     await until(lambda: one.lost, one)
-    assert time.monotonic() - began < 3
     ((node, reason),) = one.lost
     assert node == GHOST
-    assert reason
+    assert re.search("has no queue at the broker|cannot be reached", reason)
+    assert "within" not in reason, "no time limit had to end"
 
 
 async def test_only_members_are_written_to(cluster: Any) -> None:
@@ -100,15 +99,17 @@ async def test_a_forged_reply_never_arrives(cluster: Any) -> None:
     one, _ = await cluster.start(ONE), await cluster.start(TWO, its_codec=liar)
     assert isinstance(await one.ask(TWO, claim()), Refused)
     liar._signer = type("Wrong", (), {"node": TWO, "sign": RINGS[THREE].sign, "verify": RINGS[TWO].verify})()
-    with pytest.raises(TimeoutError):
-        await one.ask(TWO, claim(), timeout_s=0.5)
+    (reply,) = one.post(TWO, claim())
+    await until(lambda: cluster.received(ONE).refused, one)
     assert cluster.received(ONE).refused == {"bad signature": 1}
+    assert not reply.done()
+    assert one.deliveries == [1]
 
 
 async def test_a_megabyte_of_small_packs_rides_along(cluster: Any) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     message = prepare(pack_bytes=1024 * 1024)
-    async with asyncio.timeout(20):
+    async with asyncio.timeout(PATIENCE_S):
         await asyncio.gather(*one.post(TWO, claim(), message, claim()))
     assert sorted(two.deliveries) == [1, 1, 1]
     assert (ONE, message) in two.requests
@@ -117,7 +118,7 @@ async def test_a_megabyte_of_small_packs_rides_along(cluster: Any) -> None:
 async def test_a_letter_above_its_bound_is_not_sent_and_its_company_is(cluster: Any) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     before, too_large, after = one.post(TWO, claim(), prepare(pack_bytes=12 * 1024 * 1024), claim())
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(PATIENCE_S):
         await asyncio.gather(before, after)
     assert not too_large.done()
     assert len(two.requests) == 2

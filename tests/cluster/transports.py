@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from itertools import count
 from typing import Any, cast
+from unittest.mock import patch
 
 from aiohttp import web
 
@@ -25,6 +26,8 @@ from tests.kit import broker_samples
 from tests.kit.broker_samples import keyrings, refused
 
 RINGS = keyrings(*MEMBERS)
+PATIENCE_S = 60.0
+"""For what must happen in the end, however busy the machine is."""
 
 Handler = Callable[[NodeId, TransportRequest], TransportReply | None]
 """Answers a request, or leaves it unanswered."""
@@ -103,7 +106,7 @@ class Correspondent:
         self._replies |= {letter.id: loop.create_future() for letter in letters}
         return [self._replies[letter.id] for letter in letters]
 
-    async def ask(self, to: NodeId, message: TransportRequest, *, timeout_s: float = 5.0) -> TransportReply:
+    async def ask(self, to: NodeId, message: TransportRequest, *, timeout_s: float = PATIENCE_S) -> TransportReply:
         """Raises ``TimeoutError``."""
         (reply,) = self.post(to, message)
         async with asyncio.timeout(timeout_s):
@@ -178,12 +181,14 @@ class DirectCluster:
 
 @asynccontextmanager
 async def direct_cluster() -> AsyncIterator[DirectCluster]:
+    """No time limit of mail ends within a test: what waits for one fails, and a machine that stands still changes nothing."""
     ports = free_ports(len(MEMBERS))
     cluster = DirectCluster(urls={node: f"http://127.0.0.1:{port}" for node, port in zip(MEMBERS, ports, strict=True)})
-    try:
-        yield cluster
-    finally:
-        await cluster.stop()
+    with patch.multiple("broker.direct", HOLD_S=2 * PATIENCE_S, MAIL_TIMEOUT_S=3 * PATIENCE_S):
+        try:
+            yield cluster
+        finally:
+            await cluster.stop()
 
 
 # ---------------------------------------------------------------- rabbitmq
@@ -205,7 +210,7 @@ class AmqpCluster:
         its_codec: Codec | None = None,
         inspect_length: int = 1000,
         url: str | None = None,
-        timeout_s: float = 15.0,
+        timeout_s: float = PATIENCE_S,
     ) -> Correspondent:
         """``url`` if it is not the broker's, with this node's user."""
         used = its_codec or codec(node)
@@ -244,14 +249,14 @@ async def seen(broker: Broker, queue: str, enough: Callable[[list[dict[str, Any]
     """What lies in a queue, once that is ``enough``: copies and dead letters come, and what was looked at is put back, a moment
     after the broker told whoever waits for the message itself."""
     loop = asyncio.get_running_loop()
-    end = loop.time() + 15.0
+    end = loop.time() + PATIENCE_S
     while not enough(found := await asyncio.to_thread(broker.look, queue)):
-        assert loop.time() < end, f"not within 15 s, in {queue}: {[each['routing_key'] for each in found]}"
+        assert loop.time() < end, f"not within {PATIENCE_S} s, in {queue}: {[each['routing_key'] for each in found]}"
         await asyncio.sleep(0.1)
     return found
 
 
-async def until(condition: Any, what: object, timeout_s: float = 15.0) -> None:
+async def until(condition: Any, what: object, timeout_s: float = PATIENCE_S) -> None:
     """Wait for a condition, or say what it was that did not become so."""
     loop = asyncio.get_running_loop()
     end = loop.time() + timeout_s
