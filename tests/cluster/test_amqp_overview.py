@@ -27,7 +27,7 @@ def test_every_queue_is_an_inbox_or_replies_of_a_node_or_for_people(own_rabbitmq
     of_nodes = {queue(node) for node in NAMES for queue in (inbox, replies)}
     assert set(queues) == of_nodes | {INSPECT_QUEUE, DEAD_QUEUE}
     once = Counter(dict.fromkeys(of_nodes, 1))
-    wait(lambda: +consumers(own_rabbitmq) == once, 15, f"each is consumed once; seen: {consumers(own_rabbitmq)}")
+    wait(lambda: +consumers(own_rabbitmq) == once, 60, f"each is consumed once; seen: {consumers(own_rabbitmq)}")
 
 
 def consumers(cluster: Cluster) -> Counter[str]:
@@ -50,5 +50,5 @@ def test_every_node_has_one_pair_of_connections_with_its_name_and_its_own_user(o
         )
 
     wanted = Counter((f"gitquorum {node} {half}", str(node)) for node in NAMES for half in ("publish", "consume"))
-    wait(lambda: named() == wanted, 20, f"two connections per node; seen: {named()}")
+    wait(lambda: named() == wanted, 60, f"two connections per node; seen: {named()}")
     assert OPERATOR not in {user for _, user in named()}

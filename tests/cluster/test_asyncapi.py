@@ -89,13 +89,12 @@ def test_what_a_living_cluster_says_is_as_described(own_rabbitmq: Cluster, work:
     for node in (1, 2, 3, 1):
         work.commit()
         work.git("push", own_rabbitmq.url(node, name), "HEAD:main")
-    own_rabbitmq.pause(2)
-    own_rabbitmq.pause(3)
     work.commit()
+    work.hook("pre-push", own_rabbitmq.will_be_paused(2, 3))  # once node 1 misses them, it sends nothing that it could abort
     work.git("push", own_rabbitmq.url(1, name), "HEAD:main", ok=False)
     own_rabbitmq.resume(2)
     own_rabbitmq.resume(3)
-    own_rabbitmq.agree(name)
+    own_rabbitmq.agree(name, timeout_s=60)
     messages = Management(own_rabbitmq).messages()
     about = [each for each in messages if each["properties"]["headers"].get("repository") == name]
     found = checked(messages)

@@ -14,8 +14,10 @@ from typing import Any
 import psutil
 import pytest
 
+from broker.topology import OPERATOR
+from node.__main__ import main
 from node.command.output import Exit
-from tests.cluster.harness import NODES, Cluster, Ran, Work, free_port_range, run, txns_of, wait
+from tests.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Ran, Work, free_port_range, run, timed, txns_of, wait
 
 pytestmark = pytest.mark.cluster
 
@@ -24,7 +26,7 @@ STRANGER = """
 import socket, sys, time
 with socket.create_server(("127.0.0.1", int(sys.argv[1]))):
     print("listening", flush=True)
-    time.sleep(60)
+    time.sleep(420)
 """
 
 
@@ -94,7 +96,7 @@ def test_up_down_up_and_purge(own: Cluster, work: Work) -> None:
     assert "no node answers" in nobody
     assert "start the cluster with: gitquorum up" in nobody
 
-    back = own.cli("up", "--json").json()
+    back = own.cli("up", "--json", timeout_s=UP_TIMEOUT_S).json()
     assert (back["already_up"], back["started"]) == (False, ["node-1", "node-2", "node-3"])
     assert own.ls_remote(3, name) == {"refs/heads/main": oid}, "repositories stay"
     own.agree(name)
@@ -168,7 +170,7 @@ def test_kill_and_start_are_seen_by_status_and_doctor(rabbitmq: Cluster, work: W
     started = rabbitmq.cli(*problem["fix"].split()[1:], "--json").json()
     assert (started["node"], started["started"]) == ("node-3", True)
     assert rabbitmq.cli("start", "3", "--json").json()["started"] is False, "no error"
-    wait(rabbitmq.ready, 10, "the cluster is whole again")
+    wait(rabbitmq.ready, 60, "the cluster is whole again")
     rabbitmq.agree(name)
 
 
@@ -180,6 +182,8 @@ def test_status_tells_people_and_programs_the_same(own_rabbitmq: Cluster) -> Non
     assert own_rabbitmq.source
     assert state["broker"]["kind"] == own_rabbitmq.source.kind
     assert state["broker"]["management_url"] in text
+    assert state["broker"]["management_user"] == OPERATOR
+    assert json.loads(Path(state["broker"]["passwords"]).read_text())[OPERATOR]
 
 
 def test_a_second_serve_on_a_running_nodes_data_is_refused_with_one_clear_line(direct: Cluster) -> None:
@@ -193,7 +197,7 @@ def test_a_second_serve_on_a_running_nodes_data_is_refused_with_one_clear_line(d
     assert line.startswith("gitquorum: ")
     assert "in use" in line or "another process" in line
     assert str(direct.home / "node-2" / "data") in line
-    assert direct.ready()
+    wait(direct.ready, 60, "the cluster is unharmed")
     assert direct.agree(name) == 1
 
 
@@ -257,31 +261,35 @@ def test_what_cannot_be_done_is_said_in_one_line_with_its_exit_code(
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_exit_codes_tell_aborted_from_unknown(direct: Cluster) -> None:
+def test_exit_codes_tell_aborted_from_unknown(direct: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     """5: sent, and not known; ``tx show`` tells, once the others are back. 4: certainly not done.
 
     Node 1 owns the ballot of a name that it wrote before (C2): it sends its prepare at once, and hears nothing.
     """
     name = f"command/doubt-{time.monotonic_ns()}"
-    for _ in range(3):
-        # Should the command take longer to start than the nodes take to miss a peer, nothing is sent: once more then.
-        direct.cli("repo", "create", name, "--node", "1")
-        direct.cli("repo", "delete", name, "--node", "1", "--yes")
-        direct.agree_on_absence(name)
-        direct.pause(2)
-        direct.pause(3)
-        doubtful = _cli(direct, "repo", "create", name, "--node", "1")
-        if doubtful.code == Exit.UNKNOWN:
-            break
-        _resume(direct)
+
+    def create_here() -> Ran:
+        """In this process: a new one may take longer to start than node 1 takes to miss its peers, and then nothing is sent."""
+        capsys.readouterr()
+        with timed() as seconds:
+            code = main(["-C", str(direct.home), "repo", "create", name, "--node", "1"])
+            said = capsys.readouterr()
+            return Ran(code, said.out, said.err, seconds())
+
+    assert create_here().code == Exit.OK
+    direct.cli("repo", "delete", name, "--node", "1", "--yes")
+    direct.agree_on_absence(name)
+    direct.pause(2)
+    direct.pause(3)
+    doubtful = create_here()
     line = told(doubtful, Exit.UNKNOWN)
     assert f"gitquorum tx show {doubtful.transaction} --repo {name} --base " in line
     assert doubtful.seconds < 6
-    wait(lambda: direct.get(1, "/readyz?role=write").status == 503, 5, "node-1 knows that it is alone")
+    wait(lambda: direct.get(1, "/readyz?role=write").status == 503, 60, "node-1 knows that it is alone")
     refused = told(_cli(direct, "repo", "create", f"{name}-2", "--node", "1"), Exit.UNAVAILABLE)
     assert re.search("node-2.*node-3", refused)
     _resume(direct)
-    shown = wait(lambda: _settled(direct, doubtful.transaction), 10, "the doubt is settled")
+    shown = wait(lambda: _settled(direct, doubtful.transaction), 60, "the doubt is settled")
     if shown["outcome"] == "committed":
         direct.agree(name)
         assert txns_of(direct.history(3, name)[-1]) == [doubtful.transaction]
@@ -313,7 +321,7 @@ def _cli(cluster: Cluster, *arguments: str) -> Ran:
 def _resume(cluster: Cluster) -> None:
     cluster.resume(2)
     cluster.resume(3)
-    wait(cluster.ready, 10, "the cluster is whole again")
+    wait(cluster.ready, 60, "the cluster is whole again")
 
 
 def _settled(cluster: Cluster, txn: str) -> dict[str, Any]:

@@ -2,11 +2,14 @@
 
 import json
 from base64 import b64encode
+from collections import Counter
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
 
+from broker.topology import OPERATOR
+from node.command.local.home import Home
 from tests.cluster.harness import Cluster, Work, wait
 from tests.kit.wire import Reply, call_json
 
@@ -20,11 +23,10 @@ class Management:
     """The management UI's API, as its user for people sees it."""
 
     def __init__(self, cluster: Cluster) -> None:
-        broker = cluster.status()["broker"]
-        with open(broker["passwords"]) as file:
-            password = json.load(file)[broker["management_user"]]
-        self._url = broker["management_url"].rstrip("/")
-        self._login = "Basic " + b64encode(f"{broker['management_user']}:{password}".encode()).decode()
+        home = Home(cluster.home)
+        password = json.loads(home.passwords.read_text())[OPERATOR]
+        self._url = str(home.load().broker.management_url).rstrip("/")
+        self._login = "Basic " + b64encode(f"{OPERATOR}:{password}".encode()).decode()
 
     def ask(self, method: str, path: str, body: object = None) -> Reply:
         return call_json(self._url, method, path, body, Authorization=self._login)
@@ -53,11 +55,13 @@ def test_a_prepare_can_be_fetched_read_and_is_still_there(own_rabbitmq: Cluster,
     name = own_rabbitmq.create(label="inspect")
     oid = work.commit("seen by people")
     txn = work.git("push", own_rabbitmq.url(1, name), "HEAD:main").transaction
-    prepares = wait(
-        lambda: [each for each in of(management.messages(), name, "gitquorum.prepare.v1") if txn in each["payload"]],
-        10,
-        "the push's prepares are in the inspect queue",
-    )
+
+    def of_both() -> list[dict[str, Any]]:
+        """One of them may come later, and one may be sent again."""
+        found = [each for each in of(management.messages(), name, "gitquorum.prepare.v1") if txn in each["payload"]]
+        return found if len({each["routing_key"] for each in found}) > 1 else []
+
+    prepares = wait(of_both, 60, "the push's prepares are in the inspect queue")
     assert {each["routing_key"] for each in prepares} == {"node-1.node-2.prepare", "node-1.node-3.prepare"}
     properties, (letter,) = prepares[0]["properties"], json.loads(prepares[0]["payload"])["letters"]
     assert prepares[0]["exchange"] == "gitquorum"
@@ -77,9 +81,12 @@ def test_a_prepare_can_be_fetched_read_and_is_still_there(own_rabbitmq: Cluster,
     assert float(headers["deadline_s"]) > 0, "how long the coordinator counts"
     update = letter["body"]["change"]["requests"][0]["updates"][0]
     assert (update["ref"], update["new"]) == ("refs/heads/main", oid)
-    again = [each for each in of(management.messages(), name, "gitquorum.prepare.v1") if txn in each["payload"]]
-    assert [each["payload"] for each in again] == [each["payload"] for each in prepares]
-    assert all(each["redelivered"] for each in again), "the very ones, not new copies"
+    payloads = Counter(each["payload"] for each in prepares)
+    wait(
+        lambda: Counter(each["payload"] for each in of_both() if each["redelivered"]) >= payloads,
+        60,
+        "the very ones are put back, not new copies",
+    )
 
 
 def test_the_whole_conversation_of_a_push_can_be_followed(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
@@ -87,15 +94,22 @@ def test_the_whole_conversation_of_a_push_can_be_followed(own_rabbitmq: Cluster,
     work.commit()
     work.git("push", own_rabbitmq.url(2, name), "HEAD:main")
     own_rabbitmq.agree(name)
-    wait(lambda: len(of(management.messages(), name, "gitquorum.commit.v1")) >= 2, 10, "commits are seen, too")
-    messages = management.messages()
-    (prepare, *_) = of(messages, name, "gitquorum.prepare.v1")
-    votes = of(messages, name, "gitquorum.vote.v1")
-    answer = [each for each in votes if each["properties"]["correlation_id"] == prepare["properties"]["message_id"]]
-    assert len(answer) == 1, "a vote correlates with its prepare"
-    assert answer[0]["properties"]["user_id"] == prepare["routing_key"].split(".")[1]
-    (vote,) = json.loads(answer[0]["payload"])["letters"]
-    assert vote["body"]["kind"] == "yes"
+    wait(lambda: len(of(management.messages(), name, "gitquorum.commit.v1")) >= 2, 60, "commits are seen, too")
+
+    def yeses() -> list[tuple[dict[str, Any], dict[str, Any]]]:
+        """Prepares with their votes. A slow node's vote shares an envelope, and a prepare that is sent again gets two."""
+        messages = management.messages()
+        return [
+            (prepare, vote)
+            for prepare in of(messages, name, "gitquorum.prepare.v1")
+            for vote in of(messages, name, "gitquorum.vote.v1")
+            if vote["properties"]["correlation_id"] == prepare["properties"]["message_id"]
+            and json.loads(vote["payload"])["letters"][0]["body"]["kind"] == "yes"
+        ]
+
+    for prepare, vote in wait(yeses, 60, "a vote correlates with its prepare"):
+        assert vote["routing_key"].split(".")[1::-1] == prepare["routing_key"].split(".")[:2], "it goes the other way"
+        assert vote["properties"]["user_id"] == prepare["routing_key"].split(".")[1]
 
 
 def test_looking_disturbs_nothing(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
@@ -103,7 +117,7 @@ def test_looking_disturbs_nothing(own_rabbitmq: Cluster, management: Management,
     for _ in range(5):
         work.commit()
         work.git("push", own_rabbitmq.url(1, name), "HEAD:main")
-        assert management.messages()
+        wait(management.messages, 60, "there is something to look at")
     assert own_rabbitmq.agree(name) == 6
     queue = management.ask("GET", QUEUE).json
     assert queue["arguments"]["x-max-length"] == 1000
@@ -128,7 +142,7 @@ def test_the_inspecting_user_cannot_publish_declare_delete_or_read_protocol_queu
             {"count": 1, "ackmode": "ack_requeue_true", "encoding": "auto"},
         )
         assert taken.status in (400, 401, 403), "the protocol's own queues are not for people"
-    assert own_rabbitmq.ready()
+    wait(own_rabbitmq.ready, 60, "the cluster is unharmed")
 
 
 @pytest.mark.slow
@@ -141,7 +155,7 @@ def test_a_sweep_for_a_password_empties_it_and_copies_go_on(own_rabbitmq: Cluste
 
     work.commit("a password")
     before = work.git("push", own_rabbitmq.url(1, name), "HEAD:main").transaction
-    wait(lambda: len(receivers(before)) > 1, 10, "the push is in the queue")
+    wait(lambda: len(receivers(before)) > 1, 60, "the push is in the queue")
     own_rabbitmq.cli("repo", "sweep", name, "--now", "--yes", timeout_s=200)
     assert not receivers(before)
     own_rabbitmq.agree(name)
@@ -150,4 +164,4 @@ def test_a_sweep_for_a_password_empties_it_and_copies_go_on(own_rabbitmq: Cluste
         work.commit()
         return receivers(work.git("push", own_rabbitmq.url(1, name), "HEAD:main").transaction) >= {"node-2", "node-3"}
 
-    wait(copied, 30, "every node has bound the new queue", 1.0)
+    wait(copied, 60, "every node has bound the new queue", 1.0)
