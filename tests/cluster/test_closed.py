@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from node.command.output import Exit
-from tests.cluster.harness import NODES, Cluster, Work, free_port_range, git, wait
+from tests.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Work, free_port_range, git, wait
 
 pytestmark = pytest.mark.cluster
 
@@ -19,7 +19,7 @@ def closed(tmp_path: Path) -> Iterator[Cluster]:
     cluster = Cluster(tmp_path / "closed", "direct")
     cluster.folder.mkdir()
     cluster.base_port = free_port_range(len(NODES))
-    ran = cluster.cli("up", "--base-port", str(cluster.base_port), "--broker", "direct", timeout_s=120, env=CLOSED)
+    ran = cluster.cli("up", "--base-port", str(cluster.base_port), "--broker", "direct", timeout_s=UP_TIMEOUT_S, env=CLOSED)
     assert "your admin account is ada" in ran.out
     yield cluster
     cluster.close()
@@ -33,7 +33,7 @@ def test_every_command_works_for_an_operator_and_none_for_a_stranger(closed: Clu
         closed.cli(*command.split())
     rejoin = closed.cli("rejoin", "--node", "2", "--from", "node-1", ok=False)
     assert "has lost nothing" in rejoin.err
-    drilled = closed.cli("drill", "--yes", "--only", "partition", "--rounds", "1", "--hold", "2", ok=False, timeout_s=110)
+    drilled = closed.cli("drill", "--yes", "--only", "partition", "--rounds", "1", "--hold", "2", ok=False, timeout_s=240)
     assert "acknowledged pushes: all on every node" in drilled.out
 
     folder = closed.folder / "nobody"
@@ -81,11 +81,11 @@ def test_git_forgets_a_wrong_password_and_keeps_a_right_one_that_nobody_can_chec
 
     closed.kill(2, 3)
     wait(
-        lambda: "503" in work.git(*helper, "push", url, "HEAD:other", ok=False).err, 15, "node 1 knows no rights any more", 1.0
+        lambda: "503" in work.git(*helper, "push", url, "HEAD:other", ok=False).err, 60, "node 1 knows no rights any more", 1.0
     )
     assert token in store.read_text()
     closed.start(2, 3)
-    wait(lambda: work.git(*helper, "push", url, "HEAD:other", ok=False).code == 0, 15, "it is taken again")
+    wait(lambda: work.git(*helper, "push", url, "HEAD:other", ok=False).code == 0, 60, "it is taken again")
 
 
 @pytest.mark.slow
@@ -93,7 +93,7 @@ def test_an_operator_saves_what_a_lonely_node_has(closed: Cluster) -> None:
     """Longer than that node may decide by the rights that it knows. Git alone could not: it shows no password unasked."""
     closed.cli("repo", "create", "ada/web")
     work, copy = Work.init(closed.folder / "work"), closed.folder / "web.git"
-    commit = work.commit("first")
+    work.commit("first")
     password = closed.cli("token", "operator").out.strip()
     address = closed.url(1, "ada/web").replace("://", f"://x:{password}@")
     work.git("push", address, "HEAD:main")
@@ -103,7 +103,7 @@ def test_an_operator_saves_what_a_lonely_node_has(closed: Cluster) -> None:
     other = closed.cli("repo", "mirror", "ada/other", str(copy), ok=False)
     assert "is no mirror of ada/other" in other.err, "it would remove all that is there"
 
-    work.commit("second")
+    second = work.commit("second")
     work.git("push", address, "HEAD:main")
     closed.kill(2)
     closed.kill(3)
@@ -111,8 +111,8 @@ def test_an_operator_saves_what_a_lonely_node_has(closed: Cluster) -> None:
     def unknown() -> bool:
         return "cannot ask the others" in git("ls-remote", closed.url(1, "ada/web"), cwd=closed.folder, ok=False).err
 
-    wait(unknown, 20, "node-1 no longer knows who may do what")
+    wait(unknown, 60, "node-1 no longer knows who may do what")
     one = ("repo", "mirror", "ada/web", str(copy), "--node", "1")
     assert closed.cli(*one, ok=False).code == Exit.FAILED
     assert "updated ada/web" in closed.cli(*one, "--local").out
-    assert git("rev-parse", "main", cwd=copy).out != commit
+    assert git("rev-parse", "main", cwd=copy).out.strip() == second

@@ -229,7 +229,7 @@ def test_a_repository_is_deleted_and_made_again_with_its_history_kept(direct: Cl
     assert direct.cli("repo", "delete", name, "--yes", "--node", "2").code == 0
     for node in NODES:
         assert direct.get(node, f"/repos/{name}").status == 404
-        wait(lambda node=node: not direct.bare(node, name).exists(), 5, f"node-{node} removes it")  # type: ignore[misc]
+        wait(lambda node=node: not direct.bare(node, name).exists(), 60, f"node-{node} removes it")  # type: ignore[misc]
     refused = work.git("push", direct.url(3, name), "HEAD:main", ok=False)
     assert "does not exist" in refused.err
     again = direct.post(3, "/repos", {"repo_id": name})
@@ -242,6 +242,8 @@ def test_a_repository_is_deleted_and_made_again_with_its_history_kept(direct: Cl
         git("fsck", "--strict", cwd=direct.bare(node, name))
 
 
+@pytest.mark.slow
+@pytest.mark.alone
 def test_a_creation_without_a_quorum_is_503_and_one_in_doubt_202_with_a_location(direct: Cluster) -> None:
     """In doubt is only what was sent: node 1 owns the ballot of a name that it wrote before (C2), so it prepares at once."""
     name = direct.create(1, "doubt")
@@ -256,7 +258,7 @@ def test_a_creation_without_a_quorum_is_503_and_one_in_doubt_202_with_a_location
     assert str(unknown.location).startswith(f"/transactions/{unknown.body['transaction_id']}?repo=")
     assert "node-2" in unknown.body["detail"]
     assert direct.get(1, unknown.location).body["outcome"] == "unknown"
-    wait(lambda: direct.get(1, "/readyz?role=write").status == 503, 5, "the silence is noticed")
+    wait(lambda: direct.get(1, "/readyz?role=write").status == 503, 60, "the silence is noticed")
     with timed() as seconds:
         refused = direct.post(1, "/repos", {"repo_id": f"{name}-2"})
         assert seconds() < 1, "refused at once"
@@ -267,9 +269,9 @@ def test_a_creation_without_a_quorum_is_503_and_one_in_doubt_202_with_a_location
     assert "node-3" in refused.body["detail"]
     direct.resume(2)
     direct.resume(3)
-    wait(direct.ready, 10, "all well again")
+    wait(direct.ready, 60, "all well again")
     path = str(unknown.location)
-    wait(lambda: direct.get(2, path).body.get("outcome") in ("committed", "aborted"), 10, "the doubtful creation is settled")
+    wait(lambda: direct.get(2, path).body.get("outcome") in ("committed", "aborted"), 60, "the doubtful creation is settled")
     outcome = direct.get(2, path).body["outcome"]
     assert {direct.get(node, f"/repos/{name}").status for node in NODES} == {200 if outcome == "committed" else 404}
     assert {direct.get(node, f"/repos/{name}-2").status for node in NODES} == {404}

@@ -393,9 +393,9 @@ def test_a_pack_of_a_hundred_megabytes_costs_no_node_its_memory(
         began = time.monotonic()
         git("clone", "--quiet", "--bare", rabbitmq.url(2, filled), "copy", cwd=tmp_path)
         cloned_s = time.monotonic() - began
+        assert rabbitmq.agree(filled, timeout_s=60) == 3, "every node has taken the pack while it was watched"
     own, with_git = memory.growth(memory.peak), memory.growth(memory.peak_with_git)
     print(f"100 MiB: push {pushed.seconds:.1f} s, clone {cloned_s:.1f} s, MiB grown {own}, with git {with_git}")  # noqa: T201
-    assert "committed on 3/3" in pushed.err
     assert max(own.values()) < 80, own
     assert max(with_git.values()) < 160, with_git
     assert Work(tmp_path / "copy").tip("main") == work.tip()

@@ -16,7 +16,7 @@ from node.command.client import request
 from node.command.local.home import METRICS_ABOVE
 from node.command.output import Exit
 from tests import ROOT
-from tests.cluster.harness import NODES, Cluster, Ran, Work, free_port_range, wait
+from tests.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Ran, Work, free_port_range, wait
 
 pytestmark = pytest.mark.cluster
 
@@ -33,7 +33,7 @@ class People:
 
     def up(self) -> None:
         self.cluster.cli(
-            "up", "--base-port", str(self.cluster.base_port), "--broker", "direct", env=self.settings, timeout_s=120
+            "up", "--base-port", str(self.cluster.base_port), "--broker", "direct", env=self.settings, timeout_s=UP_TIMEOUT_S
         )
         self.tokens = {name: self.cluster.cli("user", "add", name, "--json").json()["token"] for name in ("bob", "eve")}
 

@@ -16,13 +16,12 @@ import pytest
 
 from node.command.local.home import METRICS_ABOVE
 from node.command.local.rabbitmq import server_script
-from tests.cluster.harness import Cluster, free_port_range, run
+from tests.cluster.harness import UP_TIMEOUT_S, Cluster, free_port_range, run
 from tests.kit.transcript import Comparer, Shell, steps
 
 pytestmark = pytest.mark.cluster
 
 ROOT = Path(__file__).resolve().parents[2]
-STEP_TIMEOUT_S = 120.0
 GITCONFIG = "[user]\n\tname = Ada\n\temail = ada@example.org\n"
 
 
@@ -50,7 +49,7 @@ def test_the_first_five_minutes_are_as_the_readme_tells_them(clone: Path) -> Non
     shell = Shell(clone, _environment(clone.parent, base_port))
     try:
         for step in steps((ROOT / "README.md").read_text()):
-            comparer.check(step, shell.run(comparer.command(step), STEP_TIMEOUT_S))
+            comparer.check(step, shell.run(comparer.command(step), UP_TIMEOUT_S))
     finally:
         shell.close()
 

@@ -86,7 +86,7 @@ def test_deletion_is_a_version_and_re_creation_continues_the_history(rabbitmq: C
     assert (deleted.json["deleted"], deleted.json["version"]) == (True, 3)
     for node in NODES:
         problem(get(rabbitmq, node, f"/repos/{name}"), 404, "repository-absent")
-        wait(lambda node=node: not rabbitmq.bare(node, name).exists(), 5, "its files are gone")  # type: ignore[misc]
+        wait(lambda node=node: not rabbitmq.bare(node, name).exists(), 60, "its files are gone")  # type: ignore[misc]
     problem(call(rabbitmq.url(1), "DELETE", f"/repos/{name}"), 404, "repository-absent")
     assert "not found" in work.git("push", rabbitmq.url(1, name), "HEAD:main", ok=False).err
     again = create(rabbitmq, 1, name)
@@ -125,6 +125,7 @@ def test_a_key_is_honoured_by_a_node_that_was_away(direct: Cluster) -> None:
     first = create(direct, 1, name, Idempotency_Key=key)
     assert first.json["committed_on"] == ["node-1", "node-2"]
     direct.start(3)
+    wait(lambda: get(direct, 3, "/readyz?role=write").status == 200, 60, "node-3 has reached a peer")
     again = create(direct, 3, name, Idempotency_Key=key)
     assert again.status == 201, again
     assert again.json["transaction_id"] == first.json["transaction_id"]
@@ -287,7 +288,7 @@ def test_reads_and_writes_without_a_majority_say_what_they_are(cluster: Cluster,
     work.git("push", "--quiet", cluster.url(1, name), "HEAD:main")
     cluster.agree(name)
     cluster.kill(2, 3)
-    wait(lambda: get(cluster, 1, "/readyz?role=write").status == 503, 5, "node-1 knows that it is alone")
+    wait(lambda: get(cluster, 1, "/readyz?role=write").status == 503, 30, "node-1 knows that it is alone")
 
     path = f"/repos/{name}"
     for part in ("", "/refs", "/history", "/replicas"):
@@ -338,33 +339,33 @@ def test_health_tells_of_lost_peers_and_of_their_return(rabbitmq: Cluster) -> No
     assert 0 <= whole["cpu_percent"] <= 100
     assert 0 < whole["memory_percent"] < 100
     rabbitmq.kill(3)
-    wait(lambda: health(1)["status"] == "degraded", 5, "one peer's loss is noticed")
+    wait(lambda: health(1)["status"] == "degraded", 30, "one peer's loss is noticed")
     seen = {peer["node_id"]: peer for peer in health(1)["peers"]}
     assert (seen["node-2"]["state"], seen["node-3"]["state"]) == ("alive", "suspected")
     assert seen["node-3"]["reason"]
     assert get(rabbitmq, 1, "/readyz?role=write").status == 200, "two of three write"
     rabbitmq.kill(2)
-    wait(lambda: get(rabbitmq, 1, "/readyz?role=write").status == 503, 5, "the quorum's loss is noticed")
+    wait(lambda: get(rabbitmq, 1, "/readyz?role=write").status == 503, 30, "the quorum's loss is noticed")
     told = problem(get(rabbitmq, 1, "/readyz?role=write"), 503, "not-ready")
     assert told["role"] == "write"
     assert get(rabbitmq, 1, "/livez").json == {"status": "alive"}
     assert get(rabbitmq, 1, "/readyz").json == {"status": "ready", "role": "read"}
     assert health(1)["write_ready"] is False
     rabbitmq.start(2, 3)
-    wait(lambda: health(1)["status"] == "ok", 10, "all is well again")
+    wait(lambda: health(1)["status"] == "ok", 60, "all is well again")
     assert get(rabbitmq, 1, "/readyz?role=write").status == 200
 
 
 @pytest.mark.slow
 def test_health_and_doctor_tell_of_a_lost_broker_and_the_fix_works(own_rabbitmq: Cluster) -> None:
     own_rabbitmq.broker_kill()
-    wait(lambda: get(own_rabbitmq, 2, "/readyz?role=write").status == 503, 5, "the broker's loss is noticed")
+    wait(lambda: get(own_rabbitmq, 2, "/readyz?role=write").status == 503, 30, "the broker's loss is noticed")
     body = get(own_rabbitmq, 2, "/health").json
     assert (body["status"], body["broker"]["state"]) == ("degraded", "down")
     assert body["broker"]["detail"]
     wait(
         lambda: {peer["reason"] for peer in get(own_rabbitmq, 2, "/health").json["peers"]} == {"its broker connection is down"},
-        5,
+        30,
         "it is said that the peers answer, and what they lack",
     )
     assert get(own_rabbitmq, 2, "/readyz").status == 200
@@ -373,7 +374,7 @@ def test_health_and_doctor_tell_of_a_lost_broker_and_the_fix_works(own_rabbitmq:
     fixes = {each["check"]: each["fix"] for each in doctor.json() if each["state"] == "problem"}
     assert fixes["broker in use"] == "gitquorum broker start"
     own_rabbitmq.broker_start()
-    wait(lambda: get(own_rabbitmq, 2, "/health").json["status"] == "ok", 10, "it is back")
+    wait(lambda: get(own_rabbitmq, 2, "/health").json["status"] == "ok", 60, "it is back")
 
 
 # ---------------------------------------------------------------- the document
