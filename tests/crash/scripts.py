@@ -32,7 +32,6 @@ SMALL, LARGE = 2_000, 150_000
 """Bytes of a file that does not compress: below and above what rides in messages (64 KiB)."""
 
 PUSHES_MAX = 6
-PATIENCE_S = 4.0
 ALONE, THREE = (A,), (A, B, C)
 
 Step = Callable[["Script", Subject], Awaitable[bool]]
@@ -137,16 +136,24 @@ def _only_listed_packs(node: Subject, register: Register) -> bool:
     return folder.is_dir() and pack_files(folder) == files_of(register)  # the fault "gone" takes the folder
 
 
+async def _remove_strays(node: Subject) -> None:
+    """Both rounds of K4. A round waits only seconds for the disk, and counts on a later one."""
+    _, removal = packing_parts(node.runtime)
+    removal._keep_s = 0.0
+    if not node.hindered:
+        await node.settle()
+    for _ in range(2):
+        await removal.round(NAME.key)
+
+
 async def _join(script: Script, node: Subject) -> bool:
     """K2, K5, then both rounds of K4. A doubt of an earlier life may be settled on the way, and be this very join."""
-    replica, (joining, removal) = await node.replica(), packing_parts(node.runtime)
-    removal._keep_s = 0.0
+    replica, (joining, _) = await node.replica(), packing_parts(node.runtime)
     try:
         if len(replica.register.packs) > 1:
             with suppress(NotReplaced):
                 await joining.join(replica.register, replica.register.needs(0).packs)
-        for _ in range(2):
-            await removal.round(NAME.key)
+        await _remove_strays(node)
     except NodeError as error:
         node.tell("no", reason=str(error))
         return False
@@ -170,16 +177,14 @@ async def _with_a_deleted_branch(script: Script, node: Subject) -> bool:
 
 async def _sweep(script: Script, node: Subject) -> bool:
     """K3: the mark, the sweep, both rounds of K4, and the journal's log."""
-    replica, (_, removal) = await node.replica(), packing_parts(node.runtime)
-    removal._keep_s = 0.0
+    replica = await node.replica()
     try:
         if not replica.register.marked:
             await node.runtime.service.mark(NAME, by=Credential(), now=True)
         if replica.register.marked_packs:
             with suppress(NotReplaced):
                 await sweeping(node.runtime).sweep(replica.register)
-        for _ in range(2):
-            await removal.round(NAME.key)
+        await _remove_strays(node)
         erased = await context(node.runtime).journal.care.erase_deleted()
     except NodeError as error:
         node.tell("no", reason=str(error))
@@ -213,7 +218,8 @@ async def _committed(script: Script, node: Subject, change: Change) -> bool:
     history = script.history
     node.commit(Commit(NAME.key, history.voters.digest, change.position, history.certificate(change)))
     replica = await node.replica()
-    if await replica.wait_applied(change.position.version, PATIENCE_S) and await replica.place(patient=True):
+    applied = await replica.wait_applied(change.position.version, node.patience_s)
+    if applied and await replica.place(timeout_s=node.patience_s, patient=True):
         node.tell("committed", version=change.position.version, digest=change.position.digest)
         return True
     node.tell("no", reason="the commit is not placed")
@@ -261,7 +267,7 @@ async def _catch_up(script: Script, node: Subject) -> bool:
     replica = await node.replica()
     target = script.history.position
     replica.catch_up(target.version, (B,))
-    done = await replica.wait_applied(target.version, PATIENCE_S)
+    done = await replica.wait_applied(target.version, node.patience_s)
     if not done:
         node.tell("no", reason=f"applied {replica.applied} of {target.version}; {replica.aside}")
         return False
@@ -274,7 +280,7 @@ async def _snapshot(script: Script, node: Subject) -> bool:
     script.history.by_snapshot = True
     if not await _catch_up(script, node):
         return False
-    for _ in range(int(PATIENCE_S * 100)):
+    for _ in range(int(node.patience_s * 100)):
         if not await node.journal.skipped(NAME.key):
             break
         await asyncio.sleep(0.01)

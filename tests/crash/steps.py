@@ -34,6 +34,8 @@ from tests.crash.subject import Subject, hurry
 from tests.crash.watch import Fault, Seen
 
 PROMISES = ("committed", "pushed", "promised", "accepted")
+PASSING = ("enospc", "full")
+"""Faults from which the node must recover in the same life."""
 FEW = 3
 """So many points at least are in any share."""
 
@@ -90,8 +92,9 @@ class Place:
 
     # ------------------------------------------------------------ one run
 
-    async def _operate(self, tell: Any, made_room: Callable[[], None], again: bool) -> None:
+    async def _operate(self, tell: Any, made_room: Callable[[], None], fault: Fault | None) -> None:
         node = self.subject(tell, "operation")
+        node.hindered = fault is not None and fault.kind != "kill"
         try:
             await node.start()
         except Exception as error:
@@ -101,8 +104,9 @@ class Place:
         tell("first", done=await self._done(node))
         await node.settle()
         node.tell_state()
-        if again:
+        if fault is not None and node.hindered:
             made_room()
+            node.hindered = fault.kind not in PASSING or bool(node.journal.failed)
             await asyncio.sleep(0.02)
             tell("second", done=await self._done(node))
             await node.settle()
@@ -151,8 +155,7 @@ class Place:
     def strike(self, fault: Fault, report: Report, *, restart_first: bool = False) -> bool:
         """One run, and the look at what it left. Returns whether the fault struck."""
         self.fresh()
-        again = fault.kind != "kill"
-        seen = self.life(lambda tell, room: asyncio.run(self._operate(tell, room, again)), fault)
+        seen = self.life(lambda tell, room: asyncio.run(self._operate(tell, room, fault)), fault)
         if not seen.fired:
             return False
         report.struck[fault.call] += 1
@@ -199,7 +202,7 @@ def judge(fault: Fault, seen: Seen, alone: bool) -> list[str]:
             problems.append("acknowledged after a failed fsync of the journal")
         if states[-1]["write_ready"] or not states[-1]["problem"]:
             problems.append(f"a failed fsync does not show: {states[-1]}")
-    if fault.kind in ("enospc", "full") and seconds != [True] and not (states and states[0]["failed"]):
+    if fault.kind in PASSING and seconds != [True] and not (states and states[0]["failed"]):
         problems.append(f"did not recover when there was room: {told[-4:]}")
     return problems
 
@@ -217,7 +220,7 @@ def outcome_of(seen: Seen) -> str:
 def points_of(place: Place) -> Counter[str]:
     """A clean run."""
     place.fresh()
-    seen = place.life(lambda tell, room: asyncio.run(place._operate(tell, room, False)))
+    seen = place.life(lambda tell, room: asyncio.run(place._operate(tell, room, None)))
     assert [one["done"] for one in seen.told if one["kind"] == "first"] == [True], seen.told
     assert seen.code == 0, seen.told
     return seen.points

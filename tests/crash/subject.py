@@ -55,6 +55,9 @@ LIMITS = GitLimits(free_bytes_min=0, warm_max=0)
 HURRY = {"SYNC_DELAY_S": 0.01, "APPLY_PAUSE_S_MAX": 0.1, "SYNC_PAUSE_S_MAX": 0.1}
 """The applier's pauses, in seconds, for thousands of short lives."""
 
+PATIENCE_S, HINDERED_S = 30.0, 3.0
+"""How long to wait for what must come, and for what a fault may keep from coming. No verdict rests on the second."""
+
 
 def hurry() -> None:
     """For a whole process; a test that shares one with others has them patched for itself."""
@@ -103,14 +106,21 @@ class Subject:
         for node in nodes[1:]:
             self._network.attach(node, source.ask, source.download)
         self.free_bytes_min = 0
+        self.hindered = False
+        """Whether a fault may keep the node from going on."""
         self._entropy = SeededEntropy(f"{A} {life}")
         self.journal: SqliteJournal
         self.store: DiskObjects
         self.runtime: Runtime
 
+    @property
+    def patience_s(self) -> float:
+        return HINDERED_S if self.hindered else PATIENCE_S
+
     async def start(self) -> None:
         """Raises ``NodeError`` when the node would not start."""
-        settings = config(self.data_dir, self._nodes, free_bytes_min=self.free_bytes_min, bitmap_objects=1)
+        deadline = {"prepare_timeout_s": self.patience_s} if len(self._nodes) == 1 else {}  # alone, it waits only for its disk
+        settings = config(self.data_dir, self._nodes, free_bytes_min=self.free_bytes_min, bitmap_objects=1, **deadline)
         self.journal = await asyncio.to_thread(
             SqliteJournal.open, self.data_dir, node=A, cluster=settings.cluster, linger_s=LINGER_S
         )
@@ -140,7 +150,7 @@ class Subject:
     async def settle(self) -> None:
         """Until everything that is applied is on stable storage, and noted so; not for ever, if the disk will not have it."""
         try:
-            async with asyncio.timeout(3):
+            async with asyncio.timeout(self.patience_s):
                 if not self.journal.failed:
                     await self.journal.flush()
                 while not self.journal.failed and await self.journal.unsynced():  # noqa: ASYNC110 - nothing tells of it
@@ -157,7 +167,7 @@ class Subject:
             replica = await self.replica(repository)
             replica.settle(replica.register.position.version)
             try:
-                async with asyncio.timeout(10):
+                async with asyncio.timeout(PATIENCE_S):
                     while replica.in_doubt:  # noqa: ASYNC110 - nothing tells of it
                         await asyncio.sleep(0.005)
             except TimeoutError:

@@ -22,6 +22,7 @@ import socket
 import stat
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -29,7 +30,8 @@ from typing import Any
 from tests.crash import seccomp
 from tests.crash.seccomp import Call
 
-PATIENCE_S = 15.0
+PATIENCE_S = 60.0
+"""For a process that does nothing. Longer than any one wait of the subject's."""
 PAGE = 4096
 
 BY_DESCRIPTOR = {
@@ -331,7 +333,8 @@ class _Watch:
     def _kill(self) -> None:
         """The process, and git's: what they would still do is another story."""
         for pid in [*_children(self._pid), self._pid]:
-            os.kill(pid, signal.SIGKILL)
+            with suppress(ProcessLookupError):  # a git has ended meanwhile
+                os.kill(pid, signal.SIGKILL)
 
     def _write_half(self, call: Call) -> int:
         """What a disk does on which only so much is left: it takes a part, and says so."""
