@@ -16,6 +16,8 @@ from tests.observability.watched import Watched, watched
 pytestmark = [installed, pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
 
 CLIENTS, PUSHES = 4, 25
+PATIENT = {"GITQUORUM_PREPARE_TIMEOUT_S": "10"}
+"""The figures are exact, so none of the hundred pushes may abort because the broker stood still."""
 
 ELSEWHERE = {
     "tests/unit/telemetry/test_readings.py": """access_age_seconds alarms behind_seconds certificate_end_timestamp_seconds
@@ -33,7 +35,7 @@ ELSEWHERE = {
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
     if (source := sources().own) is None:
         pytest.skip(sources().missing())
-    with closing(Cluster(tmp_path / "cluster", "rabbitmq", source)) as started:
+    with closing(Cluster(tmp_path / "cluster", "rabbitmq", source, settings=PATIENT)) as started:
         started.up()
         yield started
 
@@ -102,8 +104,9 @@ def test_every_metric_has_a_value_that_was_caused(cluster: Cluster, tmp_path: Pa
                 'messages_refused_total{node="node-2",reason="malformed"}': 1,
             },
         )
-        ((_, yes),) = watch.prometheus.query(f'sum({PREFIX}votes_total{{vote="yes"}})')
-        ((_, asked),) = watch.prometheus.query(f"sum({PREFIX}asked_total)")
+        # Over time: a node whose last scrape was late has no value now.
+        ((_, yes),) = watch.prometheus.query(f'sum(max_over_time({PREFIX}votes_total{{vote="yes"}}[10m]))')
+        ((_, asked),) = watch.prometheus.query(f"sum(max_over_time({PREFIX}asked_total[10m]))")
         assert writes <= yes <= asked, "a busy machine may leave a peer out"
 
         def caused(name: str) -> bool:

@@ -7,7 +7,7 @@ import re
 import shutil
 import sys
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -55,13 +55,20 @@ def test_every_graph_and_every_rule_finds_its_series(cluster: Cluster, tmp_path:
             empty[:] = [query for query in queries() if not has_a_number(watch, query)]
             return not empty
 
+        def all_have_series() -> bool:
+            """After a late scrape a node has none, until the next one."""
+            missing.difference_update([each for each in missing if watch.prometheus.query(each)])
+            return missing <= {NEEDS_TLS}
+
         empty: list[str] = []
+        missing = selectors()
         try:
             wait(all_have_values, 90, "every graph has a value", 1.0)
         finally:
             sys.stdout.write("\n".join(empty))
         wait(lambda: {rule["health"] for rule in watch.prometheus.rules()} == {"ok"}, 30, "every rule is evaluated", 0.5)
-        missing = {each for each in selectors() if not watch.prometheus.query(each)}
+        with suppress(AssertionError):  # said below
+            wait(all_have_series, 60, "every rule finds its series", 0.5)
         assert missing == {NEEDS_TLS}
         assert NEEDS_TLS.removeprefix(PREFIX) in METRICS
     for node in NODES:

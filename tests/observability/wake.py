@@ -19,7 +19,9 @@ from contextlib import closing, contextmanager
 from itertools import count
 from pathlib import Path
 
-from tests.cluster.harness import NODES, Cluster, Work, free_port_range, wait
+from node.command.drill.push import ZERO, commit
+from tests.cluster.harness import NODES, Cluster, free_port_range, wait
+from tests.kit.wire import push
 from tests.observability.programs import tool
 from tests.observability.watched import Watched, watched
 
@@ -35,9 +37,9 @@ class Night:
         self.lines: list[str] = []
         self.pushes = Counter[str]()
         self._cluster, self._watch, self._one_in = cluster, watch, one_in
-        self._patience_s = 60 + 1200 / times
+        self._patience_s = 240 + 1200 / times  # one late scrape, and the wait of an alert begins anew
         self._filler = cluster.home / "node-1" / "data" / ".trash" / "filler"
-        self._work, self._name, self._numbers = Work.init(cluster.folder / "work"), cluster.create(), count(1)
+        self._name, self._numbers = cluster.create(), count(1)
 
     def run(self) -> None:
         filled_at = self._fill(0.9)
@@ -64,15 +66,17 @@ class Night:
         return time.time()
 
     def _push_round(self) -> None:
-        """The last push goes to the node with the full disk."""
-        self._work.commit()
+        """The last push goes to the node with the full disk. Without git: on a busy machine its starts take so long that
+        too few pushes fail within the rule's window."""
         for node in (*[2] * (self._one_in - 1), 1):
-            ref = f"HEAD:refs/heads/b{next(self._numbers)}"
-            pushed = self._work.git("push", self._cluster.url(node, self._name), ref, ok=False)
-            self.pushes["ok" if pushed.code == 0 else "disk full" if "disk full" in pushed.err else "other"] += 1
+            branch = f"b{next(self._numbers)}"
+            tip, pack = commit(ZERO, branch)
+            report = push(self._cluster.url(node), self._name, [(ZERO, tip, f"refs/heads/{branch}")], pack)
+            (said,) = report.refs.values()
+            self.pushes["ok" if said == "ok" else "disk full" if "disk full" in report.unpack + said else "other"] += 1
 
     def _hear(self, alert: str, caused_at: float, meanwhile: Callable[[], None] = lambda: None) -> None:
-        summary = wait(lambda: meanwhile() or self._watch.told().get(alert), self._patience_s, f"{alert} is heard", 0.2)
+        summary = wait(lambda: meanwhile() or self._watch.told().get(alert), self._patience_s, f"{alert} is heard", 0.4)
         heard_at = next(each["heard_at"] for each in self._watch.heard if each["annotations"]["summary"] == summary)
         self.lines.append(f"{alert}: heard after {heard_at - caused_at:.0f} s: {summary}")
 

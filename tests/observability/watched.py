@@ -19,8 +19,9 @@ class Watched:
     """What the receiver has got."""
 
     def told(self, status: str = "firing") -> dict[str, str]:
-        """The summaries that the receiver has heard, by ``ALERT`` or ``ALERT NODE``."""
-        alerts = [each for each in self.heard if each["status"] == status]
+        """The summaries that the receiver has heard, by ``ALERT`` or ``ALERT NODE``. Only those about the cluster: until
+        its first scrape Prometheus knows no node, and the shortened NoWriteQuorum may say so."""
+        alerts = [each for each in self.heard if each["status"] == status and "cluster" in each["labels"]]
         names = [f"{each['labels']['alertname']} {each['labels'].get('node', '')}".strip() for each in alerts]
         return {name: each["annotations"]["summary"] for name, each in zip(names, alerts, strict=True)}
 
