@@ -57,6 +57,17 @@ class Composed:
         wait(lambda: set(self.health().values()) == {"healthy"}, UP_TIMEOUT_S, "every container is healthy", 0.2)
         return time.monotonic() - began
 
+    def wait_writable(self) -> None:
+        """A healthy node can read. It may still be looking for the broker."""
+
+        def writable() -> bool:
+            try:
+                return all(request(self.url(node), "GET", "/readyz?role=write", timeout_s=15).ok for node in NODES)
+            except NodeSilent:
+                return False
+
+        wait(writable, UP_TIMEOUT_S, "every node is ready to write", 0.2)
+
     def container(self, service: str) -> str:
         """Its id. Compose v2 and 1 name containers differently."""
         return self("ps", "--all", "--quiet", service).out.strip() if "compose" in self._command[1:] else self._old(service)

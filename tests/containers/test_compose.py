@@ -92,9 +92,9 @@ def test_three_nodes_up_pushed_to_killed_and_gone(compose: str, engine: Engine, 
         assert seconds < HEALTHY_S
         (tmp_path / "clients").mkdir()
         work = Work.init(tmp_path / "clients" / "work")
+        project.wait_writable()
         name = project.create("compose/story")
         tip = work.commit("first")
-        # Healthy means ready to read; the third node may be about to find the broker.
         assert "committed on" in work.git("push", project.url(1, name), "HEAD:main").err
         wait(lambda: project.states(1, name) == ["current"] * 3, 30, "all three replicas are current")
         git("clone", "--quiet", "--branch", "main", project.url(3, name), "copy", cwd=tmp_path / "clients")
@@ -127,6 +127,7 @@ def test_a_broker_cluster_goes_on_without_a_broker_and_after_a_new_start(
         project.up()
         (tmp_path / "clients").mkdir()
         work = Work.init(tmp_path / "clients" / "work")
+        project.wait_writable()
         name = project.create("compose/brokers")
         work.commit("first")
         assert "committed on" in work.git("push", project.url(1, name), "HEAD:main").err

@@ -96,7 +96,7 @@ def test_a_push_under_way_at_sigterm_is_finished_and_kept(containers: Containers
     client.putheader("Content-Type", PUSH_TYPE)
     client.putheader("Content-Length", str(len(body)))
     client.endheaders(body[: len(body) // 2])
-    time.sleep(0.5)  # the node has begun to read it
+    wait_until_read(parts.netloc)
 
     node, since = containers.node(1), time.time()
     stopping = threading.Thread(target=node.stop, kwargs={"timeout": STOP_TIMEOUT_S})
@@ -128,7 +128,7 @@ def test_a_push_that_never_ends_does_not_outlast_the_deadline(containers: Contai
     client.putheader("Content-Type", PUSH_TYPE)
     client.putheader("Content-Length", str(len(body) + 1000))
     client.endheaders(body)
-    time.sleep(0.5)
+    wait_until_read(parts.netloc)
     node, began = containers.node(1), time.monotonic()
     node.stop(timeout=STOP_TIMEOUT_S)
     seconds = time.monotonic() - began
@@ -165,11 +165,26 @@ def test_pushes_while_a_node_is_stopped_are_kept_or_refused(containers: Containe
 def test_process_1_reaps_orphans_and_there_is_one_node_in_a_container(containers: Containers) -> None:
     node = containers.node(1)
     assert node.exec_run(["sh", "-c", "(sleep 0.2 &) ; exit 0"]).exit_code == 0
-    time.sleep(0.6)
-    rows = [" ".join(row) for row in node.top()["Processes"]]
-    assert not [row for row in rows if "defunct" in row]
-    assert sum("gitquorum serve" in row and "tini" not in row for row in rows) == 1
+    rows: list[str] = []
+
+    def reaped() -> bool:
+        """Any child is a zombie for a moment, and one of the node has the node's command line until it becomes git."""
+        rows[:] = [" ".join(row) for row in node.top()["Processes"]]
+        nodes = sum("gitquorum serve" in row and "tini" not in row for row in rows)
+        return nodes == 1 and not any("sleep" in row or "defunct" in row for row in rows)
+
+    try:
+        wait(reaped, 30, "the orphan is gone, and one node is left", 0.2)
+    finally:
+        print(*rows, sep="\n")  # noqa: T201  # pytest shows it with a failure
     assert sum("tini" in row for row in rows) == 1
+
+
+def wait_until_read(address: str) -> None:
+    """A node that answers later requests has begun to read an earlier one."""
+    for _ in range(3):
+        assert request(f"http://{address}", "GET", "/livez", timeout_s=30).ok
+        time.sleep(0.15)
 
 
 def exit_code(container: object) -> int:
