@@ -156,10 +156,10 @@ class Flips:
 
     def _file(self, node: int, kind: str, path: Path) -> Flip:
         """While the node runs and serves."""
-        before = self.view(node)
+        before, found = self.view(node), self.found(node)  # it may find the flip before it is asked to look
         flip = self.flip(node, kind, path)
         changed = self.view(node) != before
-        reports = self.scrub(node)
+        reports = self.scrub(node, found)
         self.judge(flip, reports, changed or self.lies(node), self.view(node) == before)
         return flip
 
@@ -248,9 +248,13 @@ class Flips:
         data = self.cluster.home / f"node-{node}" / "data"
         return Flip(len(self.flips) + 1, node, kind, str(path.relative_to(data)), offset, before, after)
 
-    def scrub(self, node: int) -> list[dict[str, Any]]:
-        """Let the node look at everything; what it found since the last time."""
-        before = self.cluster.get(node, "/scrub").body["found"]
+    def found(self, node: int) -> int:
+        """How many damages the node has found in this life."""
+        return int(self.cluster.get(node, "/scrub").body["found"])
+
+    def scrub(self, node: int, since: int | None = None) -> list[dict[str, Any]]:
+        """Let the node look at everything; what it found meanwhile, or after the first ``since`` damages."""
+        before = self.found(node) if since is None else since
         run = self.cluster.post(node, "/scrub", {}).body["run"]
 
         def done() -> dict[str, Any] | None:
