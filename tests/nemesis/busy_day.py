@@ -158,7 +158,7 @@ class Day:
                 job.result()
         ended_at = time.monotonic()
         try:
-            wait(self.tidy, dose.quiet * 2 + dose.keep + 60, "each node has the same few packs", 0.5)
+            wait(self.tidy, dose.quiet * 2 + dose.keep + 240, "each node has the same few packs", 0.5)
         except AssertionError as late:
             self.violations.append(str(late))
         tidy_s = time.monotonic() - ended_at

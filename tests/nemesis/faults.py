@@ -111,10 +111,9 @@ async def _paused(scene: Scene, *numbers: int) -> int:
     try:
         for number in numbers:
             field.pause(number)
-        await asyncio.sleep(0.05)
+        await scene.hold(*SHORT_HOLD_S)  # first: a process stops only when it gets a processor
         processes = [field.nodes[number].process for number in numbers]
         struck = sum(psutil.Process(each.pid).status() == psutil.STATUS_STOPPED for each in processes if each is not None)
-        await scene.hold(*SHORT_HOLD_S)
     finally:
         for number in numbers:
             field.resume(number)
@@ -395,9 +394,8 @@ async def broker_pause(scene: Scene) -> int:
     assert at is not None, "the broker runs"
     try:
         scene.field.broker_signal(signal.SIGSTOP)
-        await asyncio.sleep(0.05)
-        struck = int(psutil.Process(at.pid).status() == psutil.STATUS_STOPPED)
         await scene.hold()
+        struck = int(psutil.Process(at.pid).status() == psutil.STATUS_STOPPED)
     finally:
         scene.field.broker_signal(signal.SIGCONT)
     return struck

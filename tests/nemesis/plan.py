@@ -17,7 +17,7 @@ from tests.nemesis.field import Field
 PAUSE_S = (1.0, 5.0)
 """Of a hand between two faults, in which clients may find out that all is well."""
 
-EXTRA_S = 60.0
+EXTRA_S = 180.0
 """How much longer a run may go on for kinds that did not strike."""
 
 

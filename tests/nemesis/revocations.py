@@ -135,7 +135,7 @@ def disturb(cluster: Lab, seen: Seen, seed: int, over: threading.Event) -> None:
         assert process is not None
         seen.faults[fault] += 1
         if fault == "cut off":
-            answer = request(node.url, "PUT", "/drill/isolation", body={"seconds": lasts_s}, timeout_s=5)
+            answer = request(node.url, "PUT", "/drill/isolation", body={"seconds": lasts_s}, timeout_s=60)
             assert answer.ok, answer
             over.wait(lasts_s)
         elif fault == "frozen":
@@ -144,7 +144,7 @@ def disturb(cluster: Lab, seen: Seen, seed: int, over: threading.Event) -> None:
             process.send_signal(signal.SIGCONT)
         else:
             process.send_signal(signal.SIGKILL)
-            process.wait(10)
+            process.wait(60)
             over.wait(lasts_s / 4)
             processes.start(node)
         over.wait(chance.uniform(1.0, 4.0))

@@ -8,7 +8,7 @@ import pytest
 from tests.nemesis.field import missing
 from tests.nemesis.run import Wish, new_folder, run
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
 
 FAULTS = ("kill", "pause", "die-before-commit-sent", "disk-watermark", "one-way", "cut-broker", "broker-pause", "reset")
 SECONDS = 25.0

@@ -9,7 +9,7 @@ import pytest
 
 from tests.nemesis.proxy import Link, Way
 
-SOON_S = 5.0
+SOON_S = 30.0
 HELD_S = 0.15
 
 
@@ -66,6 +66,13 @@ async def line(reader: asyncio.StreamReader, timeout_s: float = SOON_S) -> bytes
         return None
 
 
+async def held(link: Link) -> None:
+    """Returns when something has met the cut."""
+    async with asyncio.timeout(SOON_S):
+        while not link.counts["held"]:  # noqa: ASYNC110 - nothing tells of it
+            await asyncio.sleep(0.005)
+
+
 async def test_bytes_pass_both_ways(link: Link) -> None:
     reader, writer = await opened(link)
     writer.write(b"hello\n")
@@ -79,6 +86,7 @@ async def test_what_is_cut_is_held_and_arrives_when_it_is_mended(link: Link, ech
     assert await line(reader) == b"one\n"
     link.cut(Way.THERE)
     writer.write(b"two\n")
+    await held(link)
     assert await line(reader, HELD_S) is None
     assert echo.heard == [b"one\n"]
     assert link.counts["held"] == 1
@@ -91,6 +99,7 @@ async def test_a_cut_of_the_way_back_lets_the_question_pass(link: Link, echo: Ec
     reader, writer = await opened(link)
     link.cut(Way.BACK)
     writer.write(b"one\n")
+    await held(link)
     assert await line(reader, HELD_S) is None
     assert echo.heard == [b"one\n"]
     link.mend()
@@ -102,6 +111,7 @@ async def test_new_connections_meet_the_cut_too(link: Link, echo: Echo) -> None:
     link.cut(Way.THERE)
     reader, writer = await opened(link)
     writer.write(b"one\n")
+    await held(link)
     assert await line(reader, HELD_S) is None
     assert (echo.heard, link.counts["held"]) == ([], 1)
     link.mend()

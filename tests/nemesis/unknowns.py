@@ -58,7 +58,7 @@ class Rounds:
 
     def _push(self, node: int, name: str) -> Pushed:
         number = next(self._numbers)
-        with closing(self._cluster.client(node, name)) as client:
+        with closing(self._cluster.client(node, name, PATIENCE_S)) as client:
             return client.push(f"refs/heads/b{number}", ZERO, *commit(ZERO, str(number)))
 
     def _commit(self, node: int, name: str) -> None:
@@ -141,7 +141,7 @@ def main() -> int:
             rounds.play(fault, options.together, rival=number % 2 == 1)
             unknowns = sum(rounds.counts[outcome] for outcome in ("committed", "aborted", "not known"))
             sys.stderr.write(f"round {number + 1}, peers {fault}: {unknowns} unknown so far\n")
-            if unknowns >= options.count:
+            if unknowns >= options.count and rounds.counts["not known by its id alone"]:
                 break
     result = {"unknown": unknowns, "not known": 0, **dict(sorted(rounds.counts.items())), "violations": rounds.violations}
     sys.stdout.write(json.dumps(result, indent=2) + "\n")
