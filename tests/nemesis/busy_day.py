@@ -44,6 +44,8 @@ class Dose:
     readers: int = 16
     pause: float = 0.0
     """Seconds between two pushes of a client."""
+    again: int = 1
+    """0: nobody pushes a branch again and again. That client changes its node each time, and others wait for its turn."""
     kill_every: float = 0.0
     sweep_every: float = 0.0
     join_packs: int = 128
@@ -97,7 +99,7 @@ class Day:
             with closing(self.client(turn)) as client:
                 there = client.push("refs/heads/again", ZERO, tip, pack).fate is Fate.ACKNOWLEDGED
                 self.counts["pushed again"] += there
-                if self.over.wait(0.1) and there:
+                if self.over.wait(0.1 if self.dose.again else None) and there:
                     return
                 client.push("refs/heads/again", tip, ZERO, b"")
 
@@ -195,8 +197,8 @@ class Day:
                     self.counts[event] += 1
                 elif said.get("level") == "error" or event == "files changed by others":
                     self.violations.append(f"node-{node}: {line[:400]}")
-        faults = ("packs joined", "replaced packs deleted", "clone", "pushed again", *["kills"] * bool(self.dose.kill_every))
-        faults += ("packs swept",) * bool(self.dose.sweep_every)
+        faults = ("packs joined", "replaced packs deleted", "pushed again", *["kills"] * bool(self.dose.kill_every))
+        faults += ("packs swept",) * bool(self.dose.sweep_every) + ("clone",) * bool(self.dose.readers)
         self.violations += [f"never happened: {what}" for what in faults if not self.counts[what]]
 
 
