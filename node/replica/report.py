@@ -1,7 +1,8 @@
 """What metrics and the log learn of transactions and votes. The id of a transaction is the same in the logs of all nodes."""
 
 from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 
 import structlog
 
@@ -40,6 +41,7 @@ class Report:
         self.joins = self.sweeps = self.packs_replaced = self.bytes_saved = self.packs_deleted = 0
         """Since the start. All but the last count what any node did and this one has applied."""
         self.history_bytes_saved = 0
+        self._packing: list[str] = []
         self._debug = debug
         self._throttle = Throttle("voted")
 
@@ -64,6 +66,15 @@ class Report:
         self.packs_replaced += len(replaced)
         self.bytes_saved += max(0, sum(map(size_of, replaced)) - sum(map(size_of, request.packs)))
 
+    @contextmanager
+    def packing(self, repository: str, *, sweeps: bool) -> Iterator[None]:
+        """This node makes or checks a pack that replaces others."""
+        self._packing.append(work := f"{repository} is being swept" if sweeps else f"packs of {repository} are being joined")
+        try:
+            yield
+        finally:
+            self._packing.remove(work)
+
     @property
     def maintenance(self) -> str:
         """For /health, in one line; empty if there was none."""
@@ -72,7 +83,7 @@ class Report:
         saved = f"saved {self.bytes_saved // 1000:,} kB; {self.packs_deleted:,} old packs are deleted so far"
         packs = done and f"{done} replaced {self.packs_replaced:,} pack{'s' * (self.packs_replaced > 1)} and {saved}"
         history = f"compressing old history saved {self.history_bytes_saved // 1000:,} kB" if self.history_bytes_saved else ""
-        return "; ".join(filter(None, (packs, history)))
+        return "; ".join(filter(None, (*dict.fromkeys(self._packing), packs, history)))
 
     def heard(self, peer: str, reply: Vote | Refused, after_ms: float) -> None:
         """A peer's first reply to a prepare."""

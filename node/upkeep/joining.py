@@ -29,7 +29,7 @@ class Joining:
             await joinery.check(register.name, joined, packs)
             return joined
 
-        joined = await self._replacing.make(register, size, checked)
+        joined = await self._replacing.make(ChangeKind.PACK, register, packs, checked)
         await self._replacing.propose(ChangeKind.PACK, register, joined, tuple(pack.name for pack in packs))
         took_ms = round((self._clock.now() - began_at) * 1000)
         about = {"count": len(packs), "bytes": size_of(joined), "bytes_before": size, "ms": took_ms}

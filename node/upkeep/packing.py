@@ -25,7 +25,7 @@ from node.replica.moves import Move
 from node.replica.registry import Registry
 from node.tasks import Tasks
 from node.upkeep.joining import Joining
-from node.upkeep.replacing import Replacing
+from node.upkeep.replacing import CalledOff, Replacing
 from node.upkeep.strays import NotNow, StrayRemoval
 from node.upkeep.sweeping import Sweeping
 
@@ -99,6 +99,7 @@ class Packing:
             if any(move.marked is not None or move.swept for move in taken):
                 self._tasks.spawn(self._renew_copies())
             for move in taken:
+                self._replacing.moved(move.register)
                 self._plan(move)
                 self._plan_sweep(move)
                 await self._look(move, self._removal)
@@ -117,7 +118,8 @@ class Packing:
         plans, job = (self._sweeps, self._sweeping) if message.marked else (self._plans, self._joining)
         if (plan := plans.get(message.repository)) is not None:
             plan.at = max(plan.at, self._context.clock.now() + self._patience_s(sum(map(size_of, message.packs))))
-        return await self._replacing.check(sender, message, job.check)
+        with self._context.report.packing(message.repository, sweeps=bool(message.marked)):
+            return await self._replacing.check(sender, message, job.check)
 
     # ------------------------------------------------------------ planning
 
@@ -196,10 +198,16 @@ class Packing:
         try:
             register = (await self._registry.get(repository)).register
             if joins and (packs := chosen(_joinable(register), self._thresholds, quiet=True)):
-                await self._joining.join(register, packs)
+                with self._context.report.packing(repository, sweeps=False):
+                    await self._joining.join(register, packs)
+            elif not joins and register.marked_packs:
+                with self._context.report.packing(repository, sweeps=True):
+                    await self._sweeping.sweep(register)
             elif not joins and register.exists:
-                await (self._sweeping.sweep if register.marked_packs else self._sweeping.consider)(register)
+                await self._sweeping.consider(register)
             done = True
+        except CalledOff as why:
+            log.info("packing called off", repository=repository, reason=str(why))
         except NodeError as error:
             if joins:
                 log.info("packs not joined", repository=repository, reason=str(error))
@@ -207,7 +215,8 @@ class Packing:
                 log.warning("packs not swept", repository=repository, reason=str(error))
         finally:
             self._working = False
-            plan.at, plan.pause_s = self._context.clock.now() + plan.pause_s, min(plan.pause_s * 2, RETRY_S_MAX)
+            plan.at = max(plan.at, self._context.clock.now() + plan.pause_s)
+            plan.pause_s = min(plan.pause_s * 2, RETRY_S_MAX)
             if done and plans.get(repository) is plan:
                 del plans[repository]
 

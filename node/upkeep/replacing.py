@@ -3,8 +3,10 @@
 A no at the vote could block the repository, because a found change must be finished (C3).
 """
 
+import asyncio
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 
 import structlog
 
@@ -13,7 +15,8 @@ from node.ports.errors import DiskFull, NodeError, PackRefused
 from node.ports.packing import Joinery
 from node.protocol.change import ChangeKind, Needs, PackRef, Request
 from node.protocol.events import Submitted
-from node.protocol.ids import ORIGIN, Position
+from node.protocol.ids import ORIGIN, Position, RepoId
+from node.protocol.joining import size_of
 from node.protocol.messages import Stage
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
@@ -32,6 +35,27 @@ class NotReplaced(NodeError):
     """No pack was replaced."""
 
 
+class CalledOff(NodeError):
+    """The pack that this node was making is not needed any more."""
+
+
+@dataclass(slots=True)
+class _Making:
+    """The pack that this node is making."""
+
+    register: Register
+    replaces: frozenset[str]
+    marked: int
+    """The mark that it sweeps for; 0 for a join."""
+    limit: asyncio.Timeout
+    why_ended: str = ""
+
+    def call_off(self, why: str) -> None:
+        if not self.why_ended:
+            self.why_ended = why
+            self.limit.reschedule(0)
+
+
 class Replacing:
     """Of one node. Methods raise ``NodeError``."""
 
@@ -39,6 +63,7 @@ class Replacing:
         self._context = context
         self._registry = registry
         self._distributor = distributor
+        self._making: _Making | None = None
 
     @property
     def joinery(self) -> Joinery:
@@ -46,19 +71,40 @@ class Replacing:
             raise NotReplaced("this node cannot read packs")
         return joinery
 
-    async def make(self, register: Register, size: int, checked: Callable[[], Awaitable[PackRef]]) -> PackRef:
-        """``checked`` makes a pack of up to ``size`` bytes, and checks it."""
-        context = self._context
-        if context.store.free_bytes() - size < context.config.free_bytes_min:
+    async def make(
+        self, kind: ChangeKind, register: Register, packs: Sequence[PackRef], checked: Callable[[], Awaitable[PackRef]]
+    ) -> PackRef:
+        """``checked`` makes the pack that replaces ``packs``, and checks it. The caller makes one at a time (K8)."""
+        context, marked = self._context, register.marked if kind is ChangeKind.SWEEP else 0
+        if context.store.free_bytes() - sum(map(size_of, packs)) < context.config.free_bytes_min:
             raise DiskFull("too little space is free")
         if len(context.config.members) - len(context.peers.suspected) < context.config.write_quorum:
             raise NotReplaced("no quorum is in reach")
         await self._placed(register, register.position.version)
+        self._making = making = _Making(register, frozenset(pack.name for pack in packs), marked, asyncio.timeout(None))
         try:
-            return await checked()
+            async with making.limit:
+                return await checked()
+        except TimeoutError:
+            raise CalledOff(making.why_ended) from None
         except NodeError as error:
             context.damage_signs.tell(register, str(error))
             raise
+        finally:
+            self._making = None
+
+    def moved(self, register: Register) -> None:
+        """Calls off a pack that voters would refuse at this value."""
+        making = self._making_in(register.repository)
+        if making is None or register.position.version <= making.register.position.version:
+            return
+        if register.marked > making.register.marked:
+            making.call_off("a new sweep has begun")
+        elif any(name not in register.packs for name in making.replaces):
+            making.call_off("its packs are gone")
+
+    def _making_in(self, repository: RepoId) -> _Making | None:
+        return self._making if self._making and self._making.register.repository == repository else None
 
     async def propose(self, kind: ChangeKind, register: Register, pack: PackRef, replaces: tuple[str, ...]) -> None:
         """``register`` is the value from which the pack was made."""
@@ -97,6 +143,9 @@ class Replacing:
 
     async def check(self, sender: str, message: Stage, check: Callable[[Register, Stage], Awaitable[None]]) -> str:
         """For a peer's pack, which is staged. Returns empty, or why it must not be proposed. Raises nothing."""
+        making = self._making_in(message.repository)
+        if making and message.marked >= making.marked and not making.replaces.isdisjoint(message.replaces):
+            making.call_off(f"{sender} was faster")  # else the check would wait for a pack that nobody needs
         if problem := await self._flaw(sender, message, check):
             await self._context.store.discard(Needs(message.repository, ORIGIN, message.packs))
         return problem

@@ -54,7 +54,7 @@ class Sweeping:
     async def sweep(self, register: Register) -> None:
         """``register`` has marked packs."""
         joinery, began_at, marked = self._replacing.joinery, self._context.clock.now(), register.marked_packs
-        size = sum(size_of(register.packs[name].pack) for name in marked)
+        packs = [register.packs[name].pack for name in marked]
         roots = await self._roots(register)
 
         async def checked() -> PackRef:
@@ -62,10 +62,10 @@ class Sweeping:
             await joinery.check_swept(swept, roots)
             return swept
 
-        swept = await self._replacing.make(register, size, checked)
+        swept = await self._replacing.make(ChangeKind.SWEEP, register, packs, checked)
         await self._replacing.propose(ChangeKind.SWEEP, register, swept, marked)
         took_ms = round((self._context.clock.now() - began_at) * 1000)
-        about = {"count": len(marked), "bytes": size_of(swept), "bytes_before": size, "ms": took_ms}
+        about = {"count": len(marked), "bytes": size_of(swept), "bytes_before": sum(map(size_of, packs)), "ms": took_ms}
         log.info("packs swept", repository=register.repository, **about)
 
     async def check(self, placed: Register, message: Stage) -> None:

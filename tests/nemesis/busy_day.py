@@ -193,7 +193,7 @@ class Day:
                     self.counts[event] += said["count"] if event == "replaced packs deleted" else 1
                     at = datetime.fromisoformat(said["timestamp"]).timestamp() - time.time() + time.monotonic()
                     self._upkeep.append((at - said.get("ms", 0) / 1000 - AROUND_S, at + AROUND_S))
-                elif event in ("packs not joined", "packs not swept", "taking a snapshot"):
+                elif event in ("packs not joined", "packs not swept", "packing called off", "taking a snapshot"):
                     self.counts[event] += 1
                 elif said.get("level") == "error" or event == "files changed by others":
                     self.violations.append(f"node-{node}: {line[:400]}")

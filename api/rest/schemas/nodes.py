@@ -87,7 +87,7 @@ class Health(BaseModel):
     last_repair: str = Field(
         default="", description="What was damaged last on this node's disk and is repaired, and when; or empty."
     )
-    maintenance: str = Field(default="", description="What joins, sweeps and compression have saved since the start; or empty.")
+    maintenance: str = Field(default="", description="Joins and sweeps that run, and what upkeep has saved since the start.")
     encrypted: bool | None = Field(
         default=None, description="Whether data_dir lies on an encrypted disk (LUKS, fscrypt). null: the node cannot tell."
     )

@@ -87,6 +87,8 @@ class DiskJoinery:
             return await at_bench(self._git, self._quarantine, NICE, work)
 
     async def _make(self, name: str, packs: Sequence[PackRef], mode: str, lines: Iterable[str]) -> PackRef:
+        staged: list[PackRef] = []
+
         def make(bench: Bench) -> PackRef:
             repository, linked = self._repositories.need(name), bench.folder / "pack"
             for pack, suffix in product(packs, _SUFFIXES):
@@ -99,9 +101,14 @@ class DiskJoinery:
             except ValueError as error:
                 raise PackRefused(f"git pack-objects made no pack: {error}") from error
             self._stage.adopt(bench.folder, made)
+            staged.append(made)
             return made
 
-        made = await self._in_turn(make)
+        try:
+            made = await self._in_turn(make)
+        finally:
+            for pack in staged:  # also if the job was called off in its last moment
+                self._stage.keep(pack.sha256, UNPROPOSED_S)
         self._stage.keep(made.sha256)
         return made
 

@@ -118,7 +118,7 @@ async def test_every_node_loses_what_no_ref_reaches_and_nothing_else(tmp_path: P
             await mark(cluster, C)
             assert await swept(cluster) == names(*main, *tagged)
         assert not [line for line in logs if line["log_level"] in ("warning", "error")]
-        assert cluster[B].service.state().maintenance.startswith("1 sweep replaced 3 packs and saved ")
+        assert "1 sweep replaced 3 packs and saved " in cluster[B].service.state().maintenance
         activity = await cluster[C].service.overview.activity(lambda _: True, 20, earlier=True)
         assert {each.kind for each in activity.pushes} == {ChangeKind.CREATE, ChangeKind.UPDATE}
 
@@ -224,6 +224,60 @@ async def test_a_node_whose_git_lies_replaces_no_pack_and_another_one_sweeps(tmp
         for each in go_on:
             each.set()
         assert await swept(cluster) == names(*main)
+
+
+async def test_a_node_calls_its_slow_sweep_off_when_a_peer_has_the_pack(tmp_path: Path) -> None:
+    """A node runs one git for upkeep at a time. Its check of the peer's pack would wait for its own."""
+    async with Cluster((A, B), disks=tmp_path, join_quiet_s=2.0, **SOON) as cluster:
+        main, _ = await with_garbage(cluster)
+        slow, begun = cluster[A].store.joinery, asyncio.Event()
+        _, go_on = held_up(cluster[B].store.joinery, "sweep")
+
+        async def for_ever(*_: object) -> None:
+            async with slow._turn:
+                begun.set()
+                await asyncio.Event().wait()
+
+        slow.sweep = for_ever
+        await mark(cluster)
+        await asyncio.wait_for(begun.wait(), 30)
+        assert cluster[A].service.state().maintenance == f"{NAME.key} is being swept"
+        with capture_logs() as logs:
+            go_on.set()
+            assert await swept(cluster) == names(*main)
+        assert f"{B} was faster" in {line["reason"] for line in logs if line["event"] == "packing called off"}
+        await until(lambda: cluster[A].service.state().maintenance.startswith("1 sweep replaced"))
+
+
+async def test_a_second_mark_calls_the_first_sweep_off(tmp_path: Path) -> None:
+    """The admin forgets --now, and repeats the command with it. The password does not wait for two sweeps."""
+    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+        main, _ = await with_garbage(cluster)
+        joinery, sweep = cluster[A].store.joinery, cluster[A].store.joinery.sweep
+        reached, _ = held_up(joinery, "sweep")
+        await mark(cluster, now=False)
+        await asyncio.wait_for(reached.wait(), 30)
+        joinery.sweep = sweep
+        await mark(cluster)
+        assert await swept(cluster) == names(*main)
+
+
+async def test_a_pack_that_is_called_off_in_its_last_moment_leaves_the_stage(tmp_path: Path) -> None:
+    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+        main, _ = await with_garbage(cluster)
+        await (replica := await cluster[A].replica()).place()
+        joinery, loop = cluster[A].store.joinery, asyncio.get_running_loop()
+        adopt = joinery._stage.adopt
+
+        def cancelling(folder: Path, pack: PackRef) -> None:
+            adopt(folder, pack)
+            loop.call_soon_threadsafe(job.cancel)
+
+        joinery._stage.adopt = cancelling
+        job = asyncio.create_task(joinery.sweep(str(NAME), replica.register.needs(0).packs, [main[-1].oid]))
+        await asyncio.wait([job])
+        assert job.cancelled()
+        assert [left_s < 900 for left_s in staged(cluster, A).values()] == [True]
 
 
 async def test_packs_are_joined_during_a_sweep_but_not_with_marked_ones(tmp_path: Path) -> None:
@@ -391,10 +445,10 @@ async def test_a_node_that_restarts_deletes_its_hidden_packs(tmp_path: Path) -> 
 
 
 async def test_a_swept_pack_that_a_second_mark_overtakes_leaves_the_stage_within_15_minutes(tmp_path: Path) -> None:
-    """The admin forgets --now, and repeats the command with it."""
+    """The first pack is made already."""
     async with Cluster(disks=tmp_path, **SOON) as cluster:
         await with_garbage(cluster, os.urandom(100_000))
-        reached, go_on = held_up(cluster[A].store.joinery, "sweep")
+        reached, go_on = held_up(insides.packing(cluster[A].runtime)._replacing, "propose")
         await mark(cluster, now=False)
         await asyncio.wait_for(reached.wait(), 30)
         await mark(cluster)
