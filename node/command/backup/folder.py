@@ -27,6 +27,9 @@ from node.ports.snapshots import Signers
 from node.protocol.change import PackRef
 from node.protocol.ids import Position, RepoId
 from node.storage.files import fsync
+from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
+
+_JOURNAL = Path(FOLDER_NAME, FILE_NAME)
 
 MARK = "gitquorum-backups-1"
 
@@ -172,6 +175,8 @@ def writing(path: Path) -> Iterator[Folder]:
     """Makes the folder if it is new or empty. No other command uses it meanwhile. Raises ``CommandError``."""
     if os.path.isfile(path):
         raise CommandError(f"{path} is a file: name a new or an empty folder", Exit.USAGE)
+    if data := next((each for each in Path(os.path.realpath(path)).parents if os.path.isfile(each / _JOURNAL)), None):
+        raise CommandError(f"{data} is a node's data, and a back-up there would be lost with it: name another disk", Exit.USAGE)
     try:
         path.mkdir(0o700, parents=True, exist_ok=True)
         found = set(os.listdir(path)) - {"lost+found"}

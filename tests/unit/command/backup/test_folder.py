@@ -45,6 +45,14 @@ def add(folder: Folder, made: Snapshot) -> Saved:
     return saved
 
 
+def test_no_back_up_is_made_within_the_data_of_a_node(tmp_path: Path) -> None:
+    (tmp_path / ".journal").mkdir()
+    (tmp_path / ".journal" / "journal.sqlite").touch()
+    with pytest.raises(CommandError, match="is a node's data"), writing(tmp_path / "back" / "up"):
+        pass
+    assert os.listdir(tmp_path) == [".journal"]
+
+
 def test_a_folder_with_other_files_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "thesis").touch()
     with pytest.raises(CommandError, match="has other files"), writing(tmp_path):
