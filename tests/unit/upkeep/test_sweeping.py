@@ -1,6 +1,6 @@
 """K3 on whole nodes with real git: what a sweep takes, what it leaves, and pushes that meet one.
 
-``GITQUORUM_TEST_SWEEP_STEPS`` (300) is the length of the random run.
+``GITQUORUM_TEST_SWEEP_STEPS`` (300) is the length of the random run. Runs with different ``--seed`` add up.
 """
 
 import asyncio
@@ -501,12 +501,14 @@ class Client:
 
 @pytest.mark.slow
 @pytest.mark.timeout(0)
-async def test_after_random_pushes_deletions_restored_branches_and_sweeps_git_misses_nothing(tmp_path: Path) -> None:
+async def test_after_random_pushes_deletions_restored_branches_and_sweeps_git_misses_nothing(
+    tmp_path: Path, pytestconfig: pytest.Config
+) -> None:
     steps, counts = int(os.environ.get("GITQUORUM_TEST_SWEEP_STEPS", "300")), Counter[str]()
     async with Cluster(disks=tmp_path, join_packs=16, join_quiet_s=8.0, prepare_timeout_s=30.0, **SOON) as cluster:
         await cluster.create()
         await push(cluster, A, MAIN, None, history(1))
-        clients = [Client(cluster, seed, counts) for seed in range(3)]
+        clients = [Client(cluster, 3 * int(pytestconfig.getoption("seed")) + number, counts) for number in range(3)]
 
         async def run(client: Client, first: int) -> None:
             for number in range(first, first + 50):
