@@ -114,11 +114,8 @@ class DiskObjects:
         large = [pack for pack in change.packs if self._stage.small.get(pack.sha256) is None]
         # Hold the packs before looking for them: a pack that is found must not be condemned before this returns.
         self._stage.hold(change, change.packs)
-        absent: tuple[PackRef, ...] = change.packs
-        try:
-            absent = await self._threads.run(self._absent, change, large) if large else ()
-        finally:
-            self._stage.let_go(change, absent)
+        absent = await self._threads.run(self._absent, change, large) if large else ()
+        self._stage.let_go(change, absent)  # not after a failed look: an earlier one may have led to a yes
         return absent
 
     def _absent(self, change: Change | Needs, packs: Sequence[PackRef]) -> tuple[PackRef, ...]:

@@ -397,3 +397,16 @@ async def test_two_pushes_of_one_transaction_do_not_share_a_folder(objects: Disk
         await receive(objects, pack_of(*history()), "same")
     assert received.inline
     await received.discard()
+
+
+async def test_a_look_that_fails_leaves_an_accepted_change_its_pack(objects: DiskObjects, source: DiskObjects) -> None:
+    value, (pack, holder) = await created(objects), await large(source)
+    await objects.stage_downloaded(pack, holder.read)
+    change = moved(value, {}, [pack], "accepted")
+    assert await objects.missing(change) == ()
+    looking = asyncio.create_task(objects.missing(change))
+    await asyncio.sleep(0)
+    looking.cancel()
+    await asyncio.wait([looking])
+    assert looking.cancelled()
+    assert pack.sha256 not in objects._stage._condemned
