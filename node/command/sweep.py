@@ -45,13 +45,13 @@ def sweep(url: str, name: str, output: Output, confirm: Callable[[str], bool], *
 def _ended(url: str, path: str, name: str, wait_s: float) -> dict[str, Any] | None:
     began_at = time.monotonic()
     while (spent_s := time.monotonic() - began_at) < wait_s:
+        time.sleep(min(max(LOOK_S, spent_s / 10), LOOK_S_MAX, wait_s - spent_s))
         with suppress(NodeSilent):  # it may be restarting
             state = get(url, path)
             if state.ok and not state.body["running"]:
                 return dict(state.body)
             if not state.ok and state.status < 429:
                 raise refuse(state, name)
-        time.sleep(min(max(LOOK_S, spent_s / 10), LOOK_S_MAX, wait_s - spent_s))
     return None
 
 
