@@ -6,6 +6,7 @@ due. The others step in much later, one after another. K8: one job at a time, an
 """
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Protocol
@@ -89,8 +90,8 @@ class Packing:
         """Runs until it is cancelled. A node whose git is too old does nothing."""
         moves = self._context.moves
         moves.wanted = self._removal is not None
-        if moves.wanted:
-            await self._resume()
+        if self._removal is not None:
+            await self._resume(self._removal)
         while self._removal is not None:
             if not (self._plans or self._sweeps or self._strays_at or self._rounds or self._working):
                 await moves.wait()
@@ -106,12 +107,19 @@ class Packing:
             if self._registry.open:
                 self._begin(self._removal)
 
-    async def _resume(self) -> None:
+    async def _resume(self, removal: StrayRemoval) -> None:
         """K3: a sweep, or the deletion of its old packs, goes on after a restart. Nobody has to use the repository for that."""
         context = self._context
+        marked: Sequence[RepoId] = ()
         with suppress(NodeError):  # the scrub reports damage, and comes to these repositories too
-            for repository in await context.journal.care.marked(RESUMED_MAX):
-                context.moves.checked((await context.journal.load(repository, context.config.voters)).register)
+            marked = await context.journal.care.marked(RESUMED_MAX)
+        for repository in marked:
+            with suppress(NodeError):
+                register = (await context.journal.load(repository, context.config.voters)).register
+                if register.exists and await removal.any_beside(register):
+                    context.moves.changed(register, None, mine=False)  # they may be swept ones, which wait for no bitmap
+                else:
+                    context.moves.checked(register)
 
     async def check(self, sender: NodeId, message: Stage) -> str:
         """``Replacing.check``. A peer is at work, so this node need not step in."""
@@ -208,6 +216,7 @@ class Packing:
             done = True
         except CalledOff as why:
             log.info("packing called off", repository=repository, reason=str(why))
+            plan.pause_s = RETRY_S  # a faster peer whose packs are refused pauses ever longer, so this node gets its time
         except NodeError as error:
             if joins:
                 log.info("packs not joined", repository=repository, reason=str(error))

@@ -18,6 +18,8 @@ from node.protocol.register import Register
 from node.replica import applier
 from node.storage.git import joinery
 from node.storage.git.multi_pack_index import beside_index, bitmap_of, named_in_index, trailed
+from node.storage.git.process import GitLimits
+from node.storage.git.store import DiskObjects
 from node.storage.git.upload_pack import SETTINGS
 from node.upkeep import packing, strays
 from tests.kit.joined import files_of, pack_files, push
@@ -99,6 +101,22 @@ async def test_a_sweep_does_not_wait_for_the_next_one(tmp_path: Path) -> None:
         await cluster[A].service.mark(NAME, by=Credential(), now=True)
         await covered(cluster, 1)
         assert set(seen) == {False}, "one that is late gives way to the deletion, and is begun again"
+
+
+async def test_after_a_restart_swept_packs_wait_for_no_bitmap(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(joinery.DiskJoinery, "make_bitmap", lambda *_: asyncio.Event().wait())
+    async with Cluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 2.5}) as cluster:
+        await cluster.create()
+        await grown(cluster, None, 300)
+        await push(cluster, A, "refs/heads/gone", None, gone := history(1, b"gone"))
+        await push(cluster, A, "refs/heads/gone", gone[-1], [])
+        await cluster[A].service.mark(NAME, by=Credential(), now=True)
+        folder = cluster[A].store.path(str(NAME))
+        await until(lambda: any(file.endswith(".replaced") for file in pack_files(folder)), 60, every_s=0.02)
+        await cluster[A].release().stop()
+        cluster[A].store = DiskObjects(tmp_path / A, GitLimits(free_bytes_min=0))
+        await cluster[A].start()
+        await until(lambda: not any(file.endswith(".replaced") for file in pack_files(folder)), 60, every_s=0.02)
 
 
 async def test_swept_packs_are_hidden_and_deleted_although_no_bitmap_ever_ends(tmp_path: Path) -> None:

@@ -249,6 +249,28 @@ async def test_a_node_calls_its_slow_sweep_off_when_a_peer_has_the_pack(tmp_path
         await until(lambda: cluster[A].service.state().maintenance.startswith("1 sweep replaced"))
 
 
+async def test_a_fast_node_whose_packs_are_refused_does_not_call_the_others_off_for_ever(tmp_path: Path) -> None:
+    async with Cluster((A, B), disks=tmp_path, join_quiet_s=0.05, **SOON) as cluster:
+        _, gone = await with_garbage(cluster)
+        liar, honest = cluster[A].store.joinery, cluster[A].store.joinery.sweep
+        reached, _ = held_up(cluster[B].store.joinery, "sweep")
+        rounds, pauses_s = asyncio.Queue[None](), []
+
+        async def lying(name: str, packs: Sequence[PackRef], roots: Collection[Oid]) -> PackRef:
+            await reached.wait()
+            reached.clear()
+            pauses_s.append([insides.packing(cluster[node].runtime)._sweeps[NAME.key].pause_s for node in (A, B)])
+            rounds.put_nowait(None)
+            made: PackRef = await honest(name, packs, [*roots, gone[0].oid])
+            return made
+
+        liar.sweep, liar.check_swept = lying, lambda *_: asyncio.sleep(0)
+        await mark(cluster)
+        for _ in range(2):
+            await asyncio.wait_for(rounds.get(), 60)
+        assert pauses_s[1][0] > pauses_s[1][1], "they would begin together for ever, and the liar would win"
+
+
 async def test_a_second_mark_calls_the_first_sweep_off(tmp_path: Path) -> None:
     """The admin forgets --now, and repeats the command with it. The password does not wait for two sweeps."""
     async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
