@@ -17,6 +17,7 @@ from bench.growth.curve import PUSH_TIMEOUT_S, on_disk, say
 from bench.growth.idle import TIMEOUT_S, process_of, ready_s
 from bench.growth.idlers import Idlers, name_of
 from bench.lab import Lab, lab, machine, spread, tell
+from node.command.client import request
 from node.command.drill.push import ZERO, Fate, Pushed, commit
 from node.command.local import processes
 from node.config import Config
@@ -35,11 +36,13 @@ def main() -> int:
     options = parser.parse_args()
     with lab(nodes=1) as cluster:  # removing it takes minutes, so the result is told first
         _fill(cluster, options.repositories)
-        starts = {"first_start_s": ready_s(cluster), "start_s": _restart_s(cluster)}
+        starts = {"first_start_s": ready_s(cluster), "first_stop_s": _stop_s(cluster), "start_s": ready_s(cluster)}
         say(str(starts))
+        assert request(cluster.node(1).url, "POST", "/scrub").ok
         pushed: list[tuple[str, Pushed]] = []
         parts = [_serve(cluster, options.repositories, options.minutes * 60 / PARTS, pushed) for _ in range(PARTS)]
-        starts["start_after_the_pushes_s"] = _restart_s(cluster)
+        starts["stop_s"] = _stop_s(cluster)
+        starts["start_after_the_pushes_s"] = ready_s(cluster)
         cluster.kill(1)
         starts["start_after_kill_s"] = ready_s(cluster)
         fates, lost = Counter(each.fate.value for _, each in pushed), sum(_lost(cluster, *each) for each in pushed)
@@ -60,9 +63,10 @@ def _fill(cluster: Lab, count: int) -> None:
         say(f"{numbers.stop:,} repositories after {time.monotonic() - began:.0f} s")
 
 
-def _restart_s(cluster: Lab) -> float:
+def _stop_s(cluster: Lab) -> float:
+    began = time.monotonic()
     processes.stop(cluster.nodes, TIMEOUT_S)
-    return ready_s(cluster)
+    return time.monotonic() - began
 
 
 def _serve(cluster: Lab, count: int, seconds: float, pushed: list[tuple[str, Pushed]]) -> dict[str, object]:

@@ -1,6 +1,6 @@
 """``ports.JournalCare`` on SQLite: checks the rows on the disk, past every cache, and writes what a repair has proved.
 
-Each question runs in a thread (``asyncio.to_thread``) with a new connection. Writes go through the one writer.
+Each question has a new connection (``fresh.py``). Writes go through the one writer.
 """
 
 import asyncio
@@ -16,6 +16,7 @@ from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
 from node.storage.journal import aging, repair, verify
+from node.storage.journal.fresh import FreshReads
 from node.storage.journal.rebuild import rebuild
 
 Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
@@ -32,30 +33,35 @@ class SqliteCare:
         self._submit = submit
         self._alone = alone
         self._erase = erase
+        self._fresh = FreshReads(path)
+
+    def close(self) -> None:
+        """Breaks off the running questions. Blocking."""
+        self._fresh.close()
 
     async def keys(self, after: str, limit: int) -> Sequence[RepoId]:
-        return await asyncio.to_thread(verify.fresh, self._path, lambda db: verify.keys(db, after, limit))
+        return await self._fresh.ask(lambda db: verify.keys(db, after, limit))
 
     async def marked(self, limit: int) -> Sequence[RepoId]:
-        return await asyncio.to_thread(verify.fresh, self._path, lambda db: verify.marked(db, limit))
+        return await self._fresh.ask(lambda db: verify.marked(db, limit))
 
     async def aside(self, cause: Cause | None = None) -> Sequence[RepoId]:
-        return await asyncio.to_thread(verify.fresh, self._path, lambda db: verify.aside(db, cause))
+        return await self._fresh.ask(lambda db: verify.aside(db, cause))
 
     async def committed(self, repository: RepoId) -> Position:
-        return await asyncio.to_thread(verify.fresh, self._path, lambda db: verify.committed(db, repository))
+        return await self._fresh.ask(lambda db: verify.committed(db, repository))
 
     async def verify(self, repository: RepoId, since: int) -> tuple[Sequence[JournalDamaged], int | None]:
-        return await asyncio.to_thread(verify.fresh, self._path, lambda db: verify.verify(db, repository, since))
+        return await self._fresh.ask(lambda db: verify.verify(db, repository, since))
 
     async def verify_database(self, rest_s: float) -> str:
-        return await asyncio.to_thread(verify.verify_database, self._path, rest_s)
+        return await self._fresh.ask(lambda db: verify.verify_database(db, rest_s))
 
     async def compressible(self, after: str, limit: int) -> Sequence[RepoId]:
-        return await asyncio.to_thread(verify.fresh, self._path, lambda db: aging.candidates(db, after, limit))
+        return await self._fresh.ask(lambda db: aging.candidates(db, after, limit))
 
     async def compress(self, repository: RepoId, before_ms: int) -> int | None:
-        piece = await asyncio.to_thread(verify.fresh, self._path, lambda db: aging.piece(db, repository, before_ms))
+        piece = await self._fresh.ask(lambda db: aging.piece(db, repository, before_ms))
         return piece.saved_bytes if piece and await self._submit(lambda db: aging.store(db, piece)) else None
 
     async def erase_deleted(self) -> bool:

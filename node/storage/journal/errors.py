@@ -11,6 +11,9 @@ DAMAGE = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB})
 FATAL = DAMAGE | {sqlite3.SQLITE_IOERR, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_NOMEM}
 """After these errors the page cache no longer proves what is on the disk: fsync reports a lost write only once."""
 
+NO_TEXT = "its schema is no text any more"
+"""SQLite quotes the schema in its message, and Python cannot decode that."""
+
 
 def primary_code(error: sqlite3.Error) -> int:
     """The result code without its extension; 0 for errors that Python's module raised itself."""

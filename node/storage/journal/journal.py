@@ -337,6 +337,7 @@ class SqliteJournal:
         if self._closed:
             return
         self._closed = True
+        self._care.close()
         self._writer.finish()
         if self.gone:
             # SQLite's last connection copies the log back and removes the file that has its name now, unless it is read-only.

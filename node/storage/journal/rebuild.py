@@ -10,12 +10,13 @@ start moves such a file aside (``lost.py``), like a file that is not a database.
 """
 
 import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 from node.ports.errors import DamagedPart, JournalDamaged
 from node.storage.journal import lives, repair
 from node.storage.journal.lost import drop_damaged
-from node.storage.journal.schema import has_its_tables
+from node.storage.journal.schema import connect_reader, has_its_tables
 from node.storage.journal.verify import verify_database
 
 
@@ -37,8 +38,9 @@ def rebuild(db: sqlite3.Connection, path: Path) -> None:
     db.execute("PRAGMA wal_checkpoint(PASSIVE)")  # over the damaged pages; later if a reader prevents it now
     if wrong := "" if has_its_tables(db) else "its tables are not those that were made":
         raise JournalDamaged(None, DamagedPart.DATABASE, wrong)
-    if wrong := verify_database(path, 0.0):
-        raise JournalDamaged(None, DamagedPart.DATABASE, wrong)
+    with closing(connect_reader(path)) as anew:
+        if wrong := verify_database(anew, 0.0):
+            raise JournalDamaged(None, DamagedPart.DATABASE, wrong)
     db.execute("BEGIN IMMEDIATE")
     lives.mark_whole(db)
     db.execute("COMMIT")

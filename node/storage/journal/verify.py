@@ -1,17 +1,13 @@
 """What the scrub checks in the journal: all rows of one repository, and the file as a whole.
 
-Each question uses a new connection. The pages that the writer and the readers have in memory may be better than those on the
-disk, and this is about the disk. Rows are compared with their checksums, then with each other: history is one chain of digests
-that ends at the acceptor record's position, its transactions are found by their ids, and the packs that are still needed are
-named. ``repair.py`` repairs what is found here.
+Each question uses a new connection (``fresh.py``). Rows are compared with their checksums, then with each other: history is one
+chain of digests that ends at the acceptor record's position, its transactions are found by their ids, and the packs that are
+still needed are named. ``repair.py`` repairs what is found here.
 """
 
 import sqlite3
 import time
-from collections.abc import Callable, Iterator
-from contextlib import closing
-from pathlib import Path
-from typing import TypeVar
+from collections.abc import Iterator
 
 from node.ports.errors import DamagedPart, JournalDamaged, JournalRefused
 from node.protocol.change import Change
@@ -19,9 +15,8 @@ from node.protocol.ids import ORIGIN, Digest, Position, RepoId
 from node.protocol.set_aside import Cause
 from node.storage.journal import versions
 from node.storage.journal.codec import read_accepted, read_certificate, read_change, read_voters
-from node.storage.journal.errors import DAMAGE, primary_code, storage_error
+from node.storage.journal.errors import DAMAGE, NO_TEXT, primary_code, storage_error
 from node.storage.journal.rows import HistoryRow, RegisterRow, certificate_sum, pack_sum, read_record_row, use_sum
-from node.storage.journal.schema import connect_reader
 from node.storage.journal.values import read_packs, read_refs, unsynced_uses
 
 HISTORY_STEP = 200
@@ -30,23 +25,7 @@ HISTORY_STEP = 200
 PROGRESS_OPS = 20_000
 """Instructions of SQLite's machine between two pauses while the whole file is checked."""
 
-NO_TEXT = "its schema is no text any more"
-"""SQLite quotes the schema in its message, and Python cannot decode that."""
-
-T = TypeVar("T")
 Part = DamagedPart
-
-
-def fresh(path: Path, question: Callable[[sqlite3.Connection], T]) -> T:
-    """Asks a question over a new snapshot. Raises ``StorageError``; ``JournalDamaged`` if SQLite finds damaged pages."""
-    try:
-        with closing(connect_reader(path)) as db:
-            db.execute("BEGIN")
-            return question(db)
-    except sqlite3.Error as error:
-        raise storage_error(error) from error
-    except UnicodeDecodeError as error:
-        raise JournalDamaged(None, Part.DATABASE, NO_TEXT) from error
 
 
 def keys(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]:
@@ -91,7 +70,7 @@ def verify(db: sqlite3.Connection, repository: RepoId, since: int) -> tuple[list
     return damages, reached if reached < row.version else None
 
 
-def verify_database(path: Path, rest_s: float) -> str:
+def verify_database(db: sqlite3.Connection, rest_s: float) -> str:
     """SQLite's own check of the whole file, with pauses: empty, or the first problem. Blocking; takes long."""
 
     def rest() -> int:
@@ -99,11 +78,9 @@ def verify_database(path: Path, rest_s: float) -> str:
         return 0
 
     try:
-        with closing(connect_reader(path)) as db:
-            db.set_progress_handler(rest, PROGRESS_OPS)
-            (verdict,) = db.execute("PRAGMA integrity_check(1)").fetchone()
-            strays = "" if verdict != "ok" else _strays(db)
-            return strays if verdict == "ok" else str(verdict)
+        db.set_progress_handler(rest, PROGRESS_OPS)
+        (verdict,) = db.execute("PRAGMA integrity_check(1)").fetchone()
+        return _strays(db) if verdict == "ok" else str(verdict)
     except sqlite3.Error as error:
         if primary_code(error) in DAMAGE:
             return str(error)

@@ -2,6 +2,7 @@
 
 import asyncio
 import sqlite3
+import threading
 from collections.abc import AsyncIterator
 from contextlib import closing, suppress
 from pathlib import Path
@@ -13,9 +14,10 @@ from node.ports.errors import DamagedPart, JournalDamaged, StorageError
 from node.protocol.hash_tree import HashTree, Leaf
 from node.protocol.ids import Digest, Position, RepoId
 from node.protocol.messages import Summary
+from node.storage.journal import verify
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
-from node.storage.journal.seal import seal
+from node.storage.journal.seal import is_sealed, seal
 from tests.kit.insides import damage
 from tests.kit.journal_values import ME, MEMBERS, commit, create, point, update
 
@@ -120,3 +122,28 @@ async def test_a_record_that_rots_in_a_sealed_file_is_never_believed(journal: Sq
     last = opened(tmp_path)
     await last.close()
     assert not last.care.untouched, "a journal with known damage is not sealed"
+
+
+async def test_a_stop_breaks_off_the_scrubs_question_and_seals_the_file(
+    journal: SqliteJournal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With a million repositories such a question takes minutes, and so does the check of an unsealed file."""
+    begun, ended = threading.Event(), threading.Event()
+
+    def long_check(db: sqlite3.Connection, rest_s: float) -> str:
+        db.execute("SELECT * FROM registers").fetchall()
+        begun.set()
+        with suppress(sqlite3.OperationalError):
+            db.execute("WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < 1e8) SELECT MAX(i) FROM n")
+            ended.set()
+        return "page 7 is never used"  # SQLite skips pages when it is interrupted
+
+    monkeypatch.setattr(verify, "verify_database", long_check)
+    check = asyncio.create_task(journal.care.verify_database(0.0))
+    await asyncio.to_thread(begun.wait, 60)
+    await journal.close()
+    assert is_sealed(tmp_path / FOLDER_NAME / FILE_NAME)
+    for question in (check, journal.care.keys("", 1)):
+        with pytest.raises(StorageError, match="closed"):
+            await question
+    assert not ended.is_set()

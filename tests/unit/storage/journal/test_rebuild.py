@@ -81,7 +81,7 @@ async def test_a_file_beyond_repair_ends_all_writes_and_the_next_start_keeps_it_
     tmp_path: Path, journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """[what a start looks at need not see what the scrub saw]"""
-    monkeypatch.setattr(journal_rebuild, "verify_database", lambda path, rest_s: "still wrong")
+    monkeypatch.setattr(journal_rebuild, "verify_database", lambda db, rest_s: "still wrong")
     await journal.mark_rejoining("damaged", 1)
     waiting = asyncio.create_task(journal.care.rebuild())
     await asyncio.sleep(0)
