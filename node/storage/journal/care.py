@@ -29,6 +29,8 @@ class SqliteCare:
         self, path: Path, submit: Submit, alone: Submit, erase: Callable[[sqlite3.Connection], bool], *, untouched: bool
     ) -> None:
         self.untouched = untouched
+        self.verdict = ""
+        """Of the last check of the whole file: its first problem, or empty."""
         self._path = path
         self._submit = submit
         self._alone = alone
@@ -55,7 +57,8 @@ class SqliteCare:
         return await self._fresh.ask(lambda db: verify.verify(db, repository, since))
 
     async def verify_database(self, rest_s: float) -> str:
-        return await self._fresh.ask(lambda db: verify.verify_database(db, rest_s))
+        self.verdict = await self._fresh.ask(lambda db: verify.verify_database(db, rest_s))
+        return self.verdict
 
     async def compressible(self, after: str, limit: int) -> Sequence[RepoId]:
         return await self._fresh.ask(lambda db: aging.candidates(db, after, limit))
@@ -73,6 +76,7 @@ class SqliteCare:
 
     async def rebuild(self) -> None:
         await self._alone(lambda db: rebuild(db, self._path))
+        self.verdict = ""
 
     async def repair_history(self, entry: HistoryEntry) -> None:
         await self._submit(lambda db: repair.repair_history(db, entry))

@@ -347,7 +347,8 @@ class SqliteJournal:
             self._reads.close()
             self._writer.close()
             after_close(self._file)
-            if not (self.failed or self._damages or self.lives.member_record.state is MemberState.REJOINING):
+            damaged = self.failed or self._damages or self._care.verdict
+            if not (damaged or self.lives.member_record.state is MemberState.REJOINING):
                 seal(self._file)
         self._lock.release()
 

@@ -16,6 +16,7 @@ from node.storage.journal import group_commit
 from node.storage.journal import rebuild as journal_rebuild
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
+from node.storage.journal.seal import is_sealed
 from tests.kit.insides import alone, damage, within, writer
 from tests.kit.journal_values import ME, MEMBERS, REPO, ballot, commit, create, promise
 
@@ -52,6 +53,13 @@ def spoil(data_dir: Path, table: str, offset: int, content: bytes) -> None:
 def repairable(data_dir: Path) -> None:
     """[REINDEX left it, the node rejoined into the same file, was a member, and rejoined again at every pass]"""
     spoil(data_dir, "transactions", 5, b"\x00\x01\xff\xff")
+
+
+async def test_a_stop_between_the_verdict_and_the_repair_does_not_seal_the_file(tmp_path: Path, journal: SqliteJournal) -> None:
+    repairable(tmp_path)
+    assert await journal.care.verify_database(0.0)
+    await journal.close()
+    assert not is_sealed(tmp_path / FOLDER_NAME / FILE_NAME)
 
 
 async def test_pages_that_reindex_leaves_damaged_are_written_anew_under_the_mark(
