@@ -3,7 +3,7 @@ leave the same, and a pack that is pushed again is no stray any more. ``storage/
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 import structlog
 
@@ -65,8 +65,7 @@ class StrayRemoval:
         if bitmap_due := await self.bitmaps.due(register):  # K5: first, for the last one goes with the strays that it names
             await self._durable(register)
             if not (urgent() or delete or self.bitmaps.busy):
-                left_s = self._swept_go_at.get(repository, 0.0) - self._context.clock.now()
-                bitmap_due = not await self.bitmaps.make(register, left_s if left_s > 0 else None)
+                bitmap_due = not await self.bitmaps.make(register, self._time_for_bitmap_s(repository, hidden_s.values()))
         if hide or delete:
             await self._durable(register)
             await self._step(register, hide, delete)
@@ -77,6 +76,11 @@ class StrayRemoval:
         if any(name not in register.packs and name not in hidden_s for name in (*files.shown, *files.hidden_s)):
             waits_s.append(self._keep_s)  # hidden a moment ago, or needed by a change that may be aborted
         return min([*waits_s, BITMAP_LATER_S] if bitmap_due else waits_s, default=None)
+
+    def _time_for_bitmap_s(self, repository: RepoId, hidden_s: Iterable[float]) -> float | None:
+        """``None``: no swept pack waits. Those that were hidden before a restart have less time left."""
+        left_s = self._swept_go_at.get(repository, 0.0) - self._context.clock.now()
+        return min(left_s, self._keep_s - max(hidden_s, default=0.0) + BITMAP_LATER_S) if left_s > 0 else None
 
     def _needed(self, register: Register) -> set[str] | None:
         """The packs that must stay, at this moment. ``None``: that is not known."""

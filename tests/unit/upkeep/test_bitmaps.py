@@ -3,6 +3,7 @@
 import asyncio
 import os
 import subprocess
+import time
 from pathlib import Path
 from typing import Any
 
@@ -114,6 +115,27 @@ async def test_after_a_restart_swept_packs_wait_for_no_bitmap(tmp_path: Path, mo
         folder = cluster[A].store.path(str(NAME))
         await until(lambda: any(file.endswith(".replaced") for file in pack_files(folder)), 60, every_s=0.02)
         await cluster[A].release().stop()
+        cluster[A].store = DiskObjects(tmp_path / A, GitLimits(free_bytes_min=0))
+        await cluster[A].start()
+        await until(lambda: not any(file.endswith(".replaced") for file in pack_files(folder)), 60, every_s=0.02)
+
+
+async def test_a_restart_does_not_give_a_bitmap_the_time_that_swept_packs_have_waited(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(joinery.DiskJoinery, "make_bitmap", lambda *_: asyncio.Event().wait())
+    monkeypatch.setattr(strays, "PAGES_S", 0.0)
+    async with Cluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 600.0}) as cluster:
+        await cluster.create()
+        await grown(cluster, None, 300)
+        await push(cluster, A, "refs/heads/gone", None, gone := history(1, b"gone"))
+        await push(cluster, A, "refs/heads/gone", gone[-1], [])
+        await cluster[A].service.mark(NAME, by=Credential(), now=True)
+        folder = cluster[A].store.path(str(NAME))
+        await until(lambda: sum(file.endswith(".idx") for file in pack_files(folder)) == 1, 60, every_s=0.02)
+        await cluster[A].release().stop()
+        for hidden in folder.glob("objects/pack/*.replaced"):
+            os.utime(hidden, (time.time() - 596,) * 2)
         cluster[A].store = DiskObjects(tmp_path / A, GitLimits(free_bytes_min=0))
         await cluster[A].start()
         await until(lambda: not any(file.endswith(".replaced") for file in pack_files(folder)), 60, every_s=0.02)
