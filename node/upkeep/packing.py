@@ -79,7 +79,9 @@ class Packing:
         self._removal = StrayRemoval(context, registry, strays) if strays else None
         self._plans = Latest[RepoId, _Plan](PLANS_MAX)
         self._sweeps = Latest[RepoId, _Plan](PLANS_MAX)
-        """Marked repositories, and those that may be worth a mark."""
+        """Marked repositories."""
+        self._suggested = Latest[RepoId, _Plan](PLANS_MAX)
+        """Those that may be worth a mark. A thorough scrub suggests thousands, so they wait until nothing else is due."""
         self._swept: set[RepoId] = set()
         """The journal's files may still have small packs of these."""
         self._strays_at = Latest[RepoId, float](PLANS_MAX)
@@ -93,7 +95,7 @@ class Packing:
         if self._removal is not None:
             await self._resume(self._removal)
         while self._removal is not None:
-            if not (self._plans or self._sweeps or self._strays_at or self._rounds or self._working):
+            if not (self._plans or self._sweeps or self._suggested or self._strays_at or self._rounds or self._working):
                 await moves.wait()
             await asyncio.sleep(TICK_S)
             taken = moves.take()
@@ -158,10 +160,10 @@ class Packing:
         if register.marked_packs:
             size = sum(size_of(each.pack) for each in register.packs.values())
             self._sweeps[repository] = _Plan(now + (0 if move.marked else self._patience_s(size)), quiet=False)
-        elif move.walked:
+        elif move.walked and self._sweeping.may_pay(register):
             alive = set(register.voters.nodes) - context.peers.suspected
             if preferred(repository, register.voters, alive) == context.config.me:
-                self._sweeps[repository] = _Plan(now, quiet=False)
+                self._suggested[repository] = _Plan(now, quiet=False)
 
     async def _renew_copies(self) -> None:
         with suppress(TransportError):  # the next connection does it
@@ -194,12 +196,10 @@ class Packing:
                 del self._strays_at[repository]
                 self._rounds.add(repository)
                 self._tasks.spawn(self._round(repository, removal))
-        if not self._working and (self._plans or self._sweeps):
-            planned = ((plans, *item) for plans in (self._plans, self._sweeps) for item in plans.items())
-            plans, repository, plan = min(planned, key=lambda each: each[2].at)
-            if plan.at + (GIVE_WAY_S_MAX if self._pushes.load.waiting else 0) <= now:
-                self._working = True
-                self._tasks.spawn(self._work(plans, repository, plan))
+        due_at = now - (GIVE_WAY_S_MAX if self._pushes.load.waiting else 0)
+        if not self._working and (due := _first(due_at, self._plans, self._sweeps) or _first(due_at, self._suggested)):
+            self._working = True
+            self._tasks.spawn(self._work(*due))
 
     async def _work(self, plans: Latest[RepoId, _Plan], repository: RepoId, plan: _Plan) -> None:
         done, joins = False, plans is self._plans
@@ -208,10 +208,10 @@ class Packing:
             if joins and (packs := chosen(_joinable(register), self._thresholds, quiet=True)):
                 with self._context.report.packing(repository, sweeps=False):
                     await self._joining.join(register, packs)
-            elif not joins and register.marked_packs:
+            elif plans is self._sweeps and register.marked_packs:
                 with self._context.report.packing(repository, sweeps=True):
                     await self._sweeping.sweep(register)
-            elif not joins and register.exists:
+            elif plans is self._suggested and register.exists and not register.marked_packs:
                 await self._sweeping.consider(register)
             done = True
         except CalledOff as why:
@@ -248,6 +248,12 @@ class Packing:
                 self._swept.add(repository)
             if wait_s is not None:
                 self._strays_in(repository, wait_s)
+
+
+def _first(due_at: float, *kinds: Latest[RepoId, _Plan]) -> tuple[Latest[RepoId, _Plan], RepoId, _Plan] | None:
+    """The plan that has been due for longest."""
+    due = ((plans, repository, plan) for plans in kinds for repository, plan in plans.items() if plan.at <= due_at)
+    return min(due, key=lambda each: each[2].at, default=None)
 
 
 def _joinable(register: Register) -> list[PackRef]:

@@ -40,10 +40,14 @@ class Sweeping:
         self._context = context
         self._replacing = replacing
 
+    def may_pay(self, register: Register) -> bool:
+        """Whether the repository is worth ``consider``. No replica is loaded for this."""
+        return bool(self._context.config.sweep_share) and _pack_bytes(register) >= FREED_BYTES_MIN
+
     async def consider(self, register: Register) -> None:
         """Marks the repository if a sweep would free enough."""
-        context, size = self._context, sum(pack.size_bytes for pack in register.needs(0).packs)
-        if not context.config.sweep_share or size < FREED_BYTES_MIN or obstacle_to_sweep(context, register):
+        context, size = self._context, _pack_bytes(register)
+        if obstacle_to_sweep(context, register):
             return
         keeps_from = await oldest_kept(context, register)
         roots = await roots_of(context, register, keeps_from, register.position.version)
@@ -75,3 +79,7 @@ class Sweeping:
 
     async def _roots(self, register: Register) -> set[Oid]:
         return await roots_of(self._context, register, await kept_by_mark(self._context, register), register.marked)
+
+
+def _pack_bytes(register: Register) -> int:
+    return sum(each.pack.size_bytes for each in register.packs.values())

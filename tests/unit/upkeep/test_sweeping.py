@@ -10,6 +10,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,7 @@ from node.access.rules import Credential
 from node.ports.errors import PackRefused
 from node.ports.service import Command
 from node.protocol.change import ChangeKind, PackRef
-from node.protocol.ids import ZERO_OID, NodeId, Oid, RefName
+from node.protocol.ids import ZERO_OID, NodeId, Oid, RefName, RepoId
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
 from node.replica import applier, catch_up
@@ -361,9 +362,26 @@ async def test_the_scrub_begins_a_sweep_that_frees_enough(
         reached, go_on = held_up(insides.sweeping(cluster[A].runtime), "consider")
         go_on.set()
         cluster[A].runtime.care.begin(None)
-        await asyncio.wait_for(reached.wait(), 30)
+        await until(reached.is_set if share else lambda: cluster[A].runtime.care.state().ended_at_ms, 30)
+        await asyncio.sleep(2 * packing.TICK_S)
         await until(lambda: not insides.packing(cluster[A].runtime)._working)
         assert await swept(cluster) == names(*main, *([] if goes else gone))
+
+
+async def test_a_sweep_that_was_asked_for_goes_before_all_that_the_scrub_suggests(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A thorough pass suggests every repository, faster than they are considered."""
+    monkeypatch.setattr(sweeping, "FREED_BYTES_MIN", 100)
+    monkeypatch.setattr(packing, "TICK_S", 0.25)  # all of them take four minutes
+    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+        main, _ = await with_garbage(cluster)
+        register, context = await cluster.read(A), insides.context(cluster[A].runtime)
+        for number in range(1000):
+            context.moves.walked(replace(register, repository=RepoId(f"other/r{number}")))
+        await asyncio.sleep(2 * packing.TICK_S)
+        await mark(cluster)
+        assert await swept(cluster) == names(*main)
 
 
 async def test_access_rights_are_never_swept(tmp_path: Path) -> None:
