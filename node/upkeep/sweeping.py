@@ -41,7 +41,7 @@ class Sweeping:
         self._replacing = replacing
 
     def may_pay(self, register: Register) -> bool:
-        """Whether the repository is worth ``consider``. No replica is loaded for this."""
+        """Whether a sweep could free enough. It goes by the size alone, so that no replica is loaded for a small repository."""
         return bool(self._context.config.sweep_share) and _pack_bytes(register) >= FREED_BYTES_MIN
 
     async def consider(self, register: Register) -> None:

@@ -30,7 +30,7 @@ class SqliteCare:
     ) -> None:
         self.untouched = untouched
         self.verdict = ""
-        """Of the last check of the whole file: its first problem, or empty."""
+        """The problem that the last check of the whole file found, or empty. A stop does not seal a file that has one."""
         self._path = path
         self._submit = submit
         self._alone = alone
