@@ -5,6 +5,7 @@ their own. Every wait has a deadline, and its failure names what did not happen.
 their command line and known by their id; ``close`` ends every one of them and fails if one is left.
 """
 
+import fcntl
 import json
 import os
 import random
@@ -17,6 +18,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import cache
 from itertools import count
 from pathlib import Path
 from typing import Any, TypeVar
@@ -587,7 +589,8 @@ def tail(path: Path, lines_max: int) -> str:
 def free_port_range(count_: int) -> int:
     """The first of ``count_`` consecutive free ports, below the range from which the kernel picks.
 
-    Nodes get ports in even thousands. So their metrics ports, a thousand higher, are no other test's nodes."""
+    Nodes get ports in even thousands. So their metrics ports, a thousand higher, are no other test's nodes. A port is free for
+    seconds before its node listens, and whenever that is killed. So this process keeps a lock on each port that it has given."""
     chance = random.SystemRandom()
     while True:
         first = chance.randrange(12_000, 30_000, 2 * METRICS_ABOVE) + chance.randrange(METRICS_ABOVE - count_)
@@ -595,7 +598,14 @@ def free_port_range(count_: int) -> int:
             for port in (first + above + number for above in (0, METRICS_ABOVE) for number in range(count_)):
                 with socket.socket() as probe:
                     probe.bind(("127.0.0.1", port))
+            fcntl.lockf(_port_locks(), fcntl.LOCK_EX | fcntl.LOCK_NB, count_, first)
             return first
+
+
+@cache
+def _port_locks() -> int:
+    """A file in which each byte stands for a port."""
+    return os.open(f"/tmp/gitquorum-test-ports-{os.getuid()}", os.O_RDWR | os.O_CREAT, 0o600)
 
 
 @contextmanager

@@ -155,7 +155,7 @@ def test_a_push_through_a_node_that_wakes_up_behind_is_taken(cluster: Cluster, w
     work.git("push", cluster.url(1, name), "HEAD:main")
     cluster.agree(name)
     rounds = behind = 0
-    while behind < 2 and rounds < 8:
+    while (behind < 2 and rounds < 8) or (not behind and rounds < 60):  # the push races with what node 2 has missed
         number, rounds = rounds, rounds + 1
         cluster.pause(2)
         seen = work.commit(f"seen on node 1, {number}")
