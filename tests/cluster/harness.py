@@ -590,7 +590,7 @@ def free_port_range(count_: int) -> int:
     """The first of ``count_`` consecutive free ports, below the range from which the kernel picks.
 
     Nodes get ports in even thousands. So their metrics ports, a thousand higher, are no other test's nodes. A port is free for
-    seconds before its node listens, and whenever that is killed. So this process keeps a lock on each port that it has given."""
+    seconds before its node listens, and whenever that is killed. So this process keeps a lock on each port that it gives."""
     chance = random.SystemRandom()
     while True:
         first = chance.randrange(12_000, 30_000, 2 * METRICS_ABOVE) + chance.randrange(METRICS_ABOVE - count_)
