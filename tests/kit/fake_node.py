@@ -2,7 +2,7 @@
 
 It can be told, by a file beside the configuration, to refuse writes (``not-ready``), to die at start (``die``), or to
 ignore SIGTERM (``stubborn``). Tokens in ``revoked`` are unknown to it. What it is asked to change is written to ``wishes``,
-with who asked. With ``alone`` it does not know the access rights.
+with who asked. With ``alone`` it does not know the access rights. With ``wiped`` it has no accounts.
 """
 
 import json
@@ -38,6 +38,8 @@ def main(config: Path) -> None:
                 self.answer(200, {"replicas": replicas})
             elif self.path == "/whoami" and (told / "revoked").exists() and self.secret() in (told / "revoked").read_text():
                 self.answer(401, {"detail": "This token is unknown."})
+            elif self.path.startswith("/access?") and (told / "wiped").exists():
+                self.answer(200, {"records": {}})
             elif self.path == "/whoami":
                 self.answer(200, {"access": settings["access"], "account": ""})
             else:

@@ -26,16 +26,16 @@ def first(home: Home, cluster: Cluster, wanted: str | None) -> Cluster:
     Raises:
         CommandError: USAGE if the name is not possible, or the first account has another one.
     """
-    if cluster.account:
+    url = cluster.nodes[0].url
+    if cluster.account and get(url, "/access?limit=1").body.get("records") != {}:  # none: all disks were lost
         if wanted not in (None, cluster.account):
             raise CommandError(
                 f"you are {cluster.account} here; to add {wanted}: gitquorum user add {wanted} --admin", Exit.USAGE
             )
         return cluster
-    url = cluster.nodes[0].url
     if get(url, "/whoami").body.get("access") != "tokens":
         return cluster
-    name = owner_name(wanted) if wanted is not None else _own_name()
+    name = owner_name(wanted) if wanted is not None else cluster.account or _own_name()
     failed = "the cluster runs, but you have no account yet; try again: gitquorum up"
     change(url, {name: {"kind": "user", "admin": True}}, failed, look="gitquorum user list")
     made = replace(cluster, account=name)

@@ -238,6 +238,8 @@ def test_the_first_account_is_made_once_and_by_an_operator(running: Home) -> Non
     assert len(wishes.read_text().splitlines()) == 2
     with pytest.raises(CommandError, match="you are ada here; to add bob: gitquorum user add bob --admin"):
         up(running, UpOptions(admin="bob"), Recorder())
+    wishes.with_name("wiped").touch()
+    assert up(running, UpOptions(admin="rescue"), Recorder())["account"] == "rescue", "all disks were lost"
 
 
 @pytest.mark.parametrize("name", ["gitquorum", "ada lovelace", "x.git"])
