@@ -15,6 +15,7 @@ LOOK_S, LOOK_S_MAX = 0.5, 15.0
 LARGE_BYTES = 20 * 10**6
 
 AFTER_NOW = (
+    "In a minute, check it: in an empty repository, git fetch URL OLD_COMMIT must fail with 'not our ref'.\n"
     "Each node that is up deletes the old files after replaced_packs_keep_s (10 minutes); the others when they are back.\n"
     "Clones and back-ups still have what was removed, and a clone can push it again. If it was a password, change it."
 )
@@ -27,7 +28,8 @@ def sweep(url: str, name: str, output: Output, confirm: Callable[[str], bool], *
     if now and not confirm(f"Remove from {name}, for good, everything that no branch or tag reaches now?"):
         raise CommandError(f"{name} was not swept")
     marked = settled(write(url, "POST", path, {"now": now}, look=f"gitquorum audit --repo {name}"), f"{name} was not swept")
-    kept = "only what branches and tags reach now" if now else f"what refs have reached since version {marked['keeps_from']}"
+    lately = f"what refs have reached within sweep_days (since version {marked['keeps_from']})"
+    kept = "only what branches and tags reach now" if now else lately
     size = before.body["size"]
     slow = f"; nodes pack and check all of its {_size(size)}, which takes minutes" if size >= LARGE_BYTES else ""
     with output.waiting(f"sweeping {name}; it keeps {kept}{slow} …"):

@@ -80,7 +80,8 @@ class Report:
         """For /health, in one line; empty if there was none."""
         counts = (self.joins, "join"), (self.sweeps, "sweep")
         done = " and ".join(f"{count:,} {what}{'s' * (count > 1)}" for count, what in counts if count)
-        saved = f"saved {self.bytes_saved // 1000:,} kB; {self.packs_deleted:,} old packs are deleted so far"
+        old = f"old packs are deleted after replaced_packs_keep_s (10 minutes): {self.packs_deleted:,} so far"
+        saved = f"saved {self.bytes_saved // 1000:,} kB; {old}"
         packs = done and f"{done} replaced {self.packs_replaced:,} pack{'s' * (self.packs_replaced > 1)} and {saved}"
         history = f"compressing old history saved {self.history_bytes_saved // 1000:,} kB" if self.history_bytes_saved else ""
         return "; ".join(filter(None, (*dict.fromkeys(self._packing), packs, history)))

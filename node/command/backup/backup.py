@@ -47,9 +47,7 @@ def backup(url: str, path: Path, keep: int | None, output: Output) -> dict[str, 
         "missed": made.missed,
         "removed": removed,
     }
-    accounts = REGISTER.key in made.repositories
-    saved = f"{len(made.repositories) - accounts} repositories" + " and the accounts" * accounts
-    told = f"back-up {number} in {path}: {saved}; {run.packs} new packs"
+    told = f"back-up {number} in {path}: {made.contents}; {run.packs} new packs"
     output.result(result, f"{told}, {megabytes(run.size_bytes)}" + (f"; {len(removed)} old back-ups removed" * bool(removed)))
     if made.missed:
         raise CommandError(f"back-up {number} has missed {len(made.missed)} repositories: run it again, with another --node")
@@ -155,7 +153,7 @@ class Run:
         """A cluster remembers what was deleted. So this one has lost its disks, and ``--keep`` would remove the last copy."""
         path = self._folder.path
         return CommandError(
-            f"{path} has a version of {name} that this cluster never had. If the cluster has lost data, run: "
-            f"gitquorum restore {path}. A restored cluster, or another one, needs a new folder for its back-ups",
+            f"{path} has a version of {name} that this cluster never had. A restored cluster, or another one, needs a new "
+            f"folder for its back-ups. If the cluster has lost data and is not restored yet, run: gitquorum restore {path}",
             Exit.USAGE,
         )

@@ -22,6 +22,7 @@ from pathlib import Path
 
 import msgspec
 
+from node.access.records import REGISTER, SYSTEM
 from node.command.output import CommandError, Exit
 from node.ports.snapshots import Signers
 from node.protocol.change import PackRef
@@ -63,6 +64,13 @@ class Backup:
     repositories: dict[RepoId, Saved]
     missed: dict[RepoId, str]
     """What could not be read, and why. ``repositories`` has its snapshot of the back-up before, if there was one."""
+
+    @property
+    def contents(self) -> str:
+        """For people: what a restore brings back."""
+        count = sum(not name.startswith(f"{SYSTEM}/") for name in self.repositories)
+        return f"{count} repositor{'y' if count == 1 else 'ies'}" + " and the accounts" * (REGISTER.key in self.repositories)
+
     unsure: tuple[RepoId, ...]
     """Their access records may belong to another moment than their refs, so these records are never restored."""
 

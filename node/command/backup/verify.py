@@ -80,7 +80,14 @@ class _Look:
                 self.harms[file].backups.add(number)
                 self.harms[file].repositories.add(name)
         count, keys = len(backup.repositories), backup.signers.keys
-        return {"number": number, "at": backup.at, "repositories": count, "missed": backup.missed, "keys": keys}
+        return {
+            "number": number,
+            "at": backup.at,
+            "repositories": count,
+            "contents": backup.contents,
+            "missed": backup.missed,
+            "keys": keys,
+        }
 
     def _damaged_of(self, backup: Backup, name: RepoId) -> list[str]:
         try:
@@ -97,7 +104,7 @@ class _Look:
 
 def _backup_line(shown: dict[str, Any]) -> str:
     missed = f"; it has missed {', '.join(shown['missed'])}" if shown["missed"] else ""
-    return f"back-up {shown['number']} of {shown['at']}: {shown['repositories']} repositories{missed}"
+    return f"back-up {shown['number']} of {shown['at']}: {shown['contents']}{missed}"
 
 
 def _harm_line(file: str, harm: Harm) -> str:

@@ -29,7 +29,9 @@ class _Backups(TyperGroup):
 
 
 app = typer.Typer(
-    cls=_Backups, help="Save all repositories and accounts in a folder: gitquorum backup FOLDER.", no_args_is_help=True
+    cls=_Backups,
+    help="Save all repositories and accounts in a folder: gitquorum backup FOLDER --keep 30.",
+    no_args_is_help=True,
 )
 
 Folder = Annotated[Path, typer.Argument(help="The folder of back-ups.", metavar="FOLDER")]

@@ -83,7 +83,7 @@ async def test_the_node_that_decided_joins_and_every_node_deletes(tmp_path: Path
         assert register.refs[MAIN].oid == tip.oid
         assert not [line for line in logs if line["log_level"] in ("warning", "error")]
         assert "1 join replaced 4 packs and saved " in cluster[C].service.state().maintenance
-        await until(lambda: cluster[B].service.state().maintenance.endswith("; 4 old packs are deleted so far"))
+        await until(lambda: cluster[B].service.state().maintenance.endswith(": 4 so far"))
         read = {(reading.name, *reading.labels): reading.value for reading in cluster[B].runtime.readings()}
         assert read["writes_total", "committed"] == 1, "a join is no client's write"
         assert read["packs_total", "replaced"] == read["packs_total", "deleted"] == 4
