@@ -6,8 +6,10 @@ import re
 import resource
 import shutil
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from pathlib import Path
 
+import psutil
 import pytest
 from dulwich.protocol import pkt_line
 
@@ -231,13 +233,11 @@ async def test_a_client_that_stops_reading_ends_the_process(objects: DiskObjects
     assert _children() == []
 
 
-def _children() -> list[str]:
-    found: list[str] = []
-    for task in Path("/proc/self/task").iterdir():
-        for pid in (task / "children").read_text().split():
-            command = Path(f"/proc/{pid}/cmdline").read_bytes()
-            if b"upload-pack" in command:
-                found.append(pid)
+def _children() -> list[int]:
+    found = []
+    for child in psutil.Process().children():
+        with suppress(psutil.Error):
+            found += [child.pid] * ("upload-pack" in child.cmdline())
     return found
 
 

@@ -11,6 +11,7 @@ import zlib
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+import psutil
 import pytest
 
 from node.ports.errors import Busy, DiskRefused, PackRefused, PreReceiveBroke
@@ -570,7 +571,4 @@ async def _until_warm(store: DiskObjects) -> None:
 
 
 def _children() -> list[int]:
-    children: list[int] = []
-    for task in Path("/proc/self/task").iterdir():
-        children += map(int, (task / "children").read_text().split())
-    return children
+    return [child.pid for child in psutil.Process().children()]
