@@ -44,25 +44,27 @@ _LINE_BYTES = 46
 Lines = Callable[[Mapping[RefName, Ref], Sequence[RefName]], list[str]]
 
 
-def upload_pack_v0(register: Register) -> Iterator[bytes]:
-    """HEAD first if it names a branch that exists; annotated tags are followed by what they peel to."""
+def upload_pack_v0(register: Register, before: bytes = b"") -> Iterator[bytes]:
+    """HEAD first if it names a branch that exists; annotated tags are followed by what they peel to.
+
+    ``before``: the lines with which HTTP begins."""
     head = register.refs.get(register.head)
     symref = b" symref=HEAD:" + register.head.encode() if head else b""
     offered = UPLOAD_PACK + symref + b" filter object-format=sha1 " + AGENT
     first = [f"{head.oid} HEAD"] if head else []
-    return _pieces(first, register, sorted(register.refs), _peeled_below, _service(b"git-upload-pack"), offered)
+    return _pieces(first, register, sorted(register.refs), _peeled_below, before, offered)
 
 
 def upload_pack_v2() -> bytes:
     """The capabilities of protocol v2; refs are asked for by ``ls-refs``."""
     lines = b"".join(pkt(line + b"\n") for line in (b"version 2", AGENT, *UPLOAD_PACK_V2))
-    return _service(b"git-upload-pack") + lines + FLUSH_PKT
+    return lines + FLUSH_PKT
 
 
-def receive_pack(register: Register) -> Iterator[bytes]:
+def receive_pack(register: Register, before: bytes = b"") -> Iterator[bytes]:
     """The refs a push is measured against: no HEAD, nothing peeled; an empty repository says so in one line."""
     first = [] if register.refs else [f"{ZERO_OID} capabilities^{{}}"]
-    return _pieces(first, register, sorted(register.refs), _plain, _service(b"git-receive-pack"), RECEIVE_PACK)
+    return _pieces(first, register, sorted(register.refs), _plain, before, RECEIVE_PACK)
 
 
 def ls_refs(register: Register, asked: LsRefs) -> Iterator[bytes]:
@@ -90,10 +92,6 @@ def _peeled_below(refs: Mapping[RefName, Ref], names: Sequence[RefName]) -> list
         if ref.peeled:
             lines.append(f"{ref.peeled} {name}^{{}}")
     return lines
-
-
-def _service(name: bytes) -> bytes:
-    return pkt(b"# service=" + name + b"\n") + FLUSH_PKT
 
 
 def _pieces(

@@ -14,7 +14,7 @@ from itertools import chain
 from operator import itemgetter
 from typing import TYPE_CHECKING
 
-from api.git.pkt import BadPktLine, Special, packets, pkt
+from api.git.pkt import BadPktLine, Special, framed, packets, pkt
 from node.protocol.ids import RefName
 
 if TYPE_CHECKING:
@@ -144,7 +144,7 @@ def _fetch(arguments: list[bytes]) -> Objects:
 
 def _add(asked: "_Hash", line: bytes | Special) -> None:
     """Framed, so that no two lists of lines are the same bytes."""
-    asked.update(pkt(line) if isinstance(line, bytes) else b"000%d" % line.value)
+    asked.update(framed(line))
 
 
 def _v2_head(lines: Iterator[bytes | Special]) -> tuple[bytes, Special | None]:

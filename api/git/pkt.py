@@ -40,6 +40,11 @@ def pkt(payload: bytes) -> bytes:
     return b"%04x%b" % (len(payload) + 4, payload)
 
 
+def framed(packet: bytes | Special) -> bytes:
+    """What a parser has taken, as a packet again. The newline, which is optional, stays away."""
+    return pkt(packet) if isinstance(packet, bytes) else b"000%d" % packet.value
+
+
 def pkt_lines(lines: list[str]) -> bytes:
     """Frame each line, with a line feed."""
     return b"".join([b"%04x%b\n" % (len(line) + 5, line) for line in map(str.encode, lines)])

@@ -1,9 +1,30 @@
-"""What smart HTTP refuses in its own words, besides the kinds that it shares with REST (``problems.KINDS``)."""
+"""Which refusal a git client gets for which error. Some kinds are its own; the others it shares with REST (``KINDS``)."""
 
 from collections.abc import Mapping
+from dataclasses import replace
 from types import MappingProxyType
 
-from api.problems import Problem, ProblemType
+from api.access import refusal
+from api.git.body import BodyMalformed, BodyRefused, BodyTimeout, BodyTooLarge
+from api.git.fetch_request import BadFetchRequest
+from api.git.pkt import BadPktLine, TooManyBytes
+from api.git.push_parser import BadPushRequest
+from api.problems import Problem, ProblemType, problem
+from node.ports.errors import (
+    AccessRefused,
+    Busy,
+    FetchBroke,
+    ReadUnavailable,
+    RepositoryAbsent,
+    StorageError,
+    VersionNotReached,
+)
+from node.protocol.names import BadRepositoryName
+
+FAILURES = (
+    Problem, AccessRefused, BadRepositoryName, RepositoryAbsent, ReadUnavailable, Busy, StorageError, FetchBroke,
+    BadPktLine, BadPushRequest, BadFetchRequest, BodyRefused,
+)  # fmt: skip
 
 GIT_KINDS: Mapping[str, ProblemType] = MappingProxyType(
     {
@@ -21,3 +42,33 @@ GIT_KINDS: Mapping[str, ProblemType] = MappingProxyType(
 def git_problem(slug: str, detail: str = "") -> Problem:
     """An occurrence of one of these kinds."""
     return Problem(GIT_KINDS[slug], detail)
+
+
+def problem_of(error: Exception) -> Problem:
+    """For one of ``FAILURES``."""
+    match error:
+        case Problem():
+            return error
+        case AccessRefused():
+            what = refusal(error.decision)
+            asks = {"WWW-Authenticate": 'Basic realm="gitquorum"'} if what.kind.slug == "unauthenticated" else {}
+            return replace(what, detail=error.decision.reason, headers=asks)
+        case BadRepositoryName():
+            return problem("bad-name", str(error))
+        case RepositoryAbsent():
+            return problem("repository-absent", str(error))
+        case VersionNotReached():
+            return problem("version-not-reached", str(error))
+        case ReadUnavailable():
+            return problem("read-unavailable", str(error))
+        case Busy():
+            return problem("busy", str(error))
+        case StorageError() | FetchBroke():
+            return problem("storage-failed", str(error))
+        case TooManyBytes() | BodyTooLarge():
+            return problem("body-too-large", str(error))
+        case BodyTimeout():
+            return problem("request-timeout", str(error))
+        case BadPktLine() | BadPushRequest() | BadFetchRequest() | BodyMalformed():
+            return git_problem("malformed-git-request", str(error))
+    raise error

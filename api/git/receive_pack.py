@@ -1,4 +1,4 @@
-"""A push over HTTP: read its commands, hand them and the pack to the node, report what became of it.
+"""A push: read its commands, hand them and the pack to the node, report what became of it.
 
 The node decides everything (``node/service/push.py``). dulwich's own receive-pack handler must not be used: it says "ok" for
 updates whose compare-and-swap failed, and has no quarantine.
@@ -44,24 +44,38 @@ async def receive_pack(
     pieces = exchange.body.pieces(config.push_commands_bytes_max + config.pack_bytes_max, "the pack")
     with Share(budget, config.push_commands_bytes_max) as share:
         async with aclosing(pieces):
-            request, head = await _read_request(pieces, config.push_commands_bytes_max, share)
+            request, head = await read_commands(pieces, config.push_commands_bytes_max, share)
             if not request.commands:  # git asks so before a large push
                 exchange.visit.route = "refs"
                 await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
                 await exchange.answer(HTTPStatus.OK, RESULT, b"")
                 return
-            band = SideBand(exchange, enabled=request.side_band, quiet=request.quiet)
-            outcome = await _push(exchange, service, name, by, request, _pack(exchange, request, head, pieces, band), band)
-            _note(exchange.visit, outcome)
-            if not exchange.body.ended:
-                await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
-                exchange.linger = (config.pack_bytes_max, LINGER_S)
-            said = report(request.commands, outcome, atomic=request.atomic, url=config.client_url)
-            remarks = "\n".join(filter(None, (remark(outcome), exchange.warning)))
-            await band.finish(said if request.wants_report else b"", remarks)
+            await answer_push(exchange, service, config, name, by, request, head, pieces)
 
 
-async def _read_request(pieces: AsyncIterator[bytes], bytes_max: int, share: Share) -> tuple[PushRequest, bytes]:
+async def answer_push(
+    exchange: GitExchange,
+    service: Service,
+    config: Config,
+    name: RepositoryName,
+    by: Credential,
+    request: PushRequest,
+    head: bytes,
+    pieces: AsyncIterator[bytes],
+) -> None:
+    """From the pack to the report. ``head`` is what has been read of the pack, and ``pieces`` the rest of the body."""
+    band = SideBand(exchange, enabled=request.side_band, quiet=request.quiet)
+    outcome = await _push(exchange, service, name, by, request, _pack(exchange, request, head, pieces, band), band)
+    _note(exchange.visit, outcome)
+    if not exchange.body.ended:
+        await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
+        exchange.linger = (config.pack_bytes_max, LINGER_S)
+    said = report(request.commands, outcome, atomic=request.atomic, url=config.client_url)
+    remarks = "\n".join(filter(None, (remark(outcome), exchange.warning)))
+    await band.finish(said if request.wants_report else b"", remarks)
+
+
+async def read_commands(pieces: AsyncIterator[bytes], bytes_max: int, share: Share) -> tuple[PushRequest, bytes]:
     """The commands, and the first bytes of the pack that came with them."""
     parser = PushRequestParser(bytes_max)
     async for piece in pieces:

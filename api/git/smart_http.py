@@ -5,64 +5,44 @@
     POST git-upload-pack                       upload_pack.py    ls-refs in process, objects from git
     POST git-receive-pack                      receive_pack.py   the quorum decides
 
-This file knows paths, headers and which refusal has which status. It never touches disk or git: ``ports.Service`` does.
+This file knows paths and headers. It never touches disk or git: ``ports.Service`` does.
 Everything else under ``.git/`` is the dumb protocol, which is not served: it would show files of a repository that lags.
 References: gitprotocol-http(5), git-http-backend(1).
 """
 
-import asyncio
 import re
-from contextlib import suppress
-from dataclasses import replace
 from functools import lru_cache
 from urllib.parse import parse_qs
 
 from starlette.types import Receive, Scope, Send
 
-from api.access import GIT, admitted, client_of, note, refusal, secret_of
+from api.access import GIT, admitted, client_of, note, secret_of
 from api.ceiling import Ceiling
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, Freshness, freshness_of
-from api.git import advertise
-from api.git.body import BodyMalformed, BodyRefused, BodyTimeout, BodyTooLarge, ClientGone
+from api.git import advertise, reads
+from api.git.body import ClientGone
 from api.git.budget import Budget
 from api.git.exchange import ClientStalled, GitExchange
 from api.git.fetch_answer import RESULT
-from api.git.fetch_request import BadFetchRequest
-from api.git.pkt import BadPktLine, TooManyBytes
-from api.git.problems import git_problem
-from api.git.push_parser import BadPushRequest
+from api.git.pkt import FLUSH_PKT, pkt
+from api.git.problems import FAILURES, git_problem, problem_of
 from api.git.receive_pack import receive_pack
 from api.git.upload_pack import send_pieces, upload_pack
 from api.hosts import check_host
-from api.problems import Problem, problem
+from api.problems import problem
 from node.access.rules import Credential, warning
 from node.config import Config
 from node.ports.errors import (
-    AccessRefused,
-    Busy,
-    FetchBroke,
     ReadRefused,
-    ReadUnavailable,
-    RepositoryAbsent,
-    StorageError,
-    VersionNotReached,
 )
-from node.ports.service import Consistency, Service
-from node.protocol.names import BadRepositoryName, RepositoryName
+from node.ports.service import Service
+from node.protocol.names import RepositoryName
 from node.protocol.register import Register
 
 QUERY_FIELDS_MAX = 16
 
 _PATH = re.compile(r"/([^/]+)/([^/]+)\.git/(.+)", re.DOTALL)
 _FRESHNESS = (CONSISTENCY_HEADER.lower().encode(), MIN_VERSION_HEADER.lower().encode())
-
-_FAILURES = (
-    Problem, AccessRefused, BadRepositoryName, RepositoryAbsent, ReadUnavailable, Busy, StorageError, FetchBroke,
-    BadPktLine, BadPushRequest, BadFetchRequest, BodyRefused,
-)  # fmt: skip
-
-READ_TO_PUSH_S = 0.3
-"""How long a push waits to be compared with the newest refs: silent peers must not be paid for twice within its deadline."""
 
 
 class SmartHttp:
@@ -71,25 +51,26 @@ class SmartHttp:
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
-        self._ceiling = Ceiling(config)
-        self._budget = Budget(max(config.fetch_request_bytes_max, config.push_commands_bytes_max), config.connections_max)
+        self.ceiling = Ceiling(config)
+        self.budget = Budget(max(config.fetch_request_bytes_max, config.push_commands_bytes_max), config.connections_max)
+        """SSH shares it, and the ceiling."""
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         exchange = GitExchange(scope, receive, send, self._config)
         try:
             try:
                 await self._dispatch(exchange, scope)
-            except _FAILURES as error:
+            except FAILURES as error:
                 if isinstance(error, ClientGone):
                     exchange.visit.tell("left", str(error))
                     return
                 if exchange.started:  # cut short, so that the client knows
-                    exchange.visit.refuse(_problem(error))
+                    exchange.visit.refuse(problem_of(error))
                     return
                 if isinstance(error, ReadRefused) and error.position is not None:
                     exchange.position = error.position
                 fetching = scope["path"].endswith(".git/git-upload-pack")
-                await exchange.refuse(_problem(error), in_band=RESULT if fetching else b"")
+                await exchange.refuse(problem_of(error), in_band=RESULT if fetching else b"")
         except ClientStalled as stalled:
             exchange.visit.tell("left", str(stalled))
 
@@ -120,10 +101,10 @@ class SmartHttp:
         """Who asks. Raises ``AccessRefused``. ``shows``: the answer has refs or objects, so the log has a line for it. The
         first question of version 2 shows neither."""
         access, by = self._service.access, await self._credential(scope)
-        who = await admitted(access, by, GIT[service], name.key, scope, self._ceiling)
+        who = await admitted(access, by, GIT[service], name.key, scope, self.ceiling)
         exchange.client = client_of(access, who, scope)
         exchange.warning = warning(who, access.today)
-        self._ceiling.count(exchange.client)
+        self.ceiling.count(exchange.client)
         if shows:
             note(access, who, service, name.key, scope, reads=service == "git-upload-pack")
         return by
@@ -133,15 +114,15 @@ class SmartHttp:
         return await self._service.access.credential(secret_of(given, basic=True))
 
     async def _advertise(self, exchange: GitExchange, name: RepositoryName, service: str) -> None:
-        fresh = _freshness(exchange, self._config)
+        fresh, head = _freshness(exchange, self._config), pkt(f"# service={service}\n".encode()) + FLUSH_PKT
         if service == "git-receive-pack":
             self._service.check_push(name)
-            pieces = advertise.receive_pack(await self._read_to_push(exchange, name, fresh))
+            pieces = advertise.receive_pack(await reads.to_push(self._service, exchange, name, fresh), head)
         elif _protocol_version(exchange) == 2:
-            await self._look(exchange, name, fresh)
-            pieces = iter((advertise.upload_pack_v2(),))
+            await reads.look(self._service, exchange, name, fresh)
+            pieces = iter((head + advertise.upload_pack_v2(),))
         else:
-            pieces = advertise.upload_pack_v0(await self._read(exchange, name, fresh))
+            pieces = advertise.upload_pack_v0(await reads.read(self._service, exchange, name, fresh), head)
         await send_pieces(exchange, f"application/x-{service}-advertisement".encode(), pieces)
 
     async def _serve(self, exchange: GitExchange, scope: Scope, name: RepositoryName, what: str, by: Credential) -> None:
@@ -152,79 +133,12 @@ class SmartHttp:
             async def read() -> Register:
                 """Access is decided again: the client chooses when its request ends, and may have lost the right by then."""
                 await self._service.access.require(await self._credential(scope), GIT[what], name.key)
-                return await self._read(exchange, name, fresh)
+                return await reads.read(self._service, exchange, name, fresh)
 
-            await upload_pack(exchange, self._service, self._config, self._budget, version, read)
+            await upload_pack(exchange, self._service, self._config, self.budget, version, read)
             return
-        await self._find(exchange, name)
-        await receive_pack(exchange, self._service, self._config, self._budget, name, by)
-
-    async def _read(self, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
-        """The question to the others, once for each request that shows refs or objects. A fetch after an advertisement asks
-        again: a later request must not rely on an earlier one's answer (R5), and git fetches exact ids without any look at
-        the refs before."""
-        exchange.consistency = fresh.consistency
-        register = await self._service.read(name, fresh.consistency, fresh.at_least, client=exchange.client)
-        exchange.position = register.position
-        return register
-
-    async def _look(self, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> None:
-        """For the capabilities of v2, which show nothing of a repository but that it exists: refs are asked for by a request
-        of their own, and that one asks the others. It is still refused here what would be refused there: git prints it best."""
-        register = await self._service.look(name, fresh.consistency, client=exchange.client)
-        exchange.position, exchange.consistency = register.position, Consistency.LOCAL
-
-    async def _read_to_push(self, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
-        """What a push is compared with. Without a majority in reach what this node knows will do: the coordinator looks at
-        the old values again, and it is the one to say, ref by ref, which nodes a quorum lacks. Only a no is the others' to
-        say, however long they take: the repository may be new, and not known here yet."""
-        try:
-            async with asyncio.timeout(READ_TO_PUSH_S):
-                return await self._read(exchange, name, fresh)
-        except VersionNotReached:
-            raise
-        except (ReadUnavailable, TimeoutError):
-            with suppress(RepositoryAbsent):
-                return await self._read(exchange, name, Freshness(Consistency.LOCAL, fresh.at_least))
-        return await self._read(exchange, name, fresh)
-
-    async def _find(self, exchange: GitExchange, name: RepositoryName) -> None:
-        """Whether there is something to push to. What this node knows is enough for a yes: the coordinator looks at
-        everything else again; only a no is worth a question to the others."""
-        try:
-            register = await self._service.read(name, Consistency.LOCAL)
-        except RepositoryAbsent:
-            register = await self._service.read(name, Consistency.LINEARIZABLE, client=exchange.client)
-        exchange.position = register.position
-
-
-def _problem(error: Exception) -> Problem:
-    match error:
-        case Problem():
-            return error
-        case AccessRefused():
-            what = refusal(error.decision)
-            asks = {"WWW-Authenticate": 'Basic realm="gitquorum"'} if what.kind.slug == "unauthenticated" else {}
-            return replace(what, detail=error.decision.reason, headers=asks)
-        case BadRepositoryName():
-            return problem("bad-name", str(error))
-        case RepositoryAbsent():
-            return problem("repository-absent", str(error))
-        case VersionNotReached():
-            return problem("version-not-reached", str(error))
-        case ReadUnavailable():
-            return problem("read-unavailable", str(error))
-        case Busy():
-            return problem("busy", str(error))
-        case StorageError() | FetchBroke():
-            return problem("storage-failed", str(error))
-        case TooManyBytes() | BodyTooLarge():
-            return problem("body-too-large", str(error))
-        case BodyTimeout():
-            return problem("request-timeout", str(error))
-        case BadPktLine() | BadPushRequest() | BadFetchRequest() | BodyMalformed():
-            return git_problem("malformed-git-request", str(error))
-    raise error
+        await reads.find(self._service, exchange, name)
+        await receive_pack(exchange, self._service, self._config, self.budget, name, by)
 
 
 def _check_method(exchange: GitExchange, *allowed: str) -> None:

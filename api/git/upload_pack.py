@@ -35,18 +35,27 @@ async def upload_pack(
     """Answer ``POST …/git-upload-pack``; ``read`` brings the repository, at the consistency asked for."""
     with Share(budget, config.fetch_request_bytes_max) as share:
         body = await exchange.body.whole(config.fetch_request_bytes_max, "the fetch request", share)
-        asked = await _look_at(body, version)
-        if not isinstance(asked, Objects):
-            exchange.visit.route = "refs"
-        register = await read()
-        if isinstance(asked, Nothing):
-            await exchange.answer(HTTPStatus.OK, RESULT, b"")
-        elif isinstance(asked, LsRefs):
-            await send_pieces(exchange, RESULT, ls_refs(register, asked))
-        else:
-            body = share.one_copy((register.repository, version, asked.same), body)
-            wanted = Wanted(body, "version=2" if version == 2 else "", asked.same)
-            await _stream(exchange, asked, service.upload_pack(register, wanted, client=exchange.client))
+        answering = answer_fetch(exchange, service, share, version, body, read)
+        del body  # a crowd keeps one copy
+        await answering
+
+
+async def answer_fetch(
+    exchange: GitExchange, service: Service, share: Share, version: int, body: bytes, read: Callable[[], Awaitable[Register]]
+) -> None:
+    """``share`` has paid for ``body``."""
+    asked = await look_at(body, version)
+    if not isinstance(asked, Objects):
+        exchange.visit.route = "refs"
+    register = await read()
+    if isinstance(asked, Nothing):
+        await exchange.answer(HTTPStatus.OK, RESULT, b"")
+    elif isinstance(asked, LsRefs):
+        await send_pieces(exchange, RESULT, ls_refs(register, asked))
+    else:
+        body = share.one_copy((register.repository, version, asked.same), body)
+        wanted = Wanted(body, "version=2" if version == 2 else "", asked.same)
+        await _stream(exchange, asked, service.upload_pack(register, wanted, client=exchange.client))
 
 
 async def send_pieces(exchange: GitExchange, content_type: bytes, pieces: Iterator[bytes]) -> None:
@@ -65,7 +74,8 @@ async def send_pieces(exchange: GitExchange, content_type: bytes, pieces: Iterat
     await exchange.end()
 
 
-async def _look_at(body: bytes, version: int) -> FetchRequest:
+async def look_at(body: bytes, version: int) -> FetchRequest:
+    """Raises as ``read_request``."""
     if len(body) > THREAD_ABOVE_BYTES:
         return await asyncio.to_thread(read_request, body, version)
     return read_request(body, version)

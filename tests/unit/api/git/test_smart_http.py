@@ -257,7 +257,7 @@ async def test_a_push_to_an_unknown_repository_is_no_404_before_the_others_were_
         await asyncio.sleep(0.1)
         return await GitNode.read(service, name, consistency, at_least)
 
-    monkeypatch.setattr("api.git.smart_http.READ_TO_PUSH_S", 0.02)
+    monkeypatch.setattr("api.git.reads.READ_TO_PUSH_S", 0.02)
     monkeypatch.setattr(service, "read", read)
     answer = await ask(app, "GET", f"{REPOSITORY}/info/refs?service=git-receive-pack")
     assert answer.status == (503 if lonely else 200)
@@ -354,7 +354,7 @@ async def test_two_hundred_garbage_pushes_are_all_refused_and_cost_nothing(app: 
     answers = await asyncio.gather(*(push(app, body) for body in bodies))
     assert {answer.status for answer in answers} <= {400, 413}
     assert set(service.calls) == {"read"}, "the node is not asked to push anything"
-    assert app._budget.held == 0
+    assert app.budget.held == 0
 
 
 @pytest.mark.parametrize("length", [1, 1000])
@@ -375,7 +375,7 @@ async def test_gathered_requests_of_all_clients_together_are_bounded(service: Gi
     slow = [asyncio.create_task(ask(app, "POST", UPLOAD, [line * 100], [UPLOAD_TYPE], then="stall")) for _ in range(6)]
     answers = await asyncio.gather(*slow)
     assert sorted(answer.status for answer in answers) == [408] * budget.AT_ONCE_MIN + [503, 503]
-    assert app._budget.held == 0
+    assert app.budget.held == 0
 
 
 async def test_a_crowd_of_equal_large_fetches_is_served_though_none_of_it_reads(
@@ -395,7 +395,7 @@ async def test_a_crowd_of_equal_large_fetches_is_served_though_none_of_it_reads(
 
     crowd = (ask(app, "POST", UPLOAD, body, [UPLOAD_TYPE], sent=sent) for _ in range(all_served.parties))
     assert all(b"PACK" in answer.body for answer in await asyncio.gather(*crowd))
-    assert app._budget.held == 0
+    assert app.budget.held == 0
 
 
 # ---------------------------------------------------------------- pushes

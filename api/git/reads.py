@@ -1,0 +1,56 @@
+"""How fresh a repository is read for each step of git's protocol. Each read notes its position in the exchange."""
+
+import asyncio
+from contextlib import suppress
+
+from api.freshness import Freshness
+from api.git.exchange import GitExchange
+from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReached
+from node.ports.service import Consistency, Service
+from node.protocol.names import RepositoryName
+from node.protocol.register import Register
+
+READ_TO_PUSH_S = 0.3
+"""How long a push waits to be compared with the newest refs: silent peers must not be paid for twice within its deadline."""
+
+
+async def read(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
+    """The question to the others, once for each request that shows refs or objects. A fetch after an advertisement asks
+    again: a later request must not rely on an earlier one's answer (R5), and git fetches exact ids without any look at
+    the refs before."""
+    exchange.consistency = fresh.consistency
+    register = await service.read(name, fresh.consistency, fresh.at_least, client=exchange.client)
+    exchange.position = register.position
+    return register
+
+
+async def look(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> None:
+    """For the capabilities of v2, which show nothing of a repository but that it exists: refs are asked for by a request
+    of their own, and that one asks the others. It is still refused here what would be refused there: git prints it best."""
+    register = await service.look(name, fresh.consistency, client=exchange.client)
+    exchange.position, exchange.consistency = register.position, Consistency.LOCAL
+
+
+async def to_push(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
+    """What a push is compared with. Without a majority in reach what this node knows will do: the coordinator looks at
+    the old values again, and it is the one to say, ref by ref, which nodes a quorum lacks. Only a no is the others' to
+    say, however long they take: the repository may be new, and not known here yet."""
+    try:
+        async with asyncio.timeout(READ_TO_PUSH_S):
+            return await read(service, exchange, name, fresh)
+    except VersionNotReached:
+        raise
+    except (ReadUnavailable, TimeoutError):
+        with suppress(RepositoryAbsent):
+            return await read(service, exchange, name, Freshness(Consistency.LOCAL, fresh.at_least))
+    return await read(service, exchange, name, fresh)
+
+
+async def find(service: Service, exchange: GitExchange, name: RepositoryName) -> None:
+    """Whether there is something to push to. What this node knows is enough for a yes: the coordinator looks at
+    everything else again; only a no is worth a question to the others."""
+    try:
+        register = await service.read(name, Consistency.LOCAL)
+    except RepositoryAbsent:
+        register = await service.read(name, Consistency.LINEARIZABLE, client=exchange.client)
+    exchange.position = register.position
