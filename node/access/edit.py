@@ -11,6 +11,7 @@ stores the result only if these records have not moved since the snapshot; other
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from typing import TypeVar
 
 import msgspec
 
@@ -18,7 +19,7 @@ from node.access.hooks import PREFIX, Hook, HookName
 from node.access.records import (
     RESERVED,
     Group,
-    Key,
+    Job,
     Name,
     Record,
     RecordRefused,
@@ -28,6 +29,8 @@ from node.access.records import (
     check_name,
     decode,
     encode,
+    fingerprints_of,
+    keys_of,
     mentioned,
     subjects_of,
     tag_of,
@@ -35,10 +38,11 @@ from node.access.records import (
 )
 from node.access.rules import Credential, Right
 from node.access.snapshot import Snapshot
+from node.access.ssh_keys import Key, public_key
 
 RECORD_BYTES_MAX = 48 * 1024
 """A record always fits into the prepare message."""
-TOKENS_MAX = 100
+TOKENS_MAX = KEYS_MAX = 100
 CHANGED_MAX = 500
 CHANGED_BYTES_MAX = 256 * 1024
 """Of the records that one request changes: all nodes read them at the same moment."""
@@ -46,6 +50,7 @@ RECORDS_MAX = 100_000
 HOOKS_MAX, MAKER_HOOKS_MAX = 500, 20
 """Of the cluster, and of one maker."""
 
+Given = TypeVar("Given", Job, Key)
 Changed = dict[str, Record | None]
 """``None``: the tag is deleted."""
 
@@ -67,6 +72,14 @@ class HookAbsent(RecordRefused):
 
 class LoginTaken(RecordRefused):
     """Says whose it is, which is only for admins of the cluster."""
+
+
+class KeyTaken(RecordRefused):
+    """S3. The message does not say whose it is."""
+
+    def __init__(self, holder: str) -> None:
+        super().__init__("this SSH key is in use already, and a key has one holder: make another one, or ask a cluster admin")
+        self.holder = holder
 
 
 def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
@@ -109,20 +122,30 @@ def new_hook(access: Snapshot, name: HookName, url: str, repos: Sequence[str], b
 
 
 def stamped(access: Snapshot, changed: Changed, by: str, *, cluster_admin: bool = False) -> Changed:
-    """Records the account that admitted each new or changed CI job. Only a cluster admin may name another, as an import
-    does."""
+    """Records the account that admitted each new or changed CI job and SSH key. Only a cluster admin may name another, as an
+    import does."""
+
+    def stamp(before: Mapping[str, Given], after: Mapping[str, Given]) -> dict[str, Given]:
+        return {
+            label: each if each == before.get(label) or (cluster_admin and each.by) else msgspec.structs.replace(each, by=by)
+            for label, each in after.items()
+        }
+
     for name, after in list(changed.items()):
-        if isinstance(after, RepositoryRecord) and after.jobs:
-            before = access.repository(name).jobs
-            new = {
-                label: msgspec.structs.replace(job, by=by)
-                for label, job in after.jobs.items()
-                if job != before.get(label) and not (cluster_admin and job.by)
-            }
-            changed[name] = msgspec.structs.replace(after, jobs={**after.jobs, **new})
+        if isinstance(after, RepositoryRecord):
+            after = msgspec.structs.replace(after, jobs=stamp(access.repository(name).jobs, after.jobs))
+        if isinstance(after, User | RepositoryRecord):
+            changed[name] = msgspec.structs.replace(after, keys=stamp(keys_of(access.records.get(name)), after.keys))
             if changed[name] == access.records.get(name):
                 del changed[name]
     return changed
+
+
+def new_keys(access: Snapshot, changed: Changed) -> set[str]:
+    """The fingerprints that get a holder."""
+    return {
+        key for name, after in changed.items() for key in fingerprints_of(after) - fingerprints_of(access.records.get(name))
+    }
 
 
 def check_issuers(access: Snapshot, changed: Changed, known: Sequence[str]) -> None:
@@ -146,8 +169,7 @@ def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> 
 
 def takes_cluster_admin(access: Snapshot, changed: Changed) -> bool:
     """Whether ``ADMIN`` on the changed names is not enough: accounts and groups come, go or get power, an account gets a login,
-    a token's secret was not made by this node, there is a new SSH key, which nothing checks yet, or a hook is written, which
-    could name any maker."""
+    a token's secret was not made by this node, or a hook is written, which could name any maker."""
     return any(_takes_cluster_admin(access.records.get(name), after) for name, after in changed.items())
 
 
@@ -160,12 +182,8 @@ def _takes_cluster_admin(before: Record | None, after: Record | None) -> bool:
         case User(), User() if not subjects_of(after) <= subjects_of(before):
             return True
         case (User(), User()) | (RepositoryRecord() | None, RepositoryRecord() | None):
-            return not (tokens_of(after).items() <= tokens_of(before).items() and _keys(after) <= _keys(before))
+            return not tokens_of(after).items() <= tokens_of(before).items()
     return True
-
-
-def _keys(record: Record | None) -> set[tuple[str, Key]]:
-    return set(record.keys.items()) if isinstance(record, User | RepositoryRecord) else set()
 
 
 def merged(target: object, patch: object) -> object:
@@ -208,6 +226,7 @@ def _check(access: Snapshot, changed: Changed) -> None:
     if len(after_all) > max(RECORDS_MAX, len(access.records)):
         raise RecordRefused(f"more than {RECORDS_MAX} records are not possible")
     _check_hooks(access, changed)
+    _check_keys(access, changed)
     secrets = Counter(token.sha256 for record in changed.values() for token in tokens_of(record).values())
     for name, after in changed.items():
         before = access.records.get(name)
@@ -229,6 +248,31 @@ def _check_hooks(access: Snapshot, changed: Changed) -> None:
     for hook in changed.values():
         if isinstance(hook, Hook) and (makers.total() > HOOKS_MAX or makers[hook.by] > MAKER_HOOKS_MAX):
             raise RecordRefused(f"an account has {MAKER_HOOKS_MAX} hooks at most, and a cluster {HOOKS_MAX}: remove one")
+
+
+def _check_keys(access: Snapshot, changed: Changed) -> None:
+    """S3: a key has one holder, and one name."""
+    holders: dict[str, list[str]] = {}
+    for name, after in changed.items():
+        if len(keys_of(after)) > KEYS_MAX:
+            raise RecordRefused(f"{name} has {KEYS_MAX} SSH keys already: remove one that nobody uses")
+        for key in keys_of(after).values():
+            holders.setdefault(key.fingerprint, []).append(name)
+    for name, after in changed.items():
+        before = keys_of(access.records.get(name))
+        for label, key in keys_of(after).items():
+            if label in before and key.key == before[label].key:
+                continue
+            try:
+                public_key(key.key)
+            except ValueError as error:
+                raise RecordRefused(str(error)) from error
+            others = [*holders[key.fingerprint], *(access.keys.get(key.fingerprint, frozenset()) - changed.keys())]
+            others.remove(name)
+            if name in others:
+                raise RecordRefused(f"this SSH key belongs to {name} already, by another name")
+            if others:
+                raise KeyTaken(others[0])
 
 
 def _check_links(access: Snapshot, changed: Changed, name: str, subjects: set[tuple[str, str]]) -> None:

@@ -33,7 +33,7 @@ def refused(access: Snapshot, who: Who, repository: RepoId, head: RefName, updat
         """Says of a ref why a rule refuses this client, or nothing."""
         return _by_pattern(
             {
-                head if pattern == "HEAD" else pattern: f"protected: {how} needs {' or '.join(names) or 'another rule'}"
+                head if pattern == "HEAD" else pattern: _needs(how, names, who)
                 for pattern, names in allowed.items()
                 if not any(_is(access, who, has, name) for name in names)
             }
@@ -54,6 +54,11 @@ def refused(access: Snapshot, who: Who, repository: RepoId, head: RefName, updat
 def full_pattern(pattern: str) -> str:
     """``release/*`` means branches."""
     return pattern if pattern == "HEAD" or pattern.startswith("refs/") else f"refs/heads/{pattern}"
+
+
+def _needs(how: str, names: Sequence[str], who: Who) -> str:
+    said = f"protected: {how} needs {' or '.join(names) or 'another rule'}"
+    return f"{said}; no SSH key acts as admin, but a rule may name accounts" if who.noun == "key" and "admin" in names else said
 
 
 def _is(access: Snapshot, who: Who, has: Right, name: str) -> bool:

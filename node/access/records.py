@@ -6,12 +6,12 @@ A record is a tag that points to a JSON blob. It has the name of what it describ
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from datetime import date
 from typing import Any, Literal
 
 import msgspec
 
 from node.access.hooks import PREFIX, Hook, HookName, hook_name
+from node.access.ssh_keys import Key
 from node.access.tokens import Token
 from node.protocol.ids import OwnerId, RefName, RepoId
 from node.protocol.names import (
@@ -40,7 +40,7 @@ RESERVED = frozenset(
 """No account or group has these names: they mean something else in records, in history or in addresses."""
 
 KEYS_TAG = RefName("refs/tags/keys")
-"""Not a record. Every change that adds an SSH key moves this tag, so that no key gets two holders."""
+"""Not a record. S3: every change that adds an SSH key moves this tag, so that no key gets two holders."""
 
 
 RULES_MAX = 100
@@ -56,14 +56,6 @@ class RecordRefused(ValueError):
 
 class _Strict(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     pass
-
-
-class Key(_Strict, frozen=True):
-    """An SSH key. Nothing uses it before there is a door for SSH."""
-
-    key: str
-    may: Literal["read", "write"] = "write"
-    ends: date | None = None
 
 
 class Job(_Strict, frozen=True):
@@ -221,6 +213,15 @@ def as_json(record: Record, *, hashes: bool) -> dict[str, Any]:
 def tokens_of(record: Record | None) -> Mapping[str, Token]:
     """By name."""
     return record.tokens if isinstance(record, User | RepositoryRecord) else {}
+
+
+def keys_of(record: Record | None) -> Mapping[str, Key]:
+    """By name."""
+    return record.keys if isinstance(record, User | RepositoryRecord) else {}
+
+
+def fingerprints_of(record: Record | None) -> set[str]:
+    return {key.fingerprint for key in keys_of(record).values()} - {""}
 
 
 def subjects_of(record: Record | None) -> set[tuple[str, str]]:

@@ -13,7 +13,7 @@ from shlex import quote
 from typing import NamedTuple
 
 from node.access.hooks import OPERATOR, PREFIX
-from node.access.records import REGISTER, RESERVED, SYSTEM, Name
+from node.access.records import REGISTER, RESERVED, SYSTEM, Name, keys_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import sha256_of
 from node.protocol.ids import NodeId, OwnerId, RepoId
@@ -114,6 +114,8 @@ class Credential:
     """Why this node cannot say now whether it is one."""
     maker: str = ""
     """No client can show this: a webhook reads in its maker's name."""
+    key: str = ""
+    """The fingerprint of an SSH key whose signature was verified (S1). Nothing that comes over HTTP leads to one."""
 
     @classmethod
     def of(cls, secret: str) -> "Credential":
@@ -133,6 +135,8 @@ class Who:
     ends: date | None = None
     problem: str = ""
     """Why the credential is not valid, and what to do."""
+    noun: str = "token"
+    """What messages call the credential."""
 
 
 def client_of(name: str) -> str:
@@ -153,6 +157,8 @@ def identify(access: Snapshot, credential: Credential, today: date, on: Name = C
         return Who("unknown", Right.NONE, problem=credential.flaw or credential.unsure)
     if credential.login:
         return _signed_in(access, credential.login, on)
+    if credential.key:
+        return _holder_of_key(access, credential.key, today)
     if not credential.sha256:
         return _hook_of(access, credential.maker) if credential.maker else ANONYMOUS
     held = access.tokens.get(credential.sha256)
@@ -163,6 +169,23 @@ def identify(access: Snapshot, credential: Credential, today: date, on: Name = C
     if token.ended(today):
         problem = f"the token {holder}/{name} ended on {token.ends}: use another one"
     return Who(f"{holder}/{name}", Right.NONE if problem else RIGHTS[token.may], holder, token.ends, problem)
+
+
+def _holder_of_key(access: Snapshot, fingerprint: str, today: date) -> Who:
+    found = [
+        (holder, name, key)
+        for holder in access.keys.get(fingerprint, ())
+        for name, key in keys_of(access.records[holder]).items()
+        if key.fingerprint == fingerprint
+    ]
+    if len(found) != 1:  # S3: the node never guesses
+        problem = "has several holders: ask a cluster admin" if found else "is unknown or was removed: use another one"
+        return Who("unknown", Right.NONE, problem=f"the key {fingerprint} {problem}", noun="key")
+    ((holder, name, key),) = found
+    problem = _disabled(access, holder)
+    if key.ended(today):
+        problem = f"the key {holder}/{name} ended on {key.ends}: remove it, and use another one"
+    return Who(f"{holder}/{name}", Right.NONE if problem else RIGHTS[key.may], holder, key.ends, problem, "key")
 
 
 def _disabled(access: Snapshot, holder: str) -> str:
@@ -243,7 +266,7 @@ def decide(access: Snapshot, credential: Credential, today: date, right: Right, 
     if closed:
         return Decision(Ruling.FORBIDDEN, who, closed)
     if has >= right:
-        return Decision(Ruling.FORBIDDEN, who, f"{needs}, and the token {who.name} allows only {who.may}: use another one")
+        return Decision(Ruling.FORBIDDEN, who, f"{needs}, and the {who.noun} {who.name} allows only {who.may}: use another one")
     return Decision(Ruling.FORBIDDEN, who, f"{needs}, and {who.holder} has {has}: ask an {max(right, Right.ADMIN)}")
 
 
@@ -251,7 +274,8 @@ def warning(who: Who, today: date) -> str:
     """For a push whose token ends soon, else empty."""
     if who.ends is None or (who.ends - today).days >= WARNING_DAYS:
         return ""
-    return f"warning: the token {who.name} ends on {who.ends}: get a new one with gitquorum token rotate, or from an admin"
+    command = "key add" if who.noun == "key" else "token rotate"
+    return f"warning: the {who.noun} {who.name} ends on {who.ends}: get a new one with gitquorum {command}, or from an admin"
 
 
 def hidden(who: Who, repository: Name) -> Decision:
@@ -269,7 +293,7 @@ def _highest(access: Snapshot, holder: str, on: Name) -> Right:
 
 
 def roles_of(access: Snapshot, repository: RepoId, today: date) -> Iterator[tuple[str, Right, str]]:
-    """(who, may do what, because): accounts by name, then tokens of the repository, then the public."""
+    """(who, may do what, because): accounts by name, then tokens and keys of the repository, then the public."""
     settings, owner = access.repository(repository), repository.partition("/")[0]
     groups = (owner, *settings.grants)
     names = {*groups, *(member for group in groups for member in access.members(group)), *access.admins()}
@@ -279,6 +303,9 @@ def roles_of(access: Snapshot, repository: RepoId, today: date) -> Iterator[tupl
     for name, token in settings.tokens.items():
         if not token.ended(today):
             yield name, RIGHTS[token.may], "repository token"
+    for name, key in settings.keys.items():
+        if not key.ended(today):
+            yield name, RIGHTS[key.may], "deploy key"
     for name, job in settings.jobs.items():
         yield name, RIGHTS[job.may], f"CI job, by {job.issuer}"
     if settings.public:

@@ -3,9 +3,9 @@
 A snapshot never changes. A reader can keep using one while the node replaces it with the next.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from node.access.hooks import Hook
 from node.access.records import (
@@ -16,6 +16,7 @@ from node.access.records import (
     RepositoryRecord,
     User,
     decode,
+    fingerprints_of,
     name_of,
     subjects_of,
     tag_of,
@@ -24,6 +25,8 @@ from node.access.records import (
 from node.access.tokens import Token
 from node.protocol.ids import RefName
 from node.protocol.names import NameRefused
+
+Entry = TypeVar("Entry")
 
 _NOTHING_SET = RepositoryRecord()
 _UNREADABLE = RepositoryRecord(archived=True)
@@ -55,6 +58,8 @@ class Snapshot:
     """Tags whose records are damaged or come from a newer version, and why. They grant no rights."""
     hooks: Mapping[str, Hook] = field(default_factory=dict, repr=False)
     """Those of ``records`` that are webhooks."""
+    keys: Mapping[str, frozenset[str]] = field(default_factory=dict, repr=False)
+    """By the fingerprint of an SSH key: the records that have it. S3: that is one."""
 
     def updated(self, blobs: Mapping[RefName, bytes | None]) -> "Snapshot":
         """With the tags that changed; ``None``: it was deleted. An empty snapshot with all tags is how a node starts."""
@@ -79,10 +84,10 @@ class Snapshot:
         for holder, record in new.items():
             tokens.update({token.sha256: HeldToken(holder, name, token) for name, token in tokens_of(record).items()})
         records.update(new)
-        subjects = _indexed(self.subjects, old, new)
+        subjects, keys = _indexed(self.subjects, subjects_of, old, new), _indexed(self.keys, fingerprints_of, old, new)
         regrouped = any(isinstance(record, Group) for record in (*old.values(), *new.values()))
         hooks = {name: hook for name in (*self.hooks, *new) if isinstance(hook := records.get(name), Hook)}
-        return Snapshot(records, tokens, subjects, _memberships(records) if regrouped else self.groups, unreadable, hooks)
+        return Snapshot(records, tokens, subjects, _memberships(records) if regrouped else self.groups, unreadable, hooks, keys)
 
     def user(self, name: str) -> User | None:
         record = self.records.get(name)
@@ -106,16 +111,19 @@ class Snapshot:
 
 
 def _indexed(
-    subjects: Mapping[tuple[str, str], frozenset[str]], old: Mapping[str, Record | None], new: Mapping[str, Record]
-) -> Mapping[tuple[str, str], frozenset[str]]:
-    changed = dict(subjects)
+    index: Mapping[Entry, frozenset[str]],
+    entries_of: Callable[[Record | None], set[Entry]],
+    old: Mapping[str, Record | None],
+    new: Mapping[str, Record],
+) -> Mapping[Entry, frozenset[str]]:
+    changed = dict(index)
     for name, record in old.items():
-        for subject in subjects_of(record):
-            if left := changed.pop(subject) - {name}:
-                changed[subject] = left
+        for entry in entries_of(record):
+            if left := changed.pop(entry) - {name}:
+                changed[entry] = left
     for name, record in new.items():
-        for subject in subjects_of(record):
-            changed[subject] = changed.get(subject, frozenset()) | {name}
+        for entry in entries_of(record):
+            changed[entry] = changed.get(entry, frozenset()) | {name}
     return changed
 
 

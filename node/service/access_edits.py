@@ -12,10 +12,21 @@ from weakref import WeakValueDictionary
 
 import structlog
 
-from node.access.edit import Changed, LoginTaken, TokenExists, check_issuers, edited, right_for, stamped, takes_cluster_admin
+from node.access.edit import (
+    Changed,
+    KeyTaken,
+    LoginTaken,
+    TokenExists,
+    check_issuers,
+    edited,
+    new_keys,
+    right_for,
+    stamped,
+    takes_cluster_admin,
+)
 from node.access.hooks import Hook
 from node.access.packs import packed
-from node.access.records import REGISTER, Name, check_name, encode, tag_of, tokens_of
+from node.access.records import KEYS_TAG, REGISTER, Name, RecordRefused, check_name, encode, tag_of, tokens_of
 from node.access.rules import CLUSTER, Credential, Right, Ruling, Who, client_of, right_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
@@ -70,6 +81,10 @@ class AccessEdits:
                 changed = stamped(access, edited(access, patch), who.name, cluster_admin=cluster_admin)
             except LoginTaken:
                 self._judge(by, CLUSTER)
+                raise
+            except KeyTaken as taken:
+                if cluster_admin:
+                    raise RecordRefused(f"this SSH key belongs to {taken.holder} already, and a key has one holder") from taken
                 raise
             if takes_cluster_admin(access, changed):
                 self._judge(by, CLUSTER)
@@ -186,6 +201,7 @@ class AccessEdits:
             changed = wished(self._access.snapshot, self._judge_all(by, needed))
             if not changed:
                 return None
+            adds_keys = bool(new_keys(self._access.snapshot, changed))
             for name, record in changed.items():
                 if isinstance(record, Hook):
                     self._hooks.check_all_able()
@@ -193,21 +209,27 @@ class AccessEdits:
                     if tag_of(name) not in old:
                         raise RepositoryAbsent(f"repository {name} does not exist")
                     self._judge(by, check_name(name.partition("/")[0]))  # what a deleted one granted counts no more
-            outcome = await self._write(by, needed, changed, old)
+            outcome = await self._write(by, needed, changed, old, adds_keys=adds_keys)
             if outcome.kind is not OutcomeKind.REJECTED:
                 return outcome
         raise Busy("others keep changing the same access records")
 
-    async def _write(self, by: Credential, needed: Needed, changed: Changed, old: Mapping[RefName, Ref]) -> Outcome:
+    async def _write(
+        self, by: Credential, needed: Needed, changed: Changed, old: Mapping[RefName, Ref], *, adds_keys: bool = False
+    ) -> Outcome:
         async def admit() -> None:
             for name, right in needed.items():
                 await self._access.require(by, right, name)
 
         contents = {tag_of(name): encode(record) for name, record in changed.items() if record is not None}
+        tags = list(map(tag_of, changed))
+        if adds_keys:  # S3: of two additions at once, one finds this tag moved, and is judged again
+            contents[KEYS_TAG] = secrets.token_hex().encode()
+            tags.append(KEYS_TAG)
         pack, oids = packed(list(contents.values()))
         commands = [
             Command(tag, old[tag].oid if tag in old else ZERO_OID, oids[contents[tag]] if tag in contents else ZERO_OID)
-            for tag in map(tag_of, changed)
+            for tag in tags
         ]
         actor = self._judge_all(by, needed).name
         if not old:

@@ -10,6 +10,7 @@ from node.access.records import Group, RecordRefused, Removed, RepositoryRecord,
 from node.access.tokens import sha256_of
 from node.protocol.names import NameRefused
 from tests.kit.access import access, group, tokens, user
+from tests.kit.ssh import public_line
 
 HASH = "9f" * 32
 RECORDS = {
@@ -19,6 +20,7 @@ RECORDS = {
     "acme": group(bob="write"),
     "acme/web": {"grants": {"bob": "read", "carol": "write"}, "tokens": tokens("acme/web", "read")},
 }
+KEY = public_line()
 WORLD = access(RECORDS)
 
 
@@ -124,12 +126,12 @@ def test_a_patch_of_any_depth_is_refused_in_words() -> None:
 
 
 def test_nobody_can_fill_his_record_so_that_it_cannot_be_disabled() -> None:
-    key, most = "x" * edit.RECORD_BYTES_MAX, None
+    by, most = "x" * edit.RECORD_BYTES_MAX, None
     while most is None:
         try:
-            most = edited(WORLD, {"bob": {"keys": {"big": {"key": key}}}})["bob"]
+            most = edited(WORLD, {"bob": {"keys": {"big": {"key": KEY, "by": by}}}})["bob"]
         except RecordRefused:
-            key = key[1:]
+            by = by[1:]
     assert isinstance(most, User)
     full = WORLD.updated({tag_of("bob"): encode(most)})
     disabled = edited(full, {"bob": {"disabled": True}})["bob"]
@@ -164,8 +166,8 @@ def test_a_record_that_cannot_be_read_can_only_be_removed() -> None:
     ("patch", "cluster"),
     [
         ({"bob": {"links": {"corp": "2"}}}, True),
-        ({"bob": {"keys": {"desk": {"key": "x"}}}}, True),
-        ({"acme/web": {"keys": {"desk": {"key": "x"}}}}, True),
+        ({"bob": {"keys": {"desk": {"key": KEY}}}}, False),
+        ({"acme/web": {"keys": {"desk": {"key": KEY}}}}, False),
         ({"acme/web": {"jobs": {"ci": {"issuer": "github", "sub": "1"}}}}, False),
         ({"acme/web": {"public": True, "grants": {"bob": "admin"}, "tokens": None}}, False),
         ({"acme/web": None}, False),

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from api.app import create_app
-from node.access.records import RESERVED, ROLES, RecordRefused, decode, encode, name_of, tag_of
+from node.access.records import RESERVED, ROLES, RecordRefused, check_name, decode, encode, name_of, tag_of
 from node.protocol.names import NameRefused
 
 HASH = "9f" * 32
@@ -111,4 +111,6 @@ def test_no_owner_is_named_like_an_address_or_a_role() -> None:
     something: Any = object()
     app = create_app(something, something, care=something, rejoins=something, isolation=something)
     first = {route.path.split("/")[1] for router in app.state.routers for route in router.routes} | {"openapi.json"}
-    assert first | set(ROLES) <= RESERVED
+    assert (first - {"-"}) | set(ROLES) <= RESERVED
+    with pytest.raises(NameRefused):
+        check_name("-")

@@ -1,0 +1,88 @@
+"""People's SSH keys: which ones are taken, and the fingerprint by which a node knows them."""
+
+from base64 import b64decode, b64encode
+from datetime import date
+from hashlib import sha256
+from typing import Literal
+
+import msgspec
+
+KINDS = (
+    "ssh-ed25519",
+    "ecdsa-sha2-nistp256",
+    "ecdsa-sha2-nistp384",
+    "ecdsa-sha2-nistp521",
+    "ssh-rsa",
+    "sk-ssh-ed25519@openssh.com",
+    "sk-ecdsa-sha2-nistp256@openssh.com",
+)
+RSA_BITS_MIN, RSA_BITS_MAX = 2048, 16_384
+LENGTH_MAX = 4096
+
+_MAKE = "make one with: ssh-keygen -t ed25519"
+
+
+class Key(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """What a record keeps of an SSH key."""
+
+    key: str
+    """The line of its ``.pub`` file."""
+    may: Literal["read", "write"] = "write"
+    ends: date | None = None
+    """The last day on which it works (UTC)."""
+    by: str = ""
+    """Who added it, with which token: that person may have the private key."""
+
+    def ended(self, today: date) -> bool:
+        return self.ends is not None and self.ends < today
+
+    @property
+    def fingerprint(self) -> str:
+        return fingerprint_of_line(self.key)
+
+
+def fingerprint_of(blob: bytes) -> str:
+    """As ``ssh-keygen -l`` prints it."""
+    return "SHA256:" + b64encode(sha256(blob).digest()).decode().rstrip("=")
+
+
+def fingerprint_of_line(line: str) -> str:
+    """Empty if it has no key."""
+    try:
+        return fingerprint_of(b64decode(line.split()[1], validate=True))
+    except (ValueError, IndexError):
+        return ""
+
+
+def public_key(text: str) -> str:
+    """The content of a ``.pub`` file without its comment. Raises ``ValueError``, which never repeats the text."""
+    if "PRIVATE KEY" in text or text.startswith("PuTTY-User-Key-File"):
+        raise ValueError("this is a private key, which stays with you: give the file whose name ends in .pub")
+    if "BEGIN SSH2 PUBLIC KEY" in text:
+        raise ValueError("this key is in PuTTY's format: convert it with ssh-keygen -i -f FILE")
+    words = text.split()
+    if len(text) > LENGTH_MAX or len(words) < 2 or not text.strip().replace("\t", " ").isprintable():
+        raise ValueError("an SSH key is one line that begins like ssh-ed25519 AAAA: give the file whose name ends in .pub")
+    if words[0] not in KINDS:
+        raise ValueError(f"only Ed25519, ECDSA, RSA and security keys are taken, without options or a certificate: {_MAKE}")
+    line = " ".join(words[:2])
+    _check(line)
+    return line
+
+
+def _check(line: str) -> None:
+    # Every command imports this file, and few need the library.
+    from cryptography.exceptions import UnsupportedAlgorithm
+    from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
+    from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_ssh_public_key
+
+    try:
+        key = load_ssh_public_key(line.encode())
+        # Written in another way, a key would have another fingerprint than its client shows.
+        whole = line.startswith("sk-") or key.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode() == line
+    except (ValueError, UnsupportedAlgorithm, NotImplementedError):
+        whole = False
+    if not whole or not fingerprint_of_line(line):
+        raise ValueError("this SSH key is damaged or cut short: copy the whole line again")
+    if isinstance(key, RSAPublicKey) and not RSA_BITS_MIN <= key.key_size <= RSA_BITS_MAX:
+        raise ValueError(f"an RSA key needs {RSA_BITS_MIN} to {RSA_BITS_MAX} bits, and this one has {key.key_size}: {_MAKE}")

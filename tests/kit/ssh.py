@@ -1,0 +1,46 @@
+"""SSH keys, and an OpenSSH that knows nothing of the user who runs the tests."""
+
+import shutil
+from pathlib import Path
+from typing import Any
+
+import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
+
+SSH = shutil.which("ssh") or "ssh"
+"""Before a test puts its own on the path."""
+
+
+def need(*programs: str) -> None:
+    for program in programs:
+        if not shutil.which(program) and not Path(program).exists():
+            pytest.skip(f"{program} is not installed: tools/clients")
+
+
+def public_line(key: Any = None) -> str:
+    """Of this private key, or of a new one."""
+    line: bytes = (key or Ed25519PrivateKey.generate()).public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
+    return line.decode()
+
+
+def new_key(path: Path, key: Any = None, form: PrivateFormat = PrivateFormat.OpenSSH) -> str:
+    """Writes it and its ``.pub`` file, and returns the public line."""
+    key = key or Ed25519PrivateKey.generate()
+    path.touch(0o600)
+    path.write_bytes(key.private_bytes(Encoding.PEM, form, NoEncryption()))
+    path.with_name(f"{path.name}.pub").write_text(f"{public_line(key)} ada@laptop\n")
+    return public_line(key)
+
+
+def ssh_command(folder: Path, key: str = "id") -> str:
+    """With this key and the ``known_hosts`` of the folder. It asks nothing, and refuses a host that it does not know."""
+    options = ("IdentitiesOnly=yes", "BatchMode=yes", f"UserKnownHostsFile={folder}/known_hosts", "GlobalKnownHostsFile=none")
+    return " ".join((SSH, "-F none", f"-i {folder / key}", *(f"-o {each}" for each in options)))
+
+
+def put_ssh(folder: Path, command: str) -> None:
+    """For the path."""
+    folder.mkdir(exist_ok=True)
+    (folder / "ssh").write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+    (folder / "ssh").chmod(0o755)
