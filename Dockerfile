@@ -54,7 +54,7 @@ ENV PATH=/opt/gitquorum/bin:$PATH \
 USER 10001:0
 WORKDIR /data
 VOLUME /data
-EXPOSE 3001
+EXPOSE 3001 3021
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=5s --timeout=4s --start-period=60s --retries=3 CMD ["gitquorum-healthcheck"]
 ENTRYPOINT ["tini", "--", "gitquorum"]

@@ -13,6 +13,7 @@ x-logging: &logging
 x-environment: &environment
   GITQUORUM_METRICS_HOST: 0.0.0.0
   GITQUORUM_METRICS_PORT: "3101"
+  GITQUORUM_SSH_PORT: "3021"
   # From .env, if it is there.
   GITQUORUM_OTLP_URL:
 
@@ -125,8 +126,10 @@ services:
     environment:
       <<: *environment
       GITQUORUM_PUBLIC_URL: http://127.0.0.1:${GITQUORUM_PORT_1:-3001}
+      GITQUORUM_PUBLIC_SSH: ssh://git@127.0.0.1:${GITQUORUM_SSH_1:-3021}
     ports:
       - "127.0.0.1:${GITQUORUM_PORT_1:-3001}:3001"
+      - "127.0.0.1:${GITQUORUM_SSH_1:-3021}:3021"
     volumes:
       - node-1:/data
       - type: bind
@@ -145,8 +148,10 @@ services:
     environment:
       <<: *environment
       GITQUORUM_PUBLIC_URL: http://127.0.0.1:${GITQUORUM_PORT_2:-3002}
+      GITQUORUM_PUBLIC_SSH: ssh://git@127.0.0.1:${GITQUORUM_SSH_2:-3022}
     ports:
       - "127.0.0.1:${GITQUORUM_PORT_2:-3002}:3001"
+      - "127.0.0.1:${GITQUORUM_SSH_2:-3022}:3021"
     volumes:
       - node-2:/data
       - type: bind
@@ -161,8 +166,10 @@ services:
     environment:
       <<: *environment
       GITQUORUM_PUBLIC_URL: http://127.0.0.1:${GITQUORUM_PORT_3:-3003}
+      GITQUORUM_PUBLIC_SSH: ssh://git@127.0.0.1:${GITQUORUM_SSH_3:-3023}
     ports:
       - "127.0.0.1:${GITQUORUM_PORT_3:-3003}:3001"
+      - "127.0.0.1:${GITQUORUM_SSH_3:-3023}:3021"
     volumes:
       - node-3:/data
       - type: bind

@@ -55,6 +55,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/readyz"): EVERYBODY,
     ("GET", "/health"): EVERYBODY,  # admins see more
     ("GET", "/problems/{slug}"): EVERYBODY,
+    ("GET", "/-/ssh"): EVERYBODY,
     ("GET", "/whoami"): EVERYBODY,
     ("GET", "/repos"): EVERYBODY,  # that they may read
     ("POST", "/repos"): ANYBODY,  # the body names the owner

@@ -29,6 +29,7 @@ from api.rest.rejoin import RejoinRoutes
 from api.rest.repair import RepairRoutes
 from api.rest.repositories import RepositoryRoutes
 from api.rest.snapshots import SnapshotRoutes
+from api.rest.ssh import SshRoutes
 from api.rest.transactions import TransactionRoutes
 from api.server.edge import Edge, explained
 from api.visits import Visits
@@ -74,6 +75,7 @@ def create_app(
     app = _Application(lifespan, visits, web, smart_http, None if direct is None else Replicate(direct, config))
     routers = [
         HealthRoutes(service, sampler).router,
+        SshRoutes(service, config).router,
         RepositoryRoutes(service, config).router,
         TransactionRoutes(service).router,
         AccessRoutes(service, config).router,

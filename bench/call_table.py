@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 OURS = ("api", "broker", "node")
 
 ROWS = {
-    "HTTP, git's protocol": "api api.git api.rest api.rest.schemas api.server api.web uvicorn starlette http urllib",
+    "HTTP, git's protocol": "api api.git api.rest api.rest.schemas api.server api.ssh api.web uvicorn starlette http urllib",
     "is my ref table the newest?": "node.replica.reads api.freshness",
     "may this client?": "node.access",
     "git judges": """
@@ -20,7 +20,7 @@ ROWS = {
     "envelopes, keys, broker": "broker node.keys pika nacl base64 json secrets logging",
     "journal": "node.storage.journal",
     "the push through the node": """
-        node node.pages node.ports node.service node.replica node.peers node.membership node.upkeep node.hooks""",
+        node node.pages node.ssh node.ports node.service node.replica node.peers node.membership node.upkeep node.hooks""",
     "metrics and logs": "node.counts node.logs node.replica.report node.telemetry api.visits structlog",
     "objects and refs in the folder": "node.storage node.storage.git pathlib posixpath genericpath os shutil tempfile",
     "loop, threads, timeouts, contexts": "asyncio threading concurrent selectors socket contextlib weakref _weakrefset",

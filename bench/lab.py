@@ -23,7 +23,7 @@ from node.command.drill.push import Client, Fate, Pushed
 from node.command.drill.targets import Target
 from node.command.local import brokers, docker, processes
 from node.command.local.down import down
-from node.command.local.home import Cluster, Home, NodePlace
+from node.command.local.home import SSH_ABOVE, Cluster, Home, NodePlace
 from node.command.local.sockets import is_free
 from node.command.local.up import UpOptions, up, why_not_ready
 from node.command.output import Output
@@ -136,7 +136,8 @@ def lab(
     with tempfile.TemporaryDirectory(prefix="gitquorum-lab-") as folder:
         home, output = Home(Path(folder) / "state"), Output(as_json=True)
         first = random.randrange(20_001, 30_000, 10)  # two of these may start side by side
-        base = next(port for port in range(first, 32_000, 10) if all(is_free(port + number) for number in range(nodes)))
+        taken = [above + number for above in (0, SSH_ABOVE) for number in range(nodes)]
+        base = next(port for port in range(first, 32_000, 10) if all(is_free(port + number) for number in taken))
         try:
             with acting_with(Wallet(home)):
                 up(home, UpOptions(nodes, base, broker, image, access=access), output)

@@ -4,6 +4,7 @@ Read once, by ``node.__main__``: from a TOML file (``gitquorum serve --config no
 variables ``GITQUORUM_…``. All other code gets a ``Config`` and never reads the environment.
 """
 
+import re
 from collections.abc import Iterator
 from functools import cached_property
 from ipaddress import ip_address
@@ -23,8 +24,10 @@ from node.protocol.timing import Timing
 
 Positive = Annotated[float, Field(gt=0, le=86_400)]
 
-PATHS = ("data_dir", "private_key", "pre_receive", "tls_certificate", "tls_key", "hook_key")
+PATHS = ("data_dir", "private_key", "pre_receive", "tls_certificate", "tls_key", "hook_key", "ssh_host_keys")
 """Settings that are relative to the folder of the file."""
+
+_SSH_URL = re.compile(r"ssh://(?:[\w.-]+@)?(?:[\w.-]+|\[[0-9A-Fa-f:]+\])(?::([0-9]{1,5}))?/?", re.ASCII)
 
 
 def _http_url(value: str) -> str:
@@ -140,6 +143,21 @@ class Config(BaseSettings):
         "https://. A changed file is read again without a restart.",
     )
     tls_key: Path | None = Field(default=None, description="File with the private key of tls_certificate (PEM, not encrypted).")
+
+    ssh_port: int | None = Field(
+        default=None, ge=1, le=65_535, description="Port for git over SSH (docs/ssh.md). Unset, or with open access: none."
+    )
+    ssh_host: str | None = Field(default=None, description="Address on which ssh_port listens. Unset: host.")
+    public_ssh: str | None = Field(
+        default=None,
+        description="Address that clients use for SSH, as ssh://git@git.example.org:3021. Unset: the host of public_url, "
+        "and ssh_port.",
+    )
+    ssh_host_keys: Path = Field(
+        default=Path("ssh.key"),
+        description="File with the cluster's SSH host keys; init makes it. The same on all nodes. A changed file is read again "
+        "without a restart.",
+    )
 
     metrics_port: int | None = Field(
         default=None, ge=1, le=65_535, description="Port for /metrics (docs/metrics.md). It asks for no token. Unset: none."
@@ -384,6 +402,14 @@ class Config(BaseSettings):
     def _public(cls, value: str | None) -> str | None:
         return value and _http_url(value)
 
+    @field_validator("public_ssh")
+    @classmethod
+    def _ssh(cls, value: str | None) -> str | None:
+        found = _SSH_URL.fullmatch(value or "")
+        if value and not (found and 0 < int(found[1] or 22) < 65_536):
+            raise ValueError(f"{value!r} is not an address like ssh://git@git.example.org or ssh://git@git.example.org:3021")
+        return value.rstrip("/") if value else None
+
     @field_validator("otlp_url")
     @classmethod
     def _receiver(cls, value: str | None) -> str | None:
@@ -444,6 +470,8 @@ class Config(BaseSettings):
             )
         if self.metrics_port == self.port:
             raise ValueError("metrics_port and port are the same: metrics need a port of their own")
+        if self.ssh_port is not None and self.ssh_port in (self.port, self.metrics_port):
+            raise ValueError("ssh_port is the same as port or metrics_port: SSH needs a port of its own")
         if self.suspect_after_s <= self.heartbeat_s:
             raise ValueError("suspect_after_s must be longer than heartbeat_s")
         return self
@@ -499,6 +527,15 @@ class Config(BaseSettings):
     def client_url(self) -> str:
         """Where a client is told to find this node."""
         return self.public_url or self.urls[self.me]
+
+    @property
+    def ssh_url(self) -> str:
+        """The same for SSH. Empty: it is off."""
+        if self.ssh_port is None or self.access == "open":
+            return ""
+        host = urlsplit(self.client_url).hostname or ""
+        host = f"[{host}]" if ":" in host else host
+        return self.public_ssh or f"ssh://git@{host}:{self.ssh_port}".removesuffix(":22")
 
     @property
     def timing(self) -> Timing:

@@ -86,9 +86,7 @@ def read_private(path: Path) -> Ed25519PrivateKey:
     Raises:
         KeyRefused: missing, not an Ed25519 key, or readable by others.
     """
-    content = _read_secret(
-        path, "put this node's private key back, or make a new one (docs/operations.md, Rotate a node's key)"
-    )
+    content = read_secret(path, "put this node's private key back, or make a new one (docs/operations.md, Rotate a node's key)")
     try:
         key = load_pem_private_key(content, password=None)
     except ValueError as error:
@@ -101,13 +99,14 @@ def read_private(path: Path) -> Ed25519PrivateKey:
 def read_hook_key(path: Path) -> bytes:
     """The key from which the secrets of webhooks follow. Raises ``KeyRefused``."""
     advice = f"copy it from another node; if none has one, make it: (umask 077; openssl rand -hex 32 > {path})"
-    key = _read_secret(path, advice).strip()
+    key = read_secret(path, advice).strip()
     if len(key) < HOOK_KEY_BYTES_MIN:
         raise KeyRefused(f"{path} is too short for a key: {advice}")
     return key
 
 
-def _read_secret(path: Path, advice: str) -> bytes:
+def read_secret(path: Path, advice: str) -> bytes:
+    """``advice``: what to do if it is missing. Raises ``KeyRefused``."""
     try:
         mode, content = path.stat().st_mode, path.read_bytes()
     except FileNotFoundError as error:

@@ -11,6 +11,7 @@ import structlog
 from node.config import Config
 from node.faults import Faults
 from node.hooks.sender import Sender
+from node.host_keys import HostKeys
 from node.membership.membership import Membership
 from node.peers.lives import SeenLives
 from node.peers.majority import Majority
@@ -82,9 +83,11 @@ class Runtime:
         hooks: HookEdges,
         budget: RetryBudget | None = None,
         certificate: ServerCertificate | None = None,
+        host_keys: HostKeys | None = None,
     ) -> None:
         """``lives`` says who speaks, and adapters read it for every envelope. ``budget`` is given if an adapter retries
-        requests by itself, and must share it. ``certificate`` is only watched here."""
+        requests by itself, and must share it. ``certificate`` is only watched here, and ``host_keys`` compared."""
+        self._host_keys = host_keys
         self._tasks = Tasks()
         self._lasting = lasting = Lasting(clock)
         self.parted = asyncio.Event()
@@ -122,7 +125,9 @@ class Runtime:
         self._access = access = Access(context, registry, self.healing)
         self.hooks = sender = Sender(context, registry, access, access.changed, hooks)
         hook_key = sender.delivery.key_fingerprint
-        self.status = status = NodeStatus(context, self.membership, disk, self.care, access, lasting, certificate, hook_key)
+        self.status = status = NodeStatus(
+            context, self.membership, disk, self.care, access, lasting, certificate, hook_key, host_keys
+        )
         records, distributor = Records(context), Distributor(context)
         usage = Usage(context, self._tasks)
         self._overview = overview = NodeOverview(context, registry, records, disk, usage)
@@ -132,7 +137,17 @@ class Runtime:
         replacing = Replacing(context, registry, distributor)
         self._packing = packing = Packing(context, registry, replacing, self.service.writes.gate, self._tasks)
         self.serving = PeerService(
-            context, disk, registry, records, distributor, packing, self.membership, self.anti_entropy, sender, self._tasks
+            context,
+            disk,
+            registry,
+            records,
+            distributor,
+            packing,
+            self.membership,
+            self.anti_entropy,
+            sender,
+            self._tasks,
+            host_keys,
         )
         self.traces = Traces(context)
         if config.otlp_url:
@@ -238,5 +253,7 @@ class Runtime:
         self.membership.met(peer, pong)
         self.hooks.exchange.versions[peer] = pong.version
         self._overview.free_bytes[peer] = pong.free_bytes
+        if self._host_keys is not None:
+            self._host_keys.peers[peer] = pong.host_keys
         self._follower.on_pong(peer, pong)
         self.anti_entropy.on_pong(peer, pong)

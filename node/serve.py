@@ -27,6 +27,8 @@ from api.replicate import PATH as REPLICATE_PATH
 from api.server.connection import Connections
 from api.server.limits import Limits
 from api.server.server import serve as serve_http
+from api.ssh.call import House
+from api.ssh.door import Door
 from api.visits import Visits
 from api.web.app import Web
 from broker.amqp import AmqpTransport
@@ -35,6 +37,7 @@ from broker.direct import DirectTransport, HttpPeers
 from broker.direct_server import DirectServer
 from node.config import Config, plain
 from node.hooks.receivers import HttpReceivers
+from node.host_keys import HostKeys
 from node.keys import KeyRefused, Keyring, read_hook_key, read_private
 from node.logs import configure
 from node.pages.workers import Workers
@@ -109,6 +112,7 @@ def take_descriptors() -> None:
 async def _serve(config: Config) -> None:
     signer, certificate = _keyring(config), ServerCertificate.of(config)
     hook_key = read_hook_key(config.hook_key) if config.hook_targets else b""
+    host_keys = HostKeys(config.ssh_host_keys) if config.ssh_url else None
 
     def open_(lost: str) -> SqliteJournal:
         return SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster, lost=lost)
@@ -117,7 +121,7 @@ async def _serve(config: Config) -> None:
     again = False
     while (journal := following) is not None:
         try:
-            following = await _live(config, signer, hook_key, certificate, journal, open_)
+            following = await _live(config, signer, hook_key, certificate, host_keys, journal, open_)
         except (NodeError, OSError) as error:
             if not again:
                 raise
@@ -128,7 +132,13 @@ async def _serve(config: Config) -> None:
 
 
 async def _live(
-    config: Config, signer: Keyring, hook_key: bytes, certificate: ServerCertificate | None, journal: SqliteJournal, open_: Open
+    config: Config,
+    signer: Keyring,
+    hook_key: bytes,
+    certificate: ServerCertificate | None,
+    host_keys: HostKeys | None,
+    journal: SqliteJournal,
+    open_: Open,
 ) -> SqliteJournal | None:
     """Run the node as long as this journal lasts. Returns the next one, or ``None`` if the process was told to stop."""
     store = await asyncio.to_thread(DiskObjects, config.data_dir, _limits(config))
@@ -155,6 +165,7 @@ async def _live(
         hooks=HookEdges(hook_key, HttpReceivers(), SqliteMarks(config.data_dir)),
         budget=budget,
         certificate=certificate,
+        host_keys=host_keys,
     )
     direct: DirectEndpoint = DirectServer(
         codec, runtime.serving, transport=carrier if isinstance(carrier, DirectTransport) else None
@@ -176,7 +187,9 @@ async def _live(
         rejoins=runtime.membership,
         visits=visits,
     )
-    adapters = partial(_readings, config, visits, connections, codec, journal, store, workers)
+    house = House(runtime.service, config, visits, smart_http.budget, smart_http.ceiling)
+    ssh = Door(house, host_keys, partial(runtime.status.takes, "read"), partial(setattr, runtime.status, "ssh"))
+    adapters = partial(_readings, config, visits, connections, ssh, codec, journal, store, workers)
     cut = asyncio.Event()
 
     async def follow() -> SqliteJournal:
@@ -185,9 +198,15 @@ async def _live(
         cut.set()
         return following
 
+    async def front() -> bool:
+        def drain() -> None:
+            ssh.drain(0 if cut.is_set() else connections.limits.drain_s)
+
+        async with ssh.open():
+            return await serve_http(app, config, connections=connections, certificate=certificate, on_draining=drain, cut=cut)
+
     task, told = asyncio.create_task(follow(), name="follow"), True
     try:
-        front = partial(serve_http, app, config, connections=connections, certificate=certificate, cut=cut)
         told = await _run(runtime, front, _metrics(config, runtime, adapters))
     finally:
         await workers.close()
@@ -223,6 +242,7 @@ def _readings(
     config: Config,
     visits: Visits,
     connections: Connections,
+    ssh: Door,
     codec: Codec,
     journal: SqliteJournal,
     store: DiskObjects,
@@ -233,6 +253,7 @@ def _readings(
     yield from each("request_seconds", visits.seconds)
     yield from each("connections", connections.by_side(REPLICATE_PATH))
     yield from of_gate("connections", connections.load)
+    yield from of_gate("ssh", ssh.load)
     yield from of_gate("pages", workers.gate.load)
     yield from of_gate("packs", store.load)
     yield from each("messages_refused_total", codec.refused)

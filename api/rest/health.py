@@ -101,6 +101,7 @@ class HealthRoutes:
             version=VERSION,
             hook_key=state.hook_key,
             hook_targets=list(state.hook_targets),
+            ssh=state.ssh,
         )
         return answer(shown)
 

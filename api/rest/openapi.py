@@ -164,7 +164,7 @@ def _restore_examples(made: dict[str, Any]) -> None:
         for operation in methods.values():
             for response in operation["responses"].values():
                 for content in response.get("content", {}).values():
-                    extra = examples.get(content["schema"]["$ref"].rpartition("/")[2])
+                    extra = examples.get(content["schema"].get("$ref", "").rpartition("/")[2])
                     if "example" in content and isinstance(extra, dict):
                         content["example"] = extra["example"]
 

@@ -40,6 +40,7 @@ async def serve(
     certificate: ServerCertificate | None = None,
     sockets: Sequence[socket.socket] | None = None,
     on_started: Callable[[], None] = lambda: None,
+    on_draining: Callable[[], None] = lambda: None,
     stop: asyncio.Event | None = None,
     cut: asyncio.Event | None = None,
 ) -> bool:
@@ -51,7 +52,7 @@ async def serve(
     """
     connections = connections or Connections(Limits.of(config))
     listening = list(sockets) if sockets is not None else [listen(config.host, config.port)]
-    server = FrontServer(app, connections, certificate, on_started)
+    server = FrontServer(app, connections, certificate, on_started, on_draining)
     watchers = [
         asyncio.create_task(ends(event), name="serve-stop")
         for event, ends in ((stop, server.stop_when), (cut, server.cut_when))
@@ -78,8 +79,14 @@ class FrontServer(uvicorn.Server):
     """uvicorn's server with our connections, our clock for them and our signals."""
 
     def __init__(
-        self, app: Any, connections: Connections, certificate: ServerCertificate | None, on_started: Callable[[], None]
+        self,
+        app: Any,
+        connections: Connections,
+        certificate: ServerCertificate | None,
+        on_started: Callable[[], None],
+        on_draining: Callable[[], None],
     ) -> None:
+        self._on_draining = on_draining
         self._connections, limits = connections, connections.limits
         self._certificate = certificate
         self._on_started = on_started
@@ -150,6 +157,7 @@ class FrontServer(uvicorn.Server):
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
         log.info("draining", connections=len(self.server_state.connections), requests=len(self.server_state.tasks))
+        self._on_draining()
         try:
             await super().shutdown(sockets=sockets)
         finally:

@@ -1,10 +1,10 @@
-"""Who the viewer is, the viewer's groups and tokens. A new token is in one answer, and nowhere else."""
+"""Who the viewer is, the viewer's groups, tokens and keys. A new token is in one answer, and nowhere else."""
 
 from typing import Literal
 
 from starlette.responses import Response
 
-from api.web import forms, sign_in
+from api.web import forms, keys, sign_in
 from api.web.forms import Fields, NotDone, Typed
 from api.web.look import Look, Page
 from node.access.edit import TokenExists
@@ -51,6 +51,9 @@ async def change(look: Look) -> Page | Response:
         with forms.refusals(look, "name"):
             if look.service.access.open or not look.service.access.snapshot.user(look.who.holder):
                 raise NotDone("Not done: only an account makes and revokes tokens here.", 403)
+            if (what := fields.get("do", "")) in keys.CHANGES:
+                asked = await keys.CHANGES[what](look, look.who.holder, fields)
+                return asked or forms.onward(f"/-/account?done={what}#{what}")
             return await (_revoke if fields.get("do") == "revoke" else _make)(look, fields)
     except NotDone as why:
         return await show(look, Typed(fields, why))

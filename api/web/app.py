@@ -12,6 +12,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from api.ceiling import Ceiling
 from api.hosts import check_host
+from api.rest import ssh
 from api.web import addresses, door, sign_in, static, trouble
 from api.web.frame import framed
 from api.web.look import Look, Page, templates
@@ -40,7 +41,7 @@ class Web:
         path: str = scope["path"]
         if static.has(path):
             return True
-        if not path.startswith("/") or path.split("/", 2)[1] in _REST:
+        if not path.startswith("/") or path.split("/", 2)[1] in _REST or path == ssh.PATH:
             return False
         if path.endswith("/info/refs") and _WITHOUT_DOT_GIT.fullmatch(path):
             return True

@@ -94,6 +94,12 @@ class Look:
         """In an open cluster everybody is."""
         return self.who is not ANONYMOUS
 
+    @property
+    def clone_url(self) -> str:
+        """SSH's for a viewer who has a key."""
+        user = self.service.access.snapshot.user(self.who.holder)
+        return (user and user.keys and self.config.ssh_url) or self.config.client_url
+
     def may(self, right: Right, on: Name) -> bool:
         """For lists and links. The door and the service decide what is done."""
         return right_of(self.service.access.snapshot, self.who, on) >= right

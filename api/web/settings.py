@@ -10,7 +10,7 @@ from itertools import islice
 from starlette.responses import Response
 
 from api.problems import problem, shortened
-from api.web import forms
+from api.web import forms, keys
 from api.web.forms import ROWS_MAX, Fields, NotDone, Typed
 from api.web.look import Look, Page
 from node.access.edit import HookAbsent
@@ -118,8 +118,19 @@ async def _end_hook(look: Look, fields: Fields) -> Page | None:
     return None
 
 
+async def _change_keys(look: Look, fields: Fields) -> Page | None:
+    return await keys.CHANGES[fields["do"]](look, look.name.key, fields)
+
+
 async def _patch(look: Look, patch: Mapping[str, object]) -> None:
     forms.check(look, await look.service.edit_access(look.by, {look.name.key: patch}))
 
 
-_CHANGES = {"about": _describe, "branch": _set_head, "protect": _protect, "unprotect": _unprotect, "hook": _end_hook}
+_CHANGES = {
+    "about": _describe,
+    "branch": _set_head,
+    "protect": _protect,
+    "unprotect": _unprotect,
+    "hook": _end_hook,
+    **dict.fromkeys(keys.CHANGES, _change_keys),
+}

@@ -26,6 +26,7 @@ from node.command.observability.receiver import names_a_receiver
 from node.command.output import CommandError, Exit, Output, table
 from node.command.status import node_status
 from node.config import Config, plain
+from node.host_keys import read_host_keys
 from node.keys import KeyRefused, read_hook_key, read_private
 from node.ports.packing import GIT_VERSION_MIN
 from node.storage.git.process import VERSION_MIN, version_of
@@ -184,6 +185,11 @@ def _configuration(node: NodePlace) -> Check:
             read_hook_key(config.hook_key)
     except KeyRefused as error:
         return Check("configuration", "problem", str(error), "docs/webhooks.md, For operators")
+    try:
+        if config.ssh_url:
+            read_host_keys(config.ssh_host_keys)
+    except KeyRefused as error:
+        return Check("configuration", "problem", str(error), "docs/ssh.md, Host keys")
     if certificate is not None and certificate.problem:
         return Check("configuration", "problem" if certificate.expired else "note", certificate.problem)
     return Check("configuration", "ok", str(node.config))

@@ -21,7 +21,7 @@ from dulwich.pack import PackData
 
 from node.ports.errors import DiskRefused, NoAnswer, NodeError, PackRefused, PeerUnreachable, RepositoryAbsent, TransportError
 from node.ports.lives import Origin, Origins
-from node.ports.objects import EMPTY_PACK, NEW_GROUND, Export, Finding, Ground, Spend, Suspicion
+from node.ports.objects import EMPTY_PACK, NEW_GROUND, Export, Finding, Ground, RemoteArchive, Spend, Suspicion
 from node.ports.transport import Answers, Letter, Mailbox
 from node.protocol.change import Change, ChangeKind, Needs, PackRef, RefUpdate
 from node.protocol.ids import Digest, NodeId, Oid, RefName, RepoId, TxnId
@@ -626,7 +626,7 @@ class FakeObjects:
     async def restore_pack(self, name: str, pack: PackRef) -> None:
         self.repositories[name].packs[pack.sha256] = self.staged.pop(pack.sha256)
 
-    def export(self, name: str, wanted: Export) -> AsyncGenerator[bytes, None]:
+    def export(self, name: str, wanted: Export | RemoteArchive) -> AsyncGenerator[bytes, None]:
         return self.upload_pack(name, protocol="", request=repr(wanted).encode())
 
     async def size_bytes(self, name: str) -> int:

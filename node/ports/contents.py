@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Protocol
 
 from node.ports.journal import Changed
-from node.ports.objects import Export, Stored
+from node.ports.objects import Export, RemoteArchive, Stored
 from node.protocol.register import Register
 
 
@@ -41,6 +41,8 @@ class Contents(Protocol):
         """Git could not read the folder. The node looks for damage."""
         ...
 
-    def export(self, register: Register, export: Export, *, client: str = "") -> AsyncGenerator[bytes | Stored, None]:
+    def export(
+        self, register: Register, export: Export | RemoteArchive, *, client: str = ""
+    ) -> AsyncGenerator[bytes | Stored, None]:
         """In a fetch's turn, as fast as it is read. Raises, while it is read, what ``Service.upload_pack`` does."""
         ...

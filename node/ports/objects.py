@@ -289,7 +289,7 @@ class ObjectStore(Protocol):
         """A place for bytes that several readers need; created with the first byte."""
         ...
 
-    def export(self, name: str, wanted: "Export") -> AsyncGenerator[bytes, None]:
+    def export(self, name: str, wanted: "Export | RemoteArchive") -> AsyncGenerator[bytes, None]:
         """Streamed like ``upload_pack``, and raises the same."""
         ...
 
@@ -370,6 +370,15 @@ class Export:
     form: Literal["blob", "patch", "tar.gz", "zip"]
     oid: str
     prefix: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class RemoteArchive:
+    """What ``git archive --remote`` asks for. The caller has checked its options."""
+
+    request: bytes
+    version: int
+    """Of the repository: the request names refs."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -92,6 +92,18 @@ class NodeState:
     hook_key: str = ""
     """Its fingerprint; empty without ``hook_targets``."""
     hook_targets: tuple[str, ...] = ()
+    ssh: Literal["off", "open", "closed"] = "off"
+    host_keys: tuple[str, ...] = ()
+    """SSH's public keys, as ``known_hosts`` has them."""
+
+
+@dataclass(frozen=True, slots=True)
+class SshState:
+    """Of the port."""
+
+    word: Literal["off", "open", "closed"] = "off"
+    problem: str = ""
+    """What an operator has to mend."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -234,6 +234,8 @@ class Pong:
     """Of the answering node's program. Empty: it is older than webhooks."""
     free_bytes: int | None = None
     """On the answering node's disk, at its last look. For people."""
+    host_keys: tuple[str, ...] = ()
+    """The fingerprints of its SSH host keys (S8)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,9 +4,9 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 
 from node.ports.contents import Folder
-from node.ports.errors import FetchBroke, ReadUnavailable, RepositoryAbsent
+from node.ports.errors import FetchBroke, FetchRefused, ReadUnavailable, RepositoryAbsent
 from node.ports.journal import Changed
-from node.ports.objects import Export, Stored
+from node.ports.objects import Export, RemoteArchive, Stored
 from node.ports.service import Waiting
 from node.protocol.register import Register
 from node.replica.context import Context
@@ -52,19 +52,22 @@ class RepositoryContents:
     def doubt(self, register: Register, sign: str) -> None:
         self._healing.doubt(register, sign)
 
-    async def export(self, register: Register, export: Export, *, client: str = "") -> AsyncGenerator[bytes | Stored, None]:
+    async def export(
+        self, register: Register, export: Export | RemoteArchive, *, client: str = ""
+    ) -> AsyncGenerator[bytes | Stored, None]:
         key = register.repository, await self._copy(register), export
         async with aclosing(self._fetches.fetch(key, lambda: self._pieces(register, export), client=client)) as answer:
             async for piece in answer:
                 if not isinstance(piece, Waiting):
                     yield piece
 
-    async def _pieces(self, register: Register, export: Export) -> AsyncGenerator[bytes, None]:
+    async def _pieces(self, register: Register, export: Export | RemoteArchive) -> AsyncGenerator[bytes, None]:
         await self.folder(register)
         try:
             async with aclosing(self._context.store.export(register.name, export)) as pieces:
                 async for piece in pieces:
                     yield piece
         except FetchBroke as broke:
-            self.doubt(register, str(broke))
+            if not (isinstance(export, RemoteArchive) and isinstance(broke, FetchRefused)):  # git looks up its names
+                self.doubt(register, str(broke))
             raise

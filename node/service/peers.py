@@ -8,6 +8,7 @@ from typing import assert_never
 import structlog
 
 from node.hooks.sender import Sender
+from node.host_keys import HostKeys
 from node.membership.membership import Membership
 from node.ports.errors import NodeError, StorageError
 from node.protocol.ids import NodeId
@@ -71,7 +72,9 @@ class PeerService:
         anti_entropy: AntiEntropy,
         hooks: Sender,
         tasks: Tasks,
+        host_keys: HostKeys | None,
     ) -> None:
+        self._host_keys = host_keys
         self._config = context.config
         self._clock = context.clock
         self._journal = context.journal
@@ -170,6 +173,7 @@ class PeerService:
             at_ms=self._clock.wall_ms(),
             version=VERSION,
             free_bytes=self._disk.free_bytes,
+            host_keys=self._host_keys.fingerprints if self._host_keys else (),
         )
 
     async def _enrol(self, node: NodeId, incarnation: int, life: str) -> Enrolment:

@@ -1,7 +1,8 @@
 """This node's status: for /health, ``gitquorum status``, and readiness checks."""
 
+from node.host_keys import HostKeys
 from node.membership.membership import Membership
-from node.ports.service import NodeState
+from node.ports.service import NodeState, SshState
 from node.replica.context import Context
 from node.service.access import Access
 from node.service.disk import Disk
@@ -23,9 +24,13 @@ class NodeStatus:
         lasting: Lasting,
         certificate: ServerCertificate | None,
         hook_key: str,
+        host_keys: HostKeys | None,
     ) -> None:
         """``hook_key`` is a fingerprint."""
         self.started = False
+        self.ssh = SshState()
+        """The door says so."""
+        self._host_keys = host_keys
         self._hook_key = hook_key
         self._context = context
         self._membership = membership
@@ -75,6 +80,8 @@ class NodeStatus:
             maintenance=context.report.maintenance,
             hook_key=self._hook_key,
             hook_targets=config.hook_targets,
+            ssh=self.ssh.word,
+            host_keys=self._host_keys.public if self._host_keys else (),
         )
 
     def _problem(self, write_ready: bool) -> str:
@@ -93,4 +100,5 @@ class NodeStatus:
             return f"{transport.name} is not in reach: {transport.detail}"
         if not write_ready:
             return f"a write needs {context.config.write_quorum} nodes, {self._in_reach} are in reach"
-        return context.alarms.last or self._access.problem or (self._certificate.problem if self._certificate else "")
+        certificate = self._certificate.problem if self._certificate else ""
+        return context.alarms.last or self._access.problem or self.ssh.problem or certificate

@@ -45,7 +45,7 @@ def optional(metric: Metric) -> Metric:
     return Metric(metric.name, metric.kind, metric.help, metric.labels, optional=True)
 
 
-GATES = ("writes", "reads", "fetches", "packs", "pages", "connections")
+GATES = ("writes", "reads", "fetches", "packs", "pages", "connections", "ssh")
 TIMED_ROUTES = ("clone", "push", "rest", "page")
 ROUTES = ("refs", *TIMED_ROUTES, "peer", "probe", "unread")
 REFUSALS = (
@@ -61,6 +61,7 @@ GIT_COMMANDS = (
     "cat-file",
     "format-patch",
     "archive",
+    "upload-archive",
     "pre-receive",
 )
 
@@ -107,7 +108,7 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
         ),
         gauge("behind_seconds", "How old what this node shows may be. It lacks a change, or hears no majority, for so long."),
         gauge("doubt_seconds", "Age of the oldest change that this node has accepted, and whose outcome it does not know."),
-        gauge("alarms", "Repositories with an alarm, and access records that cannot be read. /health names the last."),
+        gauge("alarms", "Repositories with an alarm, unreadable access records, and a fault of SSH. /health names one."),
         gauge("fault_timestamp_seconds", "When this process last logged a bug with a traceback. 0: never."),
         gauge("broker_up", "1 if this node is connected to the broker, or needs none."),
         counter("messages_refused_total", "Messages from other nodes that were refused.", reason=REFUSALS),

@@ -85,7 +85,7 @@ class Readings:
         yield Reading("broker_up", peers.transport.up)
 
     def _trouble(self) -> Iterator[Reading]:
-        yield Reading("alarms", len(self.context.alarms) + len(self.access.snapshot.unreadable))
+        yield Reading("alarms", len(self.context.alarms) + len(self.access.snapshot.unreadable) + bool(self.status.ssh.problem))
         yield Reading("fault_timestamp_seconds", logs.TALLY.fault_at)
         yield Reading("dropped_total", logs.TALLY.dropped, ("log lines",))
         yield Reading("dropped_total", self.traces.dropped, ("traces",))

@@ -11,10 +11,15 @@ from pathlib import Path
 
 import pytest
 
+from node.command.client import acting_with
+from node.command.local.home import Home
+from node.command.wallet import Wallet
 from tests.cluster.brokers import Broker, DockerBroker, LocalBroker
 from tests.cluster.given_broker import GivenBroker
 from tests.cluster.harness import Cluster, Work, git
+from tests.cluster.over_ssh import SshCluster
 from tests.cluster.sources import Source, sources
+from tests.kit.ssh import need
 
 Clusters = Callable[[str], Cluster]
 Brokers = Callable[[], Broker]
@@ -30,10 +35,11 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     return report
 
 
-_LENT = {"rabbitmq": "rabbitmq", "own_rabbitmq": "rabbitmq", "direct": "direct", "brokers": "brokers"}
+_LENT = {"rabbitmq": "rabbitmq", "own_rabbitmq": "rabbitmq", "direct": "direct", "ssh": "ssh", "brokers": "brokers"}
 """By fixture: what it lends, one for the whole run."""
 
 _CLUSTERS = [pytest.param(name, marks=pytest.mark.lent(name)) for name in ("rabbitmq", "direct")]
+_DOORS = [pytest.param(name, marks=pytest.mark.lent(name), id=door) for name, door in (("rabbitmq", "http"), ("ssh", "ssh"))]
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -70,7 +76,7 @@ class _AfterGroups:
 
 @pytest.fixture(scope="session")
 def clusters(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
-    """By name: ``rabbitmq``, ``own`` (its RabbitMQ may be killed) and ``direct``. Started when first asked for."""
+    """By name: ``rabbitmq``, ``own`` (its RabbitMQ may be killed), ``direct`` and ``ssh``. Started when first asked for."""
     started: dict[str, Cluster] = {}
 
     def get(name: str) -> Cluster:
@@ -78,13 +84,13 @@ def clusters(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
         if name == "own" and found.own is found.first:
             name = "rabbitmq"
         source = {"rabbitmq": found.first, "own": found.own}.get(name)
-        if name != "direct" and source is None:
+        if name not in ("direct", "ssh") and source is None:
             pytest.skip(found.missing())
         if name in started and started[name].broken:  # else every later test would wait a minute for it, and fail
             started.pop(name).close()
         if name not in started:
-            broker = "direct" if name == "direct" else "rabbitmq"
-            started[name] = Cluster(tmp_path_factory.mktemp(name), broker, source)
+            kind = SshCluster if name == "ssh" else Cluster
+            started[name] = kind(tmp_path_factory.mktemp(name), "direct" if source is None else "rabbitmq", source)
             started[name].up()
         return started[name]
 
@@ -172,6 +178,23 @@ def own_rabbitmq(request: pytest.FixtureRequest, clusters: Clusters) -> Iterator
 def direct(request: pytest.FixtureRequest, clusters: Clusters) -> Iterator[Cluster]:
     """The one without: for what has nothing to do with the transport."""
     yield from _lent(request, clusters("direct"))
+
+
+@pytest.fixture
+def ssh(request: pytest.FixtureRequest, clusters: Clusters, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
+    """A closed one. The addresses of its repositories are SSH's, and ``ssh`` signs in as its admin."""
+    need("ssh")
+    cluster = clusters("ssh")
+    monkeypatch.setenv("PATH", f"{cluster.folder / 'bin'}{os.pathsep}{os.environ['PATH']}")
+    with acting_with(Wallet(Home(cluster.home))):
+        yield from _lent(request, cluster)
+
+
+@pytest.fixture(params=_DOORS)
+def served(request: pytest.FixtureRequest) -> Cluster:
+    """Over HTTP, and over SSH."""
+    found: Cluster = request.getfixturevalue(request.param)
+    return found
 
 
 @pytest.fixture(scope="session")

@@ -27,7 +27,7 @@ import psutil
 
 from node.command.client import NodeAnswer, NodeSilent, request
 from node.command.local import docker
-from node.command.local.home import METRICS_ABOVE
+from node.command.local.home import METRICS_ABOVE, SSH_ABOVE
 from tests.cluster.given_broker import GivenVhost
 from tests.cluster.sources import Source
 from tests.kit.log_fields import flaws
@@ -593,12 +593,13 @@ def free_port_range(count_: int) -> int:
     seconds before its node listens, and whenever that is killed. So this process keeps a lock on each port that it gives."""
     chance = random.SystemRandom()
     while True:
-        first = chance.randrange(12_000, 30_000, 2 * METRICS_ABOVE) + chance.randrange(METRICS_ABOVE - count_)
+        first = chance.randrange(12_000, 30_000, 2 * METRICS_ABOVE) + chance.randrange(METRICS_ABOVE - SSH_ABOVE - count_)
         with suppress(OSError):
-            for port in (first + above + number for above in (0, METRICS_ABOVE) for number in range(count_)):
+            for port in (first + above + number for above in (0, SSH_ABOVE, METRICS_ABOVE) for number in range(count_)):
                 with socket.socket() as probe:
                     probe.bind(("127.0.0.1", port))
-            fcntl.lockf(_port_locks(), fcntl.LOCK_EX | fcntl.LOCK_NB, count_, first)
+            for above in (0, SSH_ABOVE):
+                fcntl.lockf(_port_locks(), fcntl.LOCK_EX | fcntl.LOCK_NB, count_, first + above)
             return first
 
 

@@ -29,6 +29,7 @@ from node.protocol.ids import RefName, RepoId
 from node.protocol.register import Register
 from tests.cluster.harness import NODES, Cluster, Work, free_port_range, git, refs_of, wait
 from tests.kit.command_cluster import Recorder
+from tests.kit.ssh import public_line
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -156,6 +157,8 @@ def while_clients_push(site: Site, tmp_path: Path, path: Path) -> dict[str, dict
 def test_a_cluster_that_has_lost_all_disks_comes_back(site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path, output = tmp_path / "backups", Recorder()
     _, tokens = fill(site, tmp_path)
+    desk = {"keys": {"desk": {"key": public_line()}}}
+    site.do("PATCH", "/access", {"bob": {"keys": {"own": {"key": public_line()}}}, "eve": desk})
     expected = while_clients_push(site, tmp_path, path) | {"acme/Web": site.refs("acme/Web"), "acme/empty": {}}
     rights = site.do("GET", "/access")["records"]
     assert site.status_for(tokens["bob"], "/snapshots/acme/web") == 403
@@ -167,6 +170,8 @@ def test_a_cluster_that_has_lost_all_disks_comes_back(site: Site, tmp_path: Path
     site.up("new")
     site.wallet = Wallet(Home(site.cluster.home))
     with acting_with(site.wallet):
+        site.do("PATCH", "/access", {"new": desk})
+        del rights["eve"]["keys"]  # S3
         with pytest.raises(CommandError, match="that this cluster never had"):
             backup(site.url, path, 1, output)
 

@@ -1,4 +1,7 @@
-"""Real git clients push to one node and look from another: every protocol, shape of push, refusal and size."""
+"""Real git clients push to one node and look from another: every protocol, shape of push, refusal and size.
+
+With the fixture ``served`` a test runs over HTTP and over SSH, and both must say the same.
+"""
 
 import io
 import os
@@ -44,13 +47,23 @@ def fill(work: Work, commits: int = 5) -> None:
     work.git("reset", "--quiet", "--hard", "main")
 
 
+def five_commits(cluster: Cluster, work: Work) -> str:
+    """A repository with the five commits of ``work``, pushed to node 1."""
+    name = cluster.create(label="git")
+    fill(work)
+    work.git("push", "--quiet", cluster.url(1, name), "main")
+    return name
+
+
+@pytest.fixture
+def pushed(served: Cluster, work: Work) -> str:
+    return five_commits(served, work)
+
+
 @pytest.fixture
 def filled(rabbitmq: Cluster, work: Work) -> str:
-    """A repository with the five commits of ``work``, pushed to node 1."""
-    name = rabbitmq.create(label="git")
-    fill(work)
-    work.git("push", "--quiet", rabbitmq.url(1, name), "main")
-    return name
+    """For what only HTTP has."""
+    return five_commits(rabbitmq, work)
 
 
 def same_everywhere(cluster: Cluster, name: str) -> dict[str, str]:
@@ -67,106 +80,106 @@ def same_everywhere(cluster: Cluster, name: str) -> dict[str, str]:
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_every_protocol_pushes_to_one_node_clones_and_fetches_from_others(
-    rabbitmq: Cluster, work: Work, tmp_path: Path, protocol: str
+    served: Cluster, work: Work, tmp_path: Path, protocol: str
 ) -> None:
-    name = rabbitmq.create(label="git")
+    name = served.create(label="git")
     fill(work)
     work.git("tag", "-a", "-m", "v1", "v1")
-    work.git(*speaking(protocol), "push", "--quiet", rabbitmq.url(1, name), "main", "v1")
-    git(*speaking(protocol), "clone", "--quiet", rabbitmq.url(2, name), "copy", cwd=tmp_path)
+    work.git(*speaking(protocol), "push", "--quiet", served.url(1, name), "main", "v1")
+    git(*speaking(protocol), "clone", "--quiet", served.url(2, name), "copy", cwd=tmp_path)
     copy = Work(tmp_path / "copy")
     assert copy.tip() == work.tip()
     assert copy.tip("v1") == work.tip("v1")
     assert copy.git("symbolic-ref", "HEAD").out == "refs/heads/main\n"
     assert copy.git("fsck", "--strict").code == 0
     later = work.commit("later")
-    work.git(*speaking(protocol), "push", "--quiet", rabbitmq.url(3, name), "main")
-    traced = copy.git(*speaking(protocol), "fetch", rabbitmq.url(2, name), "main", GIT_TRACE_PACKET="1")
+    work.git(*speaking(protocol), "push", "--quiet", served.url(3, name), "main")
+    traced = copy.git(*speaking(protocol), "fetch", served.url(2, name), "main", GIT_TRACE_PACKET="1")
     assert copy.tip("FETCH_HEAD") == later
     assert ("version 2" in traced.err) == (protocol == "2")
-    listed = git(*speaking(protocol), "ls-remote", "--symref", rabbitmq.url(3, name), cwd=tmp_path).out
+    listed = git(*speaking(protocol), "ls-remote", "--symref", served.url(3, name), cwd=tmp_path).out
     assert "ref: refs/heads/main\tHEAD" in listed
     assert f"{work.tip('v1^{}')}\trefs/tags/v1^{{}}" in listed
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_shallow_clones_by_depth_and_date_deepen_from_another_node(
-    rabbitmq: Cluster, filled: str, tmp_path: Path, protocol: str
+    served: Cluster, pushed: str, tmp_path: Path, protocol: str
 ) -> None:
     version = speaking(protocol)
 
     def count(copy: Work) -> int:
         return int(copy.git("rev-list", "--count", "HEAD").out)
 
-    git(*version, "clone", "--quiet", "--depth=2", rabbitmq.url(2, filled), "deep", cwd=tmp_path)
+    git(*version, "clone", "--quiet", "--depth=2", served.url(2, pushed), "deep", cwd=tmp_path)
     copy = Work(tmp_path / "deep")
     assert count(copy) == 2
-    copy.git("remote", "set-url", "origin", rabbitmq.url(3, filled))
+    copy.git("remote", "set-url", "origin", served.url(3, pushed))
     copy.git(*version, "fetch", "--quiet", "--deepen=1")
     assert count(copy) == 3
     copy.git(*version, "fetch", "--quiet", "--unshallow")
     assert count(copy) == 5
     assert copy.git("fsck", "--strict").code == 0
     since = "--shallow-since=2026-01-03T12:00:00Z"
-    git(*version, "clone", "--quiet", since, rabbitmq.url(3, filled), "since", cwd=tmp_path)
+    git(*version, "clone", "--quiet", since, served.url(3, pushed), "since", cwd=tmp_path)
     assert count(Work(tmp_path / "since")) == 2
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_a_clone_without_blobs_fetches_them_later_from_another_node(
-    rabbitmq: Cluster, filled: str, tmp_path: Path, protocol: str
+    served: Cluster, pushed: str, tmp_path: Path, protocol: str
 ) -> None:
     version = speaking(protocol)
-    git(*version, "clone", "--quiet", "--bare", "--filter=blob:none", rabbitmq.url(2, filled), "copy", cwd=tmp_path)
+    git(*version, "clone", "--quiet", "--bare", "--filter=blob:none", served.url(2, pushed), "copy", cwd=tmp_path)
     copy = Work(tmp_path / "copy")
     listed = copy.git("rev-list", "--objects", "--missing=print", "main").out.splitlines()
     assert len([line for line in listed if line.startswith("?")]) == 5
-    copy.git("remote", "set-url", "origin", rabbitmq.url(3, filled))
+    copy.git("remote", "set-url", "origin", served.url(3, pushed))
     assert copy.git(*version, "cat-file", "-p", "main~2:file").out == "line 2\n"
 
 
-def test_a_push_from_a_shallow_clone_is_whole_on_every_node(rabbitmq: Cluster, filled: str, tmp_path: Path) -> None:
-    copy = rabbitmq.clone(3, filled, tmp_path / "copy", "--depth=1")
+def test_a_push_from_a_shallow_clone_is_whole_on_every_node(served: Cluster, pushed: str, tmp_path: Path) -> None:
+    copy = served.clone(3, pushed, tmp_path / "copy", "--depth=1")
     oid = copy.commit("from the shallows")
-    copy.git("push", "--quiet", rabbitmq.url(2, filled), "main")
-    assert same_everywhere(rabbitmq, filled) == {"refs/heads/main": oid}
-    whole = rabbitmq.clone(1, filled, tmp_path / "whole")
+    copy.git("push", "--quiet", served.url(2, pushed), "main")
+    assert same_everywhere(served, pushed) == {"refs/heads/main": oid}
+    whole = served.clone(1, pushed, tmp_path / "whole")
     assert whole.git("rev-list", "--count", "HEAD").out.strip() == "6"
     for node in NODES:
-        assert git("fsck", "--strict", cwd=rabbitmq.bare(node, filled)).code == 0
+        assert git("fsck", "--strict", cwd=served.bare(node, pushed)).code == 0
 
 
-def test_a_commit_is_fetched_by_its_name_alone(rabbitmq: Cluster, filled: str, work: Work, tmp_path: Path) -> None:
+def test_a_commit_is_fetched_by_its_name_alone(served: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
     old = work.tip("main~3")
     for protocol in PROTOCOLS:
         one = Work.init(tmp_path / f"one-{protocol}")
-        one.git(*speaking(protocol), "fetch", "--quiet", rabbitmq.url(2, filled), old)
+        one.git(*speaking(protocol), "fetch", "--quiet", served.url(2, pushed), old)
         assert one.tip("FETCH_HEAD") == old
 
 
-def test_an_empty_repository_is_cloned_and_filled_through_another_node(rabbitmq: Cluster, tmp_path: Path) -> None:
-    name = rabbitmq.create(label="git")
-    assert "empty repository" in git("clone", rabbitmq.url(2, name), "copy", cwd=tmp_path).err
+def test_an_empty_repository_is_cloned_and_filled_through_another_node(served: Cluster, tmp_path: Path) -> None:
+    name = served.create(label="git")
+    assert "empty repository" in git("clone", served.url(2, name), "copy", cwd=tmp_path).err
     copy = Work(tmp_path / "copy")
     assert copy.git("symbolic-ref", "HEAD").out == "refs/heads/main\n"
     oid = copy.commit("first")
-    copy.git("push", "--quiet", rabbitmq.url(3, name), "main")
-    assert same_everywhere(rabbitmq, name) == {"refs/heads/main": oid}
+    copy.git("push", "--quiet", served.url(3, name), "main")
+    assert same_everywhere(served, name) == {"refs/heads/main": oid}
 
 
 # ---------------------------------------------------------------- shapes of pushes
 
 
-def test_an_atomic_push_with_one_bad_ref_changes_nothing_on_any_node(rabbitmq: Cluster, filled: str, work: Work) -> None:
-    before, version = rabbitmq.refs(1, filled), rabbitmq.agree(filled)
-    ran = work.git("push", "--atomic", rabbitmq.url(2, filled), "main:good", "main:refs/changes/1", ok=False)
+def test_an_atomic_push_with_one_bad_ref_changes_nothing_on_any_node(served: Cluster, pushed: str, work: Work) -> None:
+    before, version = served.refs(1, pushed), served.agree(pushed)
+    ran = work.git("push", "--atomic", served.url(2, pushed), "main:good", "main:refs/changes/1", ok=False)
     assert "main -> good (atomic push failure)" in ran.err
     assert f"main -> refs/changes/1 {NOT_WRITABLE}" in ran.err
-    assert rabbitmq.agree(filled) == version
-    assert same_everywhere(rabbitmq, filled) == before
-    work.git("push", "--atomic", rabbitmq.url(3, filled), "main:a", "main~1:refs/heads/b", "main:refs/tags/c")
-    assert same_everywhere(rabbitmq, filled).keys() == {"refs/heads/main", "refs/heads/a", "refs/heads/b", "refs/tags/c"}
-    assert rabbitmq.agree(filled) == version + 1, "one change"
+    assert served.agree(pushed) == version
+    assert same_everywhere(served, pushed) == before
+    work.git("push", "--atomic", served.url(3, pushed), "main:a", "main~1:refs/heads/b", "main:refs/tags/c")
+    assert same_everywhere(served, pushed).keys() == {"refs/heads/main", "refs/heads/a", "refs/heads/b", "refs/tags/c"}
+    assert served.agree(pushed) == version + 1, "one change"
 
 
 def test_an_atomic_push_with_one_stale_ref_fails_as_a_whole_by_hand_too(rabbitmq: Cluster, filled: str, work: Work) -> None:
@@ -185,58 +198,56 @@ def test_an_atomic_push_with_one_stale_ref_fails_as_a_whole_by_hand_too(rabbitmq
     assert same_everywhere(rabbitmq, filled) == {"refs/heads/main": new, "refs/heads/good": new}
 
 
-def test_push_options_are_taken_by_every_node(rabbitmq: Cluster, filled: str, work: Work) -> None:
+def test_push_options_are_taken_by_every_node(served: Cluster, pushed: str, work: Work) -> None:
     for node in NODES:
-        work.git("push", "-o", "ci.skip", "-o", "note=ü", rabbitmq.url(node, filled), f"main:by-{node}")
-    assert {f"refs/heads/by-{node}" for node in NODES} < same_everywhere(rabbitmq, filled).keys()
+        work.git("push", "-o", "ci.skip", "-o", "note=ü", served.url(node, pushed), f"main:by-{node}")
+    assert {f"refs/heads/by-{node}" for node in NODES} < same_everywhere(served, pushed).keys()
 
 
 def test_annotated_and_light_tags_notes_and_deletions_are_seen_by_the_others(
-    rabbitmq: Cluster, filled: str, work: Work, tmp_path: Path
+    served: Cluster, pushed: str, work: Work, tmp_path: Path
 ) -> None:
     work.git("tag", "light", "main~1")
     work.git("tag", "-a", "-m", "annotated", "heavy", "main~2")
     work.git("notes", "add", "-m", "well done", "main")
-    work.git("push", "--quiet", rabbitmq.url(2, filled), "light", "heavy", "refs/notes/commits", "main:gone")
-    assert same_everywhere(rabbitmq, filled) == {**work.refs(), "refs/heads/gone": work.tip()}
-    shown = {ref["name"]: ref for ref in rabbitmq.local(3, f"/repos/{filled}/refs").body["refs"]}
+    work.git("push", "--quiet", served.url(2, pushed), "light", "heavy", "refs/notes/commits", "main:gone")
+    assert same_everywhere(served, pushed) == {**work.refs(), "refs/heads/gone": work.tip()}
+    shown = {ref["name"]: ref for ref in served.local(3, f"/repos/{pushed}/refs").body["refs"]}
     assert shown["refs/tags/heavy"]["peeled"] == work.tip("main~2")
     assert shown["refs/tags/light"]["peeled"] is None
-    copy = rabbitmq.clone(3, filled, tmp_path / "copy")
+    copy = served.clone(3, pushed, tmp_path / "copy")
     copy.git("fetch", "--quiet", "origin", "refs/notes/*:refs/notes/*")
     assert copy.git("notes", "show", "HEAD").out == "well done\n"
     assert copy.git("cat-file", "-t", "heavy").out == "tag\n"
-    work.git("push", "--quiet", rabbitmq.url(3, filled), "--delete", "gone", "light", "heavy")
-    assert same_everywhere(rabbitmq, filled).keys() == {"refs/heads/main", "refs/notes/commits"}
+    work.git("push", "--quiet", served.url(3, pushed), "--delete", "gone", "light", "heavy")
+    assert same_everywhere(served, pushed).keys() == {"refs/heads/main", "refs/notes/commits"}
     copy.git("fetch", "--quiet", "--prune", "--prune-tags", "origin")
     assert copy.git("tag").out == ""
 
 
-def test_force_rewrites_history_and_a_stale_lease_is_refused(
-    rabbitmq: Cluster, filled: str, work: Work, tmp_path: Path
-) -> None:
-    other = rabbitmq.clone(2, filled, tmp_path / "other")
+def test_force_rewrites_history_and_a_stale_lease_is_refused(served: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
+    other = served.clone(2, pushed, tmp_path / "other")
     work.git("reset", "--quiet", "--hard", "main~3")
     mine = work.commit("another way")
-    assert "non-fast-forward" in work.git("push", rabbitmq.url(1, filled), "main", ok=False).err
-    work.git("push", f"--force-with-lease=main:{other.tip()}", rabbitmq.url(3, filled), "main")
-    assert same_everywhere(rabbitmq, filled) == {"refs/heads/main": mine}
+    assert "non-fast-forward" in work.git("push", served.url(1, pushed), "main", ok=False).err
+    work.git("push", f"--force-with-lease=main:{other.tip()}", served.url(3, pushed), "main")
+    assert same_everywhere(served, pushed) == {"refs/heads/main": mine}
     other.commit("unaware")
     assert "stale info" in other.git("push", "--force-with-lease", "origin", "main", ok=False).err
     assert re.search("fetch first|non-fast-forward", other.git("push", "origin", "main", ok=False).err)
     other.git("push", "--force", "origin", "main")
-    assert same_everywhere(rabbitmq, filled) == {"refs/heads/main": other.tip()}
+    assert same_everywhere(served, pushed) == {"refs/heads/main": other.tip()}
 
 
-def test_a_mirror_push_makes_every_node_equal_to_its_source(rabbitmq: Cluster, filled: str, work: Work, tmp_path: Path) -> None:
+def test_a_mirror_push_makes_every_node_equal_to_its_source(served: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
     work.git("branch", "topic", "main~1")
     work.git("tag", "v1")
-    work.git("push", "--quiet", "--mirror", rabbitmq.url(2, filled))
-    assert same_everywhere(rabbitmq, filled) == work.refs()
+    work.git("push", "--quiet", "--mirror", served.url(2, pushed))
+    assert same_everywhere(served, pushed) == work.refs()
     work.git("tag", "-d", "v1")
     work.git("branch", "-m", "topic", "theme")
-    work.git("push", "--quiet", "--mirror", rabbitmq.url(3, filled))
-    assert same_everywhere(rabbitmq, filled) == work.refs() == rabbitmq.clone(1, filled, tmp_path / "m", "--mirror").refs()
+    work.git("push", "--quiet", "--mirror", served.url(3, pushed))
+    assert same_everywhere(served, pushed) == work.refs() == served.clone(1, pushed, tmp_path / "m", "--mirror").refs()
 
 
 def test_small_buffers_push_in_chunks(rabbitmq: Cluster, filled: str, work: Work) -> None:
@@ -268,58 +279,58 @@ def test_compressed_requests_are_read_for_fetch_and_push(rabbitmq: Cluster, fill
 # ---------------------------------------------------------------- refusals
 
 
-def test_refs_outside_the_writable_namespaces_are_refused_one_by_one(rabbitmq: Cluster, filled: str, work: Work) -> None:
+def test_refs_outside_the_writable_namespaces_are_refused_one_by_one(served: Cluster, pushed: str, work: Work) -> None:
     foreign = [f"refs/replace/{work.tip('main~1')}", "refs/pull/1/head", "refs/changes/01/1/1", "refs/meta/config"]
     refused = work.git(
-        "push", rabbitmq.url(2, filled), "main:good", "main:refs/stash", *(f"main:{ref}" for ref in foreign), ok=False
+        "push", served.url(2, pushed), "main:good", "main:refs/stash", *(f"main:{ref}" for ref in foreign), ok=False
     )
     assert refused.code == 1
     assert refused.err.count(NOT_WRITABLE) == len(foreign)
     assert "main -> refs/stash (a ref is named refs/<kind>/<name>)" in refused.err
     assert "main -> good" in refused.err
-    assert same_everywhere(rabbitmq, filled).keys() == {"refs/heads/main", "refs/heads/good"}
+    assert same_everywhere(served, pushed).keys() == {"refs/heads/main", "refs/heads/good"}
 
 
-def test_a_first_push_of_master_moves_head_on_every_node(rabbitmq: Cluster, work: Work, tmp_path: Path) -> None:
-    name = rabbitmq.create(label="git")
+def test_a_first_push_of_master_moves_head_on_every_node(served: Cluster, work: Work, tmp_path: Path) -> None:
+    name = served.create(label="git")
     fill(work, 1)
-    work.git("push", "--quiet", rabbitmq.url(1, name), "main:master")
-    same_everywhere(rabbitmq, name)
+    work.git("push", "--quiet", served.url(1, name), "main:master")
+    same_everywhere(served, name)
     for node in NODES:
-        listed = git("ls-remote", "--symref", rabbitmq.url(node, name), "HEAD", cwd=tmp_path).out
+        listed = git("ls-remote", "--symref", served.url(node, name), "HEAD", cwd=tmp_path).out
         assert "ref: refs/heads/master\tHEAD" in listed
-        assert (rabbitmq.bare(node, name) / "HEAD").read_text() == "ref: refs/heads/master\n"
-    copy = rabbitmq.clone(3, name, tmp_path / "copy")
+        assert (served.bare(node, name) / "HEAD").read_text() == "ref: refs/heads/master\n"
+    copy = served.clone(3, name, tmp_path / "copy")
     assert copy.git("symbolic-ref", "HEAD").out == "refs/heads/master\n"
-    work.git("push", "--quiet", rabbitmq.url(2, name), "main")
-    rabbitmq.agree(name)
-    assert rabbitmq.local(1, f"/repos/{name}").body["head"] == "refs/heads/master", "HEAD stays once it names a branch"
+    work.git("push", "--quiet", served.url(2, name), "main")
+    served.agree(name)
+    assert served.local(1, f"/repos/{name}").body["head"] == "refs/heads/master", "HEAD stays once it names a branch"
 
 
-def test_the_current_branch_cannot_be_deleted_and_others_can(rabbitmq: Cluster, filled: str, work: Work) -> None:
-    work.git("push", "--quiet", rabbitmq.url(1, filled), "main:other")
-    refused = work.git("push", rabbitmq.url(2, filled), ":main", ":other", ok=False)
+def test_the_current_branch_cannot_be_deleted_and_others_can(served: Cluster, pushed: str, work: Work) -> None:
+    work.git("push", "--quiet", served.url(1, pushed), "main:other")
+    refused = work.git("push", served.url(2, pushed), ":main", ":other", ok=False)
     assert "main (deletion of the current branch prohibited)" in refused.err
-    assert same_everywhere(rabbitmq, filled) == {"refs/heads/main": work.tip()}
+    assert same_everywhere(served, pushed) == {"refs/heads/main": work.tip()}
 
 
-def test_a_name_that_differs_by_case_is_refused_and_leads_nowhere(rabbitmq: Cluster, filled: str, work: Work) -> None:
-    shouted = filled.upper()
+def test_a_name_that_differs_by_case_is_refused_and_leads_nowhere(served: Cluster, pushed: str, work: Work) -> None:
+    shouted = pushed.upper()
     for node in NODES:
-        created = rabbitmq.post(node, "/repos", {"repo_id": shouted})
+        created = served.post(node, "/repos", {"repo_id": shouted})
         assert created.status == 409, created
-        assert "not found" in work.git("push", rabbitmq.url(node, shouted), "main:loud", ok=False).err
-        assert "not found" in git("ls-remote", rabbitmq.url(node, shouted), cwd=work.path, ok=False).err
-    assert same_everywhere(rabbitmq, filled).keys() == {"refs/heads/main"}
+        assert "not found" in work.git("push", served.url(node, shouted), "main:loud", ok=False).err
+        assert "not found" in git("ls-remote", served.url(node, shouted), cwd=work.path, ok=False).err
+    assert same_everywhere(served, pushed).keys() == {"refs/heads/main"}
 
 
-def test_a_directory_and_a_file_cannot_have_one_ref_name(rabbitmq: Cluster, filled: str, work: Work) -> None:
-    refused = work.git("push", rabbitmq.url(2, filled), "main:refs/heads/main/below", ok=False)
+def test_a_directory_and_a_file_cannot_have_one_ref_name(served: Cluster, pushed: str, work: Work) -> None:
+    refused = work.git("push", served.url(2, pushed), "main:refs/heads/main/below", ok=False)
     assert "cannot create 'refs/heads/main/below': 'refs/heads/main' exists" in refused.err
-    work.git("push", "--quiet", rabbitmq.url(2, filled), "main:a/b")
-    refused = work.git("push", rabbitmq.url(3, filled), "main:a", ok=False)
+    work.git("push", "--quiet", served.url(2, pushed), "main:a/b")
+    refused = work.git("push", served.url(3, pushed), "main:a", ok=False)
     assert "cannot create 'refs/heads/a': 'refs/heads/a/b' exists" in refused.err
-    assert same_everywhere(rabbitmq, filled).keys() == {"refs/heads/main", "refs/heads/a/b"}
+    assert same_everywhere(served, pushed).keys() == {"refs/heads/main", "refs/heads/a/b"}
 
 
 # ---------------------------------------------------------------- sizes

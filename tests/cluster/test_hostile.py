@@ -597,7 +597,15 @@ def test_a_bad_name_is_422_and_touches_nothing(rabbitmq: Cluster, bad: str) -> N
         assert answer.headers["content-type"] == "application/problem+json"
     assert same_listing(rabbitmq) == before
     outside = rabbitmq.home / "node-1"
-    assert {path.name for path in outside.iterdir()} == {"data", "hook.key", "key.pem", "log", "node.toml", "process.json"}
+    assert {path.name for path in outside.iterdir()} == {
+        "data",
+        "hook.key",
+        "key.pem",
+        "log",
+        "node.toml",
+        "process.json",
+        "ssh.key",
+    }
 
 
 @pytest.mark.parametrize(

@@ -4,8 +4,9 @@ What is different from a newcomer's first five minutes, and nothing else is:
 
 - The folder of the clone is a temporary one with a link to everything that is in this repository, so that ``make up`` is run in
   it as it is written, and the cluster of whoever runs the tests is neither found nor disturbed.
-- Nodes listen on a free range of ports: the Makefile's ``PORT`` is set, and 3001 to 3003 and 4001 in the commands are replaced.
+- Nodes listen on a free range of ports: the Makefile's ``PORT`` is set, and the ports in the commands are replaced.
 - Home and temporary folder are the test's own; git knows a name and an address, and the system calls the user ada.
+- She has an SSH key. ``ssh`` takes its home folder from the password file, so a script tells it the test's.
 """
 
 import os
@@ -14,9 +15,10 @@ from pathlib import Path
 
 import pytest
 
-from node.command.local.home import METRICS_ABOVE
+from node.command.local.home import METRICS_ABOVE, SSH_ABOVE
 from node.command.local.rabbitmq import server_script
 from tests.cluster.harness import UP_TIMEOUT_S, Cluster, free_port_range, run
+from tests.kit.ssh import new_key, put_ssh, ssh_command
 from tests.kit.transcript import Comparer, Shell, steps
 
 pytestmark = pytest.mark.cluster
@@ -34,6 +36,9 @@ def clone(tmp_path: Path) -> Iterator[Path]:
     for made in (folder, tmp_path / "home", tmp_path / "tmp"):
         made.mkdir()
     (tmp_path / "home" / ".gitconfig").write_text(GITCONFIG)
+    (keys := tmp_path / "home" / ".ssh").mkdir()
+    new_key(keys / "id_ed25519")
+    put_ssh(tmp_path / "bin", ssh_command(keys, "id_ed25519"))
     for entry in ROOT.iterdir():
         if entry.name not in (".git", ".gitquorum"):
             (folder / entry.name).symlink_to(entry)
@@ -45,7 +50,9 @@ def test_the_first_five_minutes_are_as_the_readme_tells_them(clone: Path) -> Non
     if server_script() is None:
         pytest.skip("rabbitmq-server is not installed")
     base_port = free_port_range(3)
-    comparer = Comparer({str(3001 + above): str(base_port + above) for above in (0, 1, 2, METRICS_ABOVE)})
+    comparer = Comparer(
+        {str(3001 + above): str(base_port + above) for above in (0, 1, 2, SSH_ABOVE, SSH_ABOVE + 1, METRICS_ABOVE)}
+    )
     shell = Shell(clone, _environment(clone.parent, base_port))
     try:
         for step in steps((ROOT / "README.md").read_text()):
@@ -68,7 +75,7 @@ def test_the_readme_has_a_transcript_that_says_what_is_printed() -> None:
 def _environment(folder: Path, base_port: int) -> dict[str, str]:
     """A newcomer's: nothing of pytest's, of make's or of another cluster's."""
     return {
-        "PATH": os.environ["PATH"],
+        "PATH": f"{folder / 'bin'}{os.pathsep}{os.environ['PATH']}",
         "LC_ALL": "C.UTF-8",
         "HOME": str(folder / "home"),
         "LOGNAME": "ada",

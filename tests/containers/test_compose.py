@@ -14,6 +14,7 @@ from tests.cluster.harness import Work, git, run, wait
 from tests.containers.composed import Composed
 from tests.containers.containers import init_compose
 from tests.containers.engine import BUILD_TIMEOUT_S, ROOT, Engine, compose_commands, docker
+from tests.kit.ssh import new_key, ssh_command
 
 pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.xdist_group("containers")]
 
@@ -99,6 +100,7 @@ def test_three_nodes_up_pushed_to_killed_and_gone(compose: str, engine: Engine, 
         wait(lambda: project.states(1, name) == ["current"] * 3, 30, "all three replicas are current")
         git("clone", "--quiet", "--branch", "main", project.url(3, name), "copy", cwd=tmp_path / "clients")
         assert Work(tmp_path / "clients" / "copy").tip() == tip
+        check_ssh(project, name, tip, tmp_path / "clients")
 
         killed = project.container("node-2")
         docker("kill", killed)
@@ -111,13 +113,22 @@ def test_three_nodes_up_pushed_to_killed_and_gone(compose: str, engine: Engine, 
 
         check_doubt(project, work, name)
 
-        ports = [project.settings[f"GITQUORUM_PORT_{node}"] for node in (1, 2, 3)]
+        ports = [project.settings[f"GITQUORUM_{kind}_{node}"] for kind in ("PORT", "SSH") for node in (1, 2, 3)]
         management = project.settings["GITQUORUM_MANAGEMENT_PORT"]
         assert project.published() == {f"127.0.0.1:{port}" for port in (*ports, management)}
         check_users(management, project.operator())
 
         project("down", "--volumes")
         assert project.left() == ""
+
+
+def check_ssh(project: Composed, name: str, tip: str, folder: Path) -> None:
+    """The published address has the host keys that a node tells."""
+    record = {"kind": "user", "admin": True, "keys": {"desk": {"key": new_key(folder / "id")}}}
+    assert request(project.url(1), "PATCH", "/access", body={"over-ssh": record}, timeout_s=15).ok
+    told = request(project.url(2), "GET", "/-/ssh", timeout_s=15).body
+    (folder / "known_hosts").write_text("\n".join(told["known_hosts"]) + "\n")
+    assert tip in git("ls-remote", f"{told['url']}/{name}.git", cwd=folder, GIT_SSH_COMMAND=ssh_command(folder)).out
 
 
 def test_a_broker_cluster_goes_on_without_a_broker_and_after_a_new_start(

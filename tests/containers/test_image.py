@@ -23,7 +23,7 @@ def test_it_says_how_it_is_run(image: str) -> None:
     assert config["User"] == "10001:0"
     assert config["StopSignal"] == "SIGTERM"
     assert config["Healthcheck"]["Test"] == ["CMD", "gitquorum-healthcheck"]
-    assert (list(config["Volumes"]), list(config["ExposedPorts"])) == (["/data"], ["3001/tcp"])
+    assert (list(config["Volumes"]), list(config["ExposedPorts"])) == (["/data"], ["3001/tcp", "3021/tcp"])
     assert docker("run", "--rm", "--network", "none", image, "--version").out.startswith("gitquorum ")
 
 

@@ -61,6 +61,7 @@ class Health(BaseModel):
             "version": "0.1.0",
             "hook_key": "5b8e01c7d2a4f963",
             "hook_targets": ["https://ci.example.org"],
+            "ssh": "open",
         }
     )
     status: Literal["ok", "degraded", "starting"] = Field(description="degraded: a peer, the broker or the quorum is missing.")
@@ -95,6 +96,17 @@ class Health(BaseModel):
     version: str = Field(default="", description="Of the program.")
     hook_key: str = Field(default="", description="Fingerprint of the key of webhooks; empty without hook_targets.")
     hook_targets: list[str] = Field(default=[], description="Where webhooks may send.")
+    ssh: Literal["off", "open", "closed"] = Field(default="off", description="The state of ssh_port.")
+
+
+class Ssh(BaseModel):
+    """Where this node serves git over SSH, and its host keys. Both are empty if SSH is off."""
+
+    model_config = example(
+        {"url": "ssh://git@127.0.0.1:3021", "known_hosts": ["[127.0.0.1]:3021 ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIK3v"]}
+    )
+    url: str
+    known_hosts: list[str]
 
 
 class Alive(BaseModel):

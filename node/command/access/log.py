@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Any
 from urllib.parse import quote
 
+from node.access.ssh_keys import fingerprint_of_line
 from node.command.access.records import Record, owner_name
 from node.command.client import get, refuse
 from node.command.output import Output, table
@@ -63,7 +64,7 @@ def _settings(record: Record) -> dict[str, Any]:
 
 
 def _text(value: Any) -> str:
-    """Without hashes and keys, which say nothing to people."""
+    """Without hashes, which say nothing to people. A key is shown by its fingerprint."""
     match value:
         case bool():
             return "yes" if value else "no"
@@ -74,6 +75,9 @@ def _text(value: Any) -> str:
         case dict() if "issuer" in value:
             claims = "".join(f" {name}={_text(claim)}" for name, claim in value.get("claims", {}).items())
             return f"{value.get('may', 'write')} by {value['issuer']} {_text(value['sub'])}{claims}"
+        case dict() if "key" in value:
+            terms = {"may": value.get("may", "write"), "ends": value.get("ends")}
+            return f"{_text(terms)}, {fingerprint_of_line(value['key'])}"
         case dict():
             return f"{value.get('may', 'write')} until {value['ends']}" if value.get("ends") else value.get("may", "write")
     return "".join(each if each.isprintable() else "?" for each in str(value))

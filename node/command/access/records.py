@@ -87,7 +87,7 @@ def portions(patch: Record, existing: Mapping[str, Record]) -> Iterator[Record]:
 
 
 def made_by(url: str, who: str) -> tuple[list[Record], list[str]]:
-    """What an account, or one of its tokens, has made and may know, and still works: (tokens and CI jobs, lines for people).
+    """What an account, or one of its tokens, has made and may know, and still works: (tokens, keys, CI jobs; lines for people).
 
     An account's own tokens are not among them. What cannot be told is said, and no error: the caller does something urgent."""
     try:
@@ -103,6 +103,10 @@ def made_by(url: str, who: str) -> tuple[list[Record], list[str]]:
             if _is_by(token, who):
                 found.append({"token": label, what: name})
                 commands.append(f"  gitquorum token revoke {label} {option} {name}")
+        for label, key in each.get("keys", {}).items():
+            if _is_by(key, who):
+                found.append({"key": label, what: name})
+                commands.append(f"  gitquorum key remove {label} {option} {name}")
         for label, job in each.get("jobs", {}).items():
             if _is_by(job, who):
                 found.append({"job": label, what: name})

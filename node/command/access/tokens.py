@@ -6,11 +6,12 @@ goes to stderr.
 
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 from node.command.access.records import Record, change, made_by, owner_name, portions, record, records, repository_key
-from node.command.client import NodeAnswer, authorization, refuse, request
+from node.command.client import NodeAnswer, NodeSilent, authorization, refuse, request
 from node.command.output import CommandError, Exit, Output, table
 from node.command.writes import settled, write
 
@@ -33,10 +34,10 @@ class Holder:
         return f" --{'repo' if '/' in self.name else 'user'} {self.name}" if self.given else ""
 
 
-def whose(url: str, user: str | None, repository: str | None) -> Holder:
+def whose(url: str, user: str | None, repository: str | None, what: str = "token") -> Holder:
     """Raises ``CommandError`` (USAGE) if no holder is named and this user has no token."""
     if user is not None and repository is not None:
-        raise CommandError("--user and --repo exclude each other: a token has one holder", Exit.USAGE)
+        raise CommandError(f"--user and --repo exclude each other: a {what} has one holder", Exit.USAGE)
     if user is not None:
         return Holder(owner_name(user))
     if repository is not None:
@@ -45,7 +46,9 @@ def whose(url: str, user: str | None, repository: str | None) -> Holder:
     if not answer.ok:
         raise refuse(answer, "who you are cannot be told")
     if not answer.body.get("account"):
-        raise CommandError("whose token? You have none of your own here: add --user NAME, or --repo OWNER/REPO", Exit.USAGE)
+        raise CommandError(
+            f"whose {what}? You have no token of your own here: add --user NAME, or --repo OWNER/REPO", Exit.USAGE
+        )
     return Holder(answer.body["account"], given=False)
 
 
@@ -112,6 +115,9 @@ def revoke(url: str, holder: Holder, name: str, output: Output) -> dict[str, Any
 def revoke_all(url: str, holder: Holder, output: Output) -> dict[str, Any]:
     failed, look = f"{holder.name}'s tokens still work", f"gitquorum token list{holder.option}"
     left, said = made_by(url, holder.name)  # before: one of them may be the token that asks
+    with suppress(CommandError, NodeSilent):  # ``made_by`` has said so
+        if records(url).get(holder.name, {}).get("keys"):
+            said.append(f"SSH keys still work, and a token may have added one; see: gitquorum key list{holder.option}")
     change(url, {holder.name: {"tokens": None}}, failed, look=look)
     result = {"revoked": holder.name, "left": left}
     output.result(result, "\n".join([f"all tokens of {holder.name} are revoked", *said]))
@@ -142,6 +148,8 @@ def revoke_everybodys(url: str, output: Output, confirm: Callable[[str], bool]) 
         output.warning("your token is revoked too; to see whether any was made meanwhile, as operator: gitquorum access log")
     if again := [name for name, each in after.items() if each.get("tokens")]:
         raise CommandError(f"somebody has made tokens meanwhile, for {', '.join(again[:5])}: run it again")
+    if keyed := sum(bool(each.get("keys")) for each in before.values()):
+        output.warning(f"SSH keys of {keyed} accounts and repositories still work; to see who added them: gitquorum audit")
     output.result({"revoked": holders}, f"all tokens of {len(holders)} accounts and repositories are revoked")
     return {"revoked": holders}
 

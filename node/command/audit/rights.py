@@ -6,7 +6,7 @@ from typing import Any
 
 from node.access.hooks import OPERATOR, Hook
 from node.access.log import RecordChange
-from node.access.records import Group, Record, RepositoryRecord, User, tokens_of
+from node.access.records import Group, Record, RepositoryRecord, User, keys_of, tokens_of
 
 EVERYBODY = "everybody"
 
@@ -66,6 +66,9 @@ class Rights:
                     "ends": token.ends and token.ends.isoformat(),
                     "made_by": token.by,
                 }
+            for name, key in sorted(keys_of(record).items()):
+                key_of = {"token": f"{holder}/{name} (SSH key)", "may": key.may, "made": None, "age_days": None}
+                yield {**key_of, "ends": key.ends and key.ends.isoformat(), "made_by": key.by}
             for name, job in sorted(record.jobs.items() if isinstance(record, RepositoryRecord) else ()):
                 job_of = {"token": f"{holder}/{name} (CI job)", "may": job.may, "made": None, "age_days": None}
                 yield {**job_of, "ends": None, "made_by": job.by}

@@ -9,6 +9,7 @@ import json
 from collections.abc import Set as AbstractSet
 
 from node.access.records import KEYS_TAG, REGISTER, name_of
+from node.access.ssh_keys import fingerprint_of_line
 from node.command.access.records import Record, change, records
 from node.command.access.transfer import as_stored, possible_of, steps_of
 from node.command.backup.folder import Backup, Folder
@@ -36,6 +37,7 @@ class Rights:
         self._removed = {name for name, record in self._saved.items() if record.get("kind") == "removed"}
         possible, _ = possible_of(self._saved, self._saved.keys(), self._removed)
         self._wanted = {name: self._saved[name] for name in self._removed} | as_stored(possible)
+        self._keys_left_out = self._leave_out_taken_keys()
         self._own = {name: record for name, record in self._present.items() if record != self._wanted.get(name)}
         """Records that no earlier try of this restore has written."""
 
@@ -66,10 +68,27 @@ class Rights:
         }
         for step in steps_of(patch, {}):
             change(self._source.url, step, "not all accounts and rights are restored", look="gitquorum user list")
-        said = [f"{len(patch)} records of accounts, groups, settings and hooks restored"]
+        said = [f"{len(patch)} records of accounts, groups, settings and hooks restored", *self._keys_left_out]
         for name in self._own.keys() & self._saved.keys():
             said.append(f"{name} exists here, so its old tokens do not work; run: gitquorum token create NAME --user {name}")
         return "; ".join([*said, *_bare(restored & self._saved.keys() & set(self._unsure))])
+
+    def _leave_out_taken_keys(self) -> list[str]:
+        """S3: the admin of the new cluster may have added the key of an old account."""
+        holders = {
+            fingerprint_of_line(key["key"]): name
+            for name, each in self._present.items()
+            for key in each.get("keys", {}).values()
+        }
+        said = []
+        for name, record in self._wanted.items():
+            for label, key in list(record.get("keys", {}).items()):
+                if (holder := holders.get(fingerprint_of_line(key["key"]), name)) != name:
+                    del record["keys"][label]
+                    said.append(f"the SSH key {name}/{label} is left out, because {holder} has it")
+            if record.get("keys") == {}:
+                del record["keys"]
+        return said
 
     def _named(self) -> set[str]:
         """Every record that this cluster has ever had. One that an admin has removed since the last try must stay away."""

@@ -3,7 +3,7 @@
     .env                       beside compose.yaml: where the secrets are, who may read them, ports; no secret in it
     .gitquorum-compose/        mode 0700
       passwords.json           of the broker's users          ┐ the sources: made once, never again
-      node-1/hook.key          the key of webhooks          │
+      node-1/hook.key ssh.key  of webhooks, and of SSH        │
       node-1/key.pem           a node's private key           ┘
       node-1/node.toml         its configuration              ┐
       broker/definitions.json  vhost, users, limits, queues   │ made from the sources, and again if one is removed
@@ -33,9 +33,9 @@ from typing import Any, Literal
 from urllib.parse import quote
 
 from broker.topology import VHOST, definitions
-from node.command.local import hook_keys
+from node.command.local import shared_keys
 from node.command.local.brokers import passwords
-from node.command.local.home import BrokerChoice, Cluster, Home, write_private_text
+from node.command.local.home import SSH_ABOVE, BrokerChoice, Cluster, Home, write_private_text
 from node.command.local.init import check_name, toml_string
 from node.command.observability import containers as watchers
 from node.command.observability.receiver import Receiver
@@ -85,9 +85,9 @@ def init_compose(project: Path, options: ComposeOptions, output: Output) -> dict
         raise CommandError(f"no compose.yaml in {project}; run it in gitquorum's own folder", Exit.USAGE)
     if options.nodes != NODES:
         raise CommandError(f"compose.yaml has {NODES} nodes, not {options.nodes}", Exit.USAGE)
-    if not 1 <= options.base_port <= 65_535 - NODES or not 1 <= options.management_port <= 65_535:
+    if not 1 <= options.base_port <= 65_535 - SSH_ABOVE - NODES or not 1 <= options.management_port <= 65_535:
         raise CommandError("ports are between 1 and 65535", Exit.USAGE)
-    ports = range(options.base_port, options.base_port + NODES)
+    ports = [options.base_port + above + number for above in (0, SSH_ABOVE) for number in range(NODES)]
     if options.management_port in ports:
         raise CommandError(f"port {options.management_port} cannot be both a node's and the management UI's", Exit.USAGE)
     check_name(options.name)
@@ -171,7 +171,7 @@ class _Project:
         files = [self._env, self._home.passwords, folder / "lock"]
         files += [self._broker, *(self._broker / name for name in ("definitions.json", "rabbitmq.conf", "erlang.cookie"))]
         for place in self._cluster.nodes:
-            files += [place.folder, place.key, place.config, place.folder / hook_keys.FILE]
+            files += [place.folder, place.key, place.config, *(place.folder / file for file in shared_keys.FILES)]
         fresh = [path.with_name(path.name + ".new") for path in files]
         for path in (folder, *files, *fresh):
             if path.is_symlink():
@@ -240,7 +240,7 @@ class _Project:
             if not place.key.exists():
                 write_private(place.key)
                 self._made.append(place.key)
-        self._made += hook_keys.complete(place.folder for place in self._cluster.nodes)
+        self._made += shared_keys.complete(place.folder for place in self._cluster.nodes)
 
     def _node_toml(self, node: str, keys: dict[str, str], kind: Kind) -> str:
         """Paths, address and port come from the image's environment."""
@@ -287,7 +287,7 @@ class _Project:
             return
         uid = self._uid()
         for place in self._cluster.nodes:
-            for path in (place.key, place.config, place.folder / hook_keys.FILE, place.folder):
+            for path in (place.key, place.config, *(place.folder / file for file in shared_keys.FILES), place.folder):
                 os.chown(path, uid, 0, follow_symlinks=False)
 
     def _uid(self) -> int:
@@ -295,7 +295,11 @@ class _Project:
         return int(said) if said.isdecimal() else (os.geteuid() or IMAGE_UID)
 
     def _ports(self) -> dict[str, str]:
-        return {f"GITQUORUM_PORT_{number}": str(self._options.base_port + number - 1) for number in range(1, NODES + 1)}
+        return {
+            f"GITQUORUM_{kind}_{number}": str(self._options.base_port + above + number - 1)
+            for kind, above in (("PORT", 0), ("SSH", SSH_ABOVE))
+            for number in range(1, NODES + 1)
+        }
 
     def _complete_env(self, kind: Kind) -> None:
         there = self._settings()

@@ -11,7 +11,7 @@
       node-1/
         node.toml               its configuration (``node.config``)
         key.pem                 its private key
-        hook.key                the key of webhooks, the same on all nodes
+        hook.key  ssh.key       the key of webhooks and the host keys of SSH, the same on all nodes
         data/                   repositories and journal
         log  log.1              its output: the latest, and the 16 MiB before
         process.json            pid and start time of its last process
@@ -42,6 +42,8 @@ LOCK_WAIT_S = 120.0
 
 METRICS_ABOVE = 1000
 """A node serves its metrics so far above its port."""
+SSH_ABOVE = 20
+"""And SSH so far."""
 
 _FORMAT = 1
 

@@ -11,8 +11,8 @@ import shutil
 import tomllib
 from pathlib import Path
 
-from node.command.local import hook_keys
-from node.command.local.home import METRICS_ABOVE, BrokerChoice, Cluster, Home, NodePlace, write_private_text
+from node.command.local import shared_keys
+from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, BrokerChoice, Cluster, Home, NodePlace, write_private_text
 from node.command.output import CommandError, Exit
 from node.keys import write_private
 
@@ -48,7 +48,7 @@ def init(
     _make_room(home, places, force)
     home.make()
     keys = {place.id: _make_files(place) for place in places}
-    hook_keys.complete(place.folder for place in places)
+    shared_keys.complete(place.folder for place in places)
     for place in places:
         write_private_text(place.config, node_toml(place, name, places, keys, access))
     cluster = Cluster(name, places, BrokerChoice())
@@ -90,6 +90,7 @@ def node_toml(place: NodePlace, cluster: str, places: tuple[NodePlace, ...], key
         f"cluster = {toml_string(cluster)}",
         'host = "127.0.0.1"',
         f"port = {place.port}",
+        *([f"ssh_port = {place.port + SSH_ABOVE}"] if access != "open" else []),
         f"metrics_port = {place.metrics_port}",
         f"data_dir = {toml_string(place.data.name)}",
         f"private_key = {toml_string(place.key.name)}",

@@ -3,7 +3,7 @@
     git1.example.org/        mode 0700
       node.toml              its configuration, which names all nodes
       key.pem                its private key
-      hook.key               the key of webhooks, the same in all folders
+      hook.key  ssh.key      the key of webhooks and the host keys of SSH, the same in all folders
       gitquorum.service      a systemd unit for the folder's place on that machine
       cert.pem  tls.pem      its TLS certificate and key, which the user adds
 
@@ -16,7 +16,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from node.command.local import hook_keys
+from node.command.local import shared_keys
 from node.command.local.home import write_private_text
 from node.command.local.init import NODES_MAX, check_name, toml_string
 from node.command.output import CommandError, Exit, Output
@@ -44,7 +44,7 @@ def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) 
     for folder in folders:
         folder.mkdir(mode=0o700)
         keys.append(write_private(folder / "key.pem"))
-    hook_keys.complete(folders)
+    shared_keys.complete(folders)
     members = [Member(id=node, url=url, public_keys=(key,)) for node, url, key in zip(nodes, urls, keys, strict=True)]
     for folder, member in zip(folders, members, strict=True):
         write_private_text(folder / "node.toml", _node_toml(member, members, name))
@@ -74,6 +74,7 @@ def _node_toml(me: Member, members: Sequence[Member], cluster: str) -> str:
         f"cluster = {toml_string(cluster)}",
         f"host = {toml_string(_host(me.url))}",
         f"port = {urlsplit(me.url).port or 443}",
+        "# ssh_port = 3021  # turns on git over SSH: docs/ssh.md",
         'data_dir = "data"',
         'private_key = "key.pem"',
         'tls_certificate = "cert.pem"',

@@ -34,6 +34,7 @@ _PER_NODE = (
     "HOST",
     "PORT",
     "METRICS_PORT",
+    "SSH_PORT",
     "TRANSPORT",
     "AMQP_URL",
     "ACCESS",

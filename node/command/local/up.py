@@ -12,8 +12,8 @@ from typing import Any
 
 from broker.topology import OPERATOR
 from node.command.client import NodeSilent, at_once, get
-from node.command.local import account, brokers, docker, hook_keys, processes, sockets
-from node.command.local.home import Cluster, Home, NodePlace
+from node.command.local import account, brokers, docker, processes, shared_keys, sockets
+from node.command.local.home import SSH_ABOVE, Cluster, Home, NodePlace
 from node.command.local.init import PORT, init
 from node.command.observability.programs import for_prometheus
 from node.command.output import CommandError, Exit, Output
@@ -113,7 +113,7 @@ def _start_missing(
     started = []
     missing = [node for node in cluster.nodes if processes.running(node) is None]
     check_ports(missing)
-    hook_keys.complete(node.folder for node in cluster.nodes)  # of a cluster that an older version has made
+    shared_keys.complete(node.folder for node in cluster.nodes)  # of a cluster that an older version has made
     broker = brokers.broker_of(home, cluster, image)
     if len(missing) < len(cluster.nodes):
         if not broker.running():
@@ -151,12 +151,13 @@ def check_ports(nodes: list[NodePlace], or_else: str = "") -> None:
 
 
 def _ports(node: NodePlace) -> list[int]:
-    """The user may have moved or removed the metrics port. If the file is broken, the node says so when it starts."""
+    """The user may have moved or removed those of metrics and SSH. If the file is broken, the node says so when it starts."""
     try:
-        metrics = tomllib.loads(node.config.read_text()).get("metrics_port")
+        settings = tomllib.loads(node.config.read_text())
+        others = [settings.get("metrics_port"), settings.get("ssh_port")]
     except (OSError, ValueError):
-        metrics = node.metrics_port
-    return [node.port, metrics] if isinstance(metrics, int) and 0 < metrics < 65_536 else [node.port]
+        others = [node.metrics_port, node.port + SSH_ABOVE]
+    return [node.port, *(port for port in others if isinstance(port, int) and 0 < port < 65_536)]
 
 
 def wait_ready(nodes: tuple[NodePlace, ...], timeout_s: float) -> None:
@@ -206,6 +207,7 @@ def next_steps(result: dict[str, Any], program: str) -> str:
         "Next steps (any node accepts any request):",
         f"  {program} repo create alice/project",
         f"  git clone {urls[0]}/alice/project.git",
+        *([f"  {program} key add FILE.pub  for git over SSH"] if result["account"] else []),
         f"  {program} open              the page, in your browser",
         f"  {program} status            nodes, broker, and versions of repositories",
         f"  {program} kill {last}       pushes continue without it; restart it with: {program} start {last}",

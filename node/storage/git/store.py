@@ -22,7 +22,7 @@ from typing import IO
 
 from node.counts import Histogram, Load
 from node.ports.errors import DiskFailed, DiskRefused, StorageError
-from node.ports.objects import NEW_GROUND, Export, Finding, Ground, Spend, Suspicion
+from node.ports.objects import NEW_GROUND, Export, Finding, Ground, RemoteArchive, Spend, Suspicion
 from node.ports.packing import GIT_VERSION_MIN
 from node.protocol.change import Change, ChangeKind, Needs, PackRef
 from node.protocol.ids import Oid, RepoId, TxnId
@@ -365,7 +365,7 @@ class DiskObjects:
     def upload_pack(self, name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
         return upload_pack(self._git, partial(self._repositories.need, name), safe_protocol(protocol), request)
 
-    def export(self, name: str, wanted: Export) -> AsyncGenerator[bytes, None]:
+    def export(self, name: str, wanted: Export | RemoteArchive) -> AsyncGenerator[bytes, None]:
         return export(self._git, partial(self._repositories.need, name), wanted)
 
     def spool(self) -> DiskSpool:

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from node.ports.errors import FetchBroke, FetchRefused
-from node.ports.objects import Export
+from node.ports.objects import Export, RemoteArchive
 from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, git_words
 
 HELD_BYTES = 1024**2
@@ -64,9 +64,13 @@ def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request: byte
     return _streamed(git, spawn, request, HELD_QUIET_S if b"no-progress" in request else HELD_S)
 
 
-def export(git: Git, find: Callable[[], Path], wanted: Export) -> AsyncGenerator[bytes, None]:
+def export(git: Git, find: Callable[[], Path], wanted: Export | RemoteArchive) -> AsyncGenerator[bytes, None]:
     """Raises as ``upload_pack``."""
-    if wanted.form == "blob":
+    request = b""
+    if isinstance(wanted, RemoteArchive):
+        arguments = ["upload-archive", "."]
+        request = wanted.request
+    elif wanted.form == "blob":
         arguments = ["cat-file", "blob", wanted.oid]
     elif wanted.form == "patch":
         arguments = ["format-patch", "--stdout", "--no-signature", "--root", "-1", wanted.oid]
@@ -79,7 +83,7 @@ def export(git: Git, find: Callable[[], Path], wanted: Export) -> AsyncGenerator
         git.memory.add(spawned)
         return spawned
 
-    return _streamed(git, spawn, b"", HELD_S)
+    return _streamed(git, spawn, request, HELD_S)
 
 
 async def _streamed(git: Git, spawn: Callable[[], Spawned], request: bytes, held_s: float) -> AsyncGenerator[bytes, None]:

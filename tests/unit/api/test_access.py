@@ -79,6 +79,7 @@ OPERATORS = expected("401 403   403    403   403  403   401      401     401    
 
 TABLE = {
     ("GET", "/livez"): EVERYBODY,
+    ("GET", "/-/ssh"): EVERYBODY,
     ("GET", "/readyz"): EVERYBODY,
     ("GET", "/health"): EVERYBODY,
     ("GET", "/problems/{slug}"): EVERYBODY,

@@ -26,6 +26,7 @@ def test_every_path_of_the_issue_is_there_and_no_internal_one() -> None:
     found = {(method.upper(), path) for path, methods in DOCUMENT["paths"].items() for method in methods}
     assert found == {
         ("GET", "/health"),
+        ("GET", "/-/ssh"),
         ("GET", "/livez"),
         ("GET", "/readyz"),
         ("GET", "/problems/{slug}"),
@@ -62,7 +63,7 @@ def test_every_answer_has_a_description_a_request_id_and_a_valid_example(operati
             assert "content" not in response
             continue
         (media_type, content), *more = response["content"].items()
-        assert not more
+        assert [other for other, _ in more] == ["text/plain"] * ((operation["operationId"], status) == ("hostKeys", "200"))
         assert (media_type == "application/problem+json") == (int(status) >= 400)
         examples = [content["example"]] if "example" in content else [one["value"] for one in content["examples"].values()]
         assert examples, status

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from node.command.local import hook_keys
+from node.command.local import shared_keys
 from node.command.local.home import Home
 from node.command.local.init import init
 from node.config import Config
@@ -19,13 +19,13 @@ def test_all_nodes_get_one_key_and_a_lost_one_comes_from_the_others(tmp_path: Pa
     paths[0].unlink()
     with pytest.raises(KeyRefused, match="is missing: copy it from another node"):
         read_hook_key(paths[0])
-    assert hook_keys.complete(node.folder for node in nodes) == paths[:1]
+    assert shared_keys.complete(node.folder for node in nodes) == paths[:1]
     assert read_hook_key(paths[0]) == key
-    assert read_hook_key(init(Home(tmp_path / "other")).nodes[0].folder / hook_keys.FILE) != key
+    assert read_hook_key(init(Home(tmp_path / "other")).nodes[0].folder / "hook.key") != key
 
 
 def test_a_key_that_is_short_or_open_to_others_is_refused(tmp_path: Path) -> None:
-    (path,) = hook_keys.complete([tmp_path])
+    path, _ = shared_keys.complete([tmp_path])
     path.write_text("password\n")
     with pytest.raises(KeyRefused, match="too short"):
         read_hook_key(path)

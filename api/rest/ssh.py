@@ -1,0 +1,40 @@
+"""``/-/ssh``: the host keys, for everybody. Over TLS that is a safe way to learn them."""
+
+from urllib.parse import urlsplit
+
+from fastapi import APIRouter, Depends, Request, Response
+
+from api.rest.answers import answer
+from api.rest.openapi import COMMON_PROBLEMS, documented
+from api.rest.parameters import only
+from api.rest.schemas.nodes import Ssh
+from node.access.ssh_keys import fingerprint_of_line
+from node.config import Config
+from node.ports.service import Service
+
+PATH = "/-/ssh"
+
+
+class SshRoutes:
+    def __init__(self, service: Service, config: Config) -> None:
+        self._service = service
+        self._config = config
+        self.router = APIRouter(tags=["health"])
+        responses = documented({200: Ssh}, COMMON_PROBLEMS)
+        responses[200]["content"]["text/plain"] = {"schema": {"type": "string"}}
+        self.router.add_api_route(
+            PATH, self.host_keys, methods=["GET"], operation_id="hostKeys", dependencies=[Depends(only())], responses=responses
+        )
+
+    async def host_keys(self, request: Request) -> Response:
+        """Lines for `known_hosts`: as text with their fingerprints, or as JSON if `Accept` asks for that."""
+        url = urlsplit(self._config.ssh_url)
+        host = url.hostname if url.port in (None, 22) else f"[{url.hostname}]:{url.port}"
+        keys = self._service.state().host_keys
+        lines = [f"{host} {key}" for key in keys]
+        if "application/json" in request.headers.get("accept", ""):
+            return answer(Ssh(url=self._config.ssh_url, known_hosts=lines))
+        remarks = [f"# {key.partition(' ')[0]} {fingerprint_of_line(key)}" for key in keys] or ["# SSH is off on this node"]
+        return Response(
+            "".join(f"{line}\n" for line in (*remarks, *lines)), media_type="text/plain", headers={"Cache-Control": "no-store"}
+        )

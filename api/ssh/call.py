@@ -1,0 +1,115 @@
+"""One git command of one client. It is a series of requests; each is judged, counted and logged like one over HTTP."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from time import monotonic
+
+from api.access import admitted, client_of, note
+from api.ceiling import Ceiling
+from api.freshness import Freshness, freshness_of
+from api.git import reads
+from api.git.body import ClientGone
+from api.git.budget import Budget
+from api.git.exchange import ClientStalled, GitExchange
+from api.git.problems import FAILURES, problem_of
+from api.problems import new_request_id
+from api.ssh.channel import Channel
+from api.visits import Visit, Visits
+from node.access.rules import Credential, Right, warning
+from node.config import Config
+from node.ports.errors import FetchRefused
+from node.ports.service import Service
+from node.protocol.names import RepositoryName
+from node.protocol.register import Register
+
+
+class Failed(Exception):
+    """The command ends with exit code 1. The text is one line for the person."""
+
+
+@dataclass(slots=True)
+class House:
+    """What all calls of a node share."""
+
+    service: Service
+    config: Config
+    visits: Visits
+    budget: Budget
+    ceiling: Ceiling
+    requests: int = 0
+    """Under way. A client that is only thinking has none."""
+
+    async def finished(self, latest_at: float) -> None:
+        """Waits until no request is under way."""
+        while self.requests and asyncio.get_running_loop().time() < latest_at:  # noqa: ASYNC110 - once in a node's life
+            await asyncio.sleep(0.05)
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    house: House
+    channel: Channel
+    by: Credential
+    program: str
+    """As ``git-upload-pack``."""
+    right: Right
+    name: RepositoryName
+
+    @property
+    def fresh(self) -> Freshness:
+        return freshness_of([], [], self.house.config)
+
+    @asynccontextmanager
+    async def request(self, route: str, *, pack: bool = False, shows: bool = True) -> AsyncIterator[GitExchange]:
+        """S2: each one is judged anew. ``shows``: the answer has refs or objects, so the log has a line for it.
+
+        Raises:
+            Failed: for every refusal.
+        """
+        house, visit = self.house, Visit(new_request_id(), route, monotonic(), status=200)
+        access, scope = house.service.access, self.channel.scope(visit)
+        house.requests += 1
+        try:
+            who = await admitted(access, self.by, self.right, self.name.key, scope, house.ceiling)
+            exchange = self.channel.exchange(scope, pack=pack)
+            exchange.client, exchange.warning = client_of(access, who, scope), warning(who, access.today)
+            house.ceiling.count(exchange.client)
+            if shows:
+                note(access, who, f"ssh {self.program}", self.name.key, scope, reads=self.right is not Right.WRITE)
+            yield exchange
+        except (ClientGone, ClientStalled) as gone:
+            visit.tell("left", str(gone))
+            raise Failed(str(gone)) from gone
+        except FetchRefused as refused:
+            visit.tell("refused", str(refused))
+            raise Failed(str(refused)) from refused
+        except FAILURES as error:
+            visit.refuse(problem := problem_of(error))
+            visit.status, said = problem.kind.status, problem.detail or problem.kind.advice
+            raise Failed(not_found(said) if problem.kind.slug == "repository-absent" else said) from error
+        except asyncio.CancelledError:
+            visit.tell("left", "the connection was closed")
+            raise
+        except Failed:
+            raise
+        except Exception as error:
+            visit.tell("failed", repr(error))
+            raise
+        finally:
+            house.requests -= 1
+            house.visits.end(visit, scope)
+
+    async def read(self, exchange: GitExchange) -> Register:
+        """Access is decided again: the client chooses when its request ends, and may have lost the right by then."""
+        await self.check()
+        return await reads.read(self.house.service, exchange, self.name, self.fresh)
+
+    async def check(self) -> None:
+        await self.house.service.access.require(self.by, self.right, self.name.key)
+
+
+def not_found(reason: str) -> str:
+    """VS Code looks for these three words."""
+    return f"Repository not found: {reason}"

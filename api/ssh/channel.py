@@ -1,0 +1,191 @@
+"""One command's input and output. It lends them to ``api/git`` as requests, so SSH has the limits and words of HTTP."""
+
+import asyncio
+import os
+import socket
+from collections.abc import AsyncGenerator, Callable, Iterable
+from contextlib import aclosing, suppress
+from functools import partial
+from hashlib import sha1
+from time import monotonic
+
+from starlette.types import Message, Receive, Scope
+
+from api.git.body import RequestBody
+from api.git.budget import Share
+from api.git.exchange import ClientStalled, GitExchange
+from api.git.pkt import FLUSH_PKT, PktParser, Special, framed
+from api.visits import Visit, visit_of
+from node.config import Config
+from node.ssh import words
+
+READ_BYTES = 64 * 1024
+CHECKSUM_BYTES = 20
+DELIVERY_S = 3600.0
+
+_OPEN_ENDED = {b"transfer-encoding": b"chunked"}
+
+
+class Channel:
+    """``exits`` takes the exit code, and closes when the client has gone. The end of ``data`` ends only its input."""
+
+    def __init__(self, data: socket.socket, exits: socket.socket, address: str, config: Config) -> None:
+        data.setblocking(False)
+        exits.setblocking(False)
+        self.address = address
+        self._data = data
+        self._exits = exits
+        self._config = config
+        self._loop = asyncio.get_running_loop()
+        self._unread = b""
+        self._skipping: PktParser | None = None
+        self.when_gone: Callable[[], object] | None = None
+        self._has_gone = asyncio.Event()
+        self._loop.add_reader(exits, self._went)
+
+    def exit(self, code: int, errors: str = "") -> None:
+        words.say(self._exits, words.Exit(code, errors[: words.TEXT_MAX]))
+
+    async def delivered(self) -> None:
+        """After ``exit``: megabytes may still be on their way to a slow client."""
+        self.when_gone = None
+        self._data.close()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(DELIVERY_S):
+                await self._gone()
+
+    def _went(self) -> None:
+        self._loop.remove_reader(self._exits)
+        self._has_gone.set()
+        if self.when_gone is not None:
+            self.when_gone()
+
+    def close(self, _: object = None) -> None:
+        self._loop.remove_reader(self._exits)
+        self._data.close()
+        self._exits.close()
+
+    # ------------------------------------------------------------ input
+
+    async def more(self, silent_s: float) -> bool:
+        """Whether the client sends anything within so long."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(silent_s):
+                self._unread = await self._read()
+        return bool(self._unread)
+
+    def ends(self) -> bool:
+        """Whether a flush packet is next: so a client says that it wants nothing more."""
+        return self._unread.startswith(FLUSH_PKT)
+
+    def unread(self, data: bytes) -> None:
+        self._unread = data + self._unread
+
+    def pieces(self, bytes_max: int, what: str) -> AsyncGenerator[bytes, None]:
+        """The input, at the pace of a request's body. The caller knows where it ends. Raises ``BodyRefused``."""
+        return RequestBody(self._receive, _OPEN_ENDED, self._config).pieces(bytes_max + READ_BYTES, what)
+
+    async def packets(self, bytes_max: int, what: str, share: Share) -> AsyncGenerator[bytes | Special, None]:
+        """The same in packets, which ``share`` pays for. The caller closes the iterator; what follows stays unread."""
+        parser = PktParser(bytes_max)
+        try:
+            async with aclosing(self.pieces(bytes_max, what)) as pieces:
+                async for piece in pieces:
+                    await share.take(len(piece))
+                    parser.feed(piece)
+                    while (packet := parser.take()) is not None:
+                        yield packet
+        finally:
+            self.unread(parser.rest())
+
+    async def section(self, bytes_max: int, what: str, share: Share) -> bytes:
+        """The packets up to the next flush packet, with that."""
+        section = bytearray()
+        async with aclosing(self.packets(bytes_max, what, share)) as packets:
+            async for packet in packets:
+                section += framed(packet)
+                if packet is Special.FLUSH:
+                    break
+        return bytes(section)
+
+    async def _read(self) -> bytes:
+        await asyncio.sleep(0)  # a read from a fast client never waits
+        piece, self._unread = self._unread, b""
+        with suppress(ConnectionError):
+            return piece or await self._loop.sock_recv(self._data, READ_BYTES)
+        return b""
+
+    async def _receive(self) -> Message:
+        piece = await self._read()
+        return {"type": "http.request", "body": piece, "more_body": True} if piece else {"type": "http.disconnect"}
+
+    async def _gone(self) -> Message:
+        await self._has_gone.wait()
+        return {"type": "http.disconnect"}
+
+    def _pack(self) -> Receive:
+        """S5: JGit and libgit2 keep their side open until they have the report. A pack ends with the SHA-1 of all before."""
+        before, last = sha1(usedforsecurity=False), b""
+
+        async def receive() -> Message:
+            nonlocal last
+            message = await self._receive()
+            if "body" in message:
+                data = last + message["body"]
+                before.update(data[:-CHECKSUM_BYTES])
+                last = data[-CHECKSUM_BYTES:]
+                message["more_body"] = before.digest() != last
+            return message
+
+        return receive
+
+    # ------------------------------------------------------------ output
+
+    async def write(self, pieces: Iterable[bytes]) -> None:
+        """Raises ``ClientStalled``, also if the client has gone."""
+        for piece in pieces:
+            try:
+                async with asyncio.timeout(self._config.body_timeout_s):
+                    await self._loop.sock_sendall(self._data, self._behind_skipped(piece))
+            except TimeoutError:
+                raise ClientStalled(f"the client read nothing for {self._config.body_timeout_s:g} s") from None
+            except ConnectionError:
+                raise ClientStalled("the client hung up") from None
+            await asyncio.sleep(0)
+
+    def skip_section(self) -> None:
+        """The client has the next output already, up to its first flush packet."""
+        self._skipping = PktParser(self._config.fetch_request_bytes_max)
+
+    def _behind_skipped(self, piece: bytes) -> bytes:
+        if (parser := self._skipping) is None:
+            return piece
+        parser.feed(piece)
+        while (packet := parser.take()) is not None:
+            if packet is Special.FLUSH:
+                self._skipping = None
+                return parser.rest()
+        return b""
+
+    async def _send(self, visit: Visit, message: Message) -> None:
+        if message["type"] == "http.response.zerocopysend":
+            if message["file"].closed:
+                raise ClientStalled("the client read too slowly while other fetches waited for their turn")
+            await self.write([os.pread(message["file"].fileno(), message["count"], message["offset"])])
+        elif message["type"] == "http.response.start":
+            visit.answered_at = visit.answered_at or monotonic()
+        elif message.get("body"):
+            await self.write([message["body"]])
+
+    # ------------------------------------------------------------ as requests
+
+    def scope(self, visit: Visit) -> Scope:
+        """It counts as stock git's, which hears in its answer what others learn from a status."""
+        headers = [(b"user-agent", b"git/ssh")]
+        return {"method": "POST", "headers": headers, "client": (self.address, 0), "state": {"visit": visit}}
+
+    def exchange(self, scope: Scope, *, pack: bool = False) -> GitExchange:
+        """Its body is the pack that follows, or empty."""
+        if pack:
+            scope = {**scope, "headers": [*scope["headers"], *_OPEN_ENDED.items()]}
+        return GitExchange(scope, self._pack() if pack else self._gone, partial(self._send, visit_of(scope)), self._config)

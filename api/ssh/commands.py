@@ -1,0 +1,60 @@
+"""What a client may ask for. S4: its command has to match one pattern; no shell and no other program ever sees it."""
+
+import re
+
+from api.ssh.archive import archive
+from api.ssh.call import Call, Failed, House, not_found
+from api.ssh.channel import Channel
+from api.ssh.fetch import fetch_v0, fetch_v2
+from api.ssh.push import push
+from node.access.rules import SELF, Credential, Right
+from node.ports.errors import AccessRefused
+from node.protocol.names import BadRepositoryName, RepositoryName
+from node.ssh.words import Command
+
+NOT_AVAILABLE = 127
+"""As a shell says it."""
+
+_GIT = re.compile(r"""git[- ](upload-pack|receive-pack|upload-archive) (['"]?)/?([^'"]*?)(?:\.git)?/?\2""")
+
+
+async def run(house: House, command: Command, by: Credential, channel: Channel) -> None:
+    try:
+        if found := _GIT.fullmatch(command.line):
+            await _git(house, channel, by, f"git-{found[1]}", _name(found[3]), command.protocol)
+            channel.exit(0)
+        elif not command.line:
+            channel.exit(0, await _greeting(house, by))
+        else:
+            channel.exit(NOT_AVAILABLE, "ERROR: this command is not available: git can only clone, fetch, push and archive")
+    except Failed as failed:
+        channel.exit(1, f"ERROR: {failed}")
+    await channel.delivered()
+
+
+async def _git(house: House, channel: Channel, by: Credential, program: str, name: RepositoryName, protocol: str) -> None:
+    if program == "git-receive-pack":
+        await push(Call(house, channel, by, program, Right.WRITE, name))
+    elif program == "git-upload-archive":
+        await archive(Call(house, channel, by, program, Right.READ, name))
+    else:
+        fetch = fetch_v2 if "version=2" in protocol.split(":") else fetch_v0
+        await fetch(Call(house, channel, by, program, Right.FETCH, name))
+
+
+def _name(path: str) -> RepositoryName:
+    try:
+        return RepositoryName.parse(path)
+    except BadRepositoryName as error:
+        raise Failed(not_found(str(error))) from error
+
+
+async def _greeting(house: House, by: Credential) -> str:
+    try:
+        who = await house.service.access.require(by, Right.FETCH, SELF)
+    except AccessRefused as refused:
+        raise Failed(str(refused)) from refused
+    deploys = "/" in who.holder
+    name = f"{who.name.rpartition('/')[2]} of {who.holder}" if deploys else who.holder
+    address = f"{house.config.ssh_url}/{who.holder if deploys else 'OWNER/NAME'}.git"
+    return f"Hello {name}. There is no shell here. Clone with: git clone {address}"

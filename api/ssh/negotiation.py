@@ -1,0 +1,123 @@
+"""Protocol v0 over SSH is a dialogue: the client says what it wants, then what it has, round by round. The node holds that
+dialogue, and asks git as a client over HTTP does: each question repeats what is wanted, and what was found in common.
+
+Reference: gitprotocol-pack(5), "Packfile Negotiation".
+"""
+
+import asyncio
+import os
+import re
+from contextlib import aclosing
+
+from api.git.budget import Share
+from api.git.exchange import GitExchange
+from api.git.fetch_request import BadFetchRequest, Objects
+from api.git.pkt import FLUSH_PKT, PktParser, Special, pkt
+from api.git.upload_pack import look_at
+from api.ssh.call import Call
+from node.ports.errors import TooSlow
+from node.ports.objects import Stored
+from node.ports.service import Waiting, Wanted
+from node.protocol.register import Register
+
+NAK = pkt(b"NAK\n")
+ASKED_SHARE = 8
+"""git is asked when this share of all haves is new. Clients send 32 a round, and a process for each round would cost too much
+if they have 100,000 commits that are not here. An answer may come in a later round."""
+HAVES_MAX = 4096
+"""Of those that git was not asked about, and of those that are common. More are ignored: the pack is then only larger."""
+
+_HAVE = re.compile(rb"have [0-9a-f]{40}")
+
+
+async def negotiate(call: Call, exchange: GitExchange, register: Register, share: Share) -> bytes:
+    """Reads up to ``done``. Returns the request whose answer the client waits for then."""
+    dialogue, channel = _Dialogue(call, exchange, register), call.channel
+    async with aclosing(channel.packets(call.house.config.fetch_request_bytes_max, "the fetch request", share)) as packets:
+        async for packet in packets:
+            if packet is Special.FLUSH:
+                await channel.write([await dialogue.flush()])
+            elif isinstance(packet, Special):
+                raise BadFetchRequest("a v0 fetch has no delimiter packets")
+            elif packet == b"done":
+                break
+            else:
+                dialogue.take(packet)
+    if dialogue.deepens:
+        channel.skip_section()
+    return dialogue.request(pkt(b"done"))
+
+
+class _Dialogue:
+    def __init__(self, call: Call, exchange: GitExchange, register: Register) -> None:
+        self.deepens = False
+        """Then each of git's answers begins with the commits at which history is cut."""
+        self._call = call
+        self._exchange = exchange
+        self._register = register
+        self._wants = bytearray()
+        self._wanting = True
+        self._acknowledges = False
+        """A client without ``multi_ack`` hears only at the end what is common."""
+        self._common: dict[bytes, None] = {}
+        self._unasked: list[bytes] = []
+        self._haves = 0
+        self._said: set[bytes] = set()
+
+    def take(self, line: bytes) -> None:
+        if not self._wanting:
+            if not _HAVE.fullmatch(line):
+                raise BadFetchRequest(f"unexpected line: {line[:100]!r}")
+            if max(len(self._unasked), len(self._common)) < HAVES_MAX:
+                self._unasked.append(line)
+            self._haves += 1
+            return
+        if not self._wants:
+            words = [word for word in line.split(b" ") if word != b"no-done"]  # with it, git would send the pack too early
+            self._acknowledges, line = not {b"multi_ack", b"multi_ack_detailed"}.isdisjoint(words), b" ".join(words)
+        self.deepens |= line.startswith((b"deepen ", b"deepen-since ", b"deepen-not "))
+        self._wants += pkt(line)
+
+    def request(self, end: bytes) -> bytes:
+        return b"".join((self._wants, FLUSH_PKT, *map(pkt, (*self._common, *self._unasked)), end))
+
+    async def flush(self) -> bytes:
+        """What the client hears at the end of its wants, or of a round."""
+        if self._wanting:
+            self._wanting = False
+            return b"".join(map(pkt, (await self._ask(b""))[0])) + FLUSH_PKT if self.deepens else b""
+        if not (self._acknowledges and self._unasked) or len(self._unasked) < min(self._haves / ASKED_SHARE, HAVES_MAX / 2):
+            return NAK
+        new = [line for line in (await self._ask(FLUSH_PKT))[1] if line.startswith(b"ACK ") and line not in self._said]
+        self._said.update(new)
+        self._common |= dict.fromkeys(b"have " + line.split(b" ")[1] for line in new)
+        self._unasked.clear()
+        return b"".join(pkt(line + b"\n") for line in new) + NAK
+
+    async def _ask(self, end: bytes) -> tuple[list[bytes], list[bytes]]:
+        """git's lines before its flush packet, and behind it."""
+        house, body = self._call.house, self.request(end)
+        asked = await look_at(body, 0)
+        assert isinstance(asked, Objects), "it begins with a want"
+        await self._call.check()
+        house.ceiling.count(self._exchange.client)
+        parser, before, lines = PktParser(house.config.fetch_request_bytes_max), list[bytes](), list[bytes]()
+        answer = house.service.upload_pack(self._register, Wanted(body, "", asked.same), client=self._exchange.client)
+        async with aclosing(answer):  # type: ignore[type-var]
+            async for piece in answer:
+                await asyncio.sleep(0)
+                parser.feed(_bytes(piece))
+                while (packet := parser.take()) is not None:
+                    if isinstance(packet, bytes):
+                        lines.append(packet)
+                    else:
+                        before, lines = lines, []
+        return before, lines
+
+
+def _bytes(piece: bytes | Stored | Waiting) -> bytes:
+    if isinstance(piece, Stored):
+        if piece.file.closed:
+            raise TooSlow("read too slowly while other fetches waited for their turn")
+        return os.pread(piece.file.fileno(), piece.size, piece.at)
+    return b"" if isinstance(piece, Waiting) else piece

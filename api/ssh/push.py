@@ -1,0 +1,39 @@
+"""A push: the refs, a silence, and then the same call as over HTTP."""
+
+from contextlib import aclosing
+
+from api.git import advertise, reads
+from api.git.budget import Share
+from api.git.receive_pack import answer_push, read_commands
+from api.ssh.call import Call
+
+SILENT_S = 6 * 3600.0
+"""S6: git connects first, and then runs its hooks, which may test or upload for hours."""
+PACKING_S = 3600.0
+"""git sends its commands first, and then looks for deltas."""
+
+
+async def push(call: Call) -> None:
+    """While the client is silent, it holds no turn. Its refusals are in the report, so the exit code is 0, as git's own."""
+    service, config, channel = call.house.service, call.house.config, call.channel
+    async with call.request("refs") as exchange:
+        service.check_push(call.name)
+        await channel.write(advertise.receive_pack(await reads.to_push(service, exchange, call.name, call.fresh)))
+    if not await channel.more(SILENT_S):
+        return
+    with Share(call.house.budget, config.push_commands_bytes_max) as share:
+        async with (
+            call.request("refs", shows=False),
+            aclosing(channel.pieces(config.push_commands_bytes_max, "the refs")) as pieces,
+        ):
+            request, head = await read_commands(pieces, config.push_commands_bytes_max, share)
+        channel.unread(head)
+        if not request.commands:
+            return
+        if request.sends_pack:
+            await channel.more(PACKING_S)
+        channel.when_gone = None  # a pack that is cut short ends the push; a whole one is decided, and the log says how
+        async with call.request("push", pack=request.sends_pack) as exchange:
+            await reads.find(service, exchange, call.name)
+            async with aclosing(exchange.body.pieces(config.pack_bytes_max, "the pack")) as pack:
+                await answer_push(exchange, service, config, call.name, call.by, request, b"", pack)

@@ -1,0 +1,72 @@
+"""``gitquorum key add | list | remove``: the SSH keys of an account, and the deploy keys of a repository."""
+
+import re
+import sys
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+from node.access.ssh_keys import LENGTH_MAX, fingerprint_of_line, public_key
+from node.command.access.records import change, record
+from node.command.access.tokens import Holder
+from node.command.output import CommandError, Exit, Output, table
+from node.protocol.names import NameRefused, check_token_name
+
+
+def read(file: Path) -> str:
+    """The public key in it. Raises ``CommandError`` (USAGE); a private key never leaves this machine."""
+    try:
+        if str(file) == "-":
+            return public_key(sys.stdin.read(LENGTH_MAX + 1))
+        with open(file, encoding="utf-8-sig", errors="replace") as opened:
+            return public_key(opened.read(LENGTH_MAX + 1))
+    except (FileNotFoundError, IsADirectoryError) as error:
+        raise CommandError(f"there is no file {file}; to make a key: ssh-keygen -t ed25519", Exit.USAGE) from error
+    except ValueError as error:
+        raise CommandError(f"{file}: {error}", Exit.USAGE) from error
+
+
+def name_of(file: Path) -> str:
+    return re.sub(r"[^a-z0-9_-]+", "-", file.stem.lower()).strip("_-") or "ssh"
+
+
+def add(url: str, holder: Holder, name: str, key: str, output: Output, *, may: str, days: int | None) -> dict[str, Any]:
+    """The same key may be added again by its name, with other rights or another end."""
+    try:
+        check_token_name(name)
+    except NameRefused as error:
+        raise CommandError(f"--name {name!r}: {str(error).replace('token', 'key')}", Exit.USAGE) from error
+    held = record(url, holder.name)
+    if name in held.get("tokens", {}):
+        raise CommandError(f"{holder.name} has a token {name}, and history must tell them apart: choose another --name")
+    if held.get("keys", {}).get(name, {"key": key})["key"].split()[:2] != key.split():
+        raise CommandError(
+            f"{holder.name} has a key {name} already: choose another --name, or: gitquorum key remove {name}{holder.option}"
+        )
+    ends = days and (datetime.now(UTC).date() + timedelta(days=days)).isoformat()
+    patch = {holder.name: {"keys": {name: {"key": key, "may": may, "ends": ends}}}}
+    change(url, patch, f"{holder.name} has no new key", look=f"gitquorum key list{holder.option}")
+    result = {"key": name, "holder": holder.name, "fingerprint": fingerprint_of_line(key), "may": may, "ends": ends}
+    does = f"may {may} {holder.name}" if "/" in holder.name else f"signs in as {holder.name}" + " to read" * (may == "read")
+    output.result(result, f"{name}: {result['fingerprint']} {does}, on every node" + (f", until {ends}" if ends else ""))
+    return result
+
+
+def show_list(url: str, holder: Holder, output: Output) -> list[dict[str, Any]]:
+    found = [
+        {"name": name, "fingerprint": fingerprint_of_line(key["key"]), "may": "write", "ends": None, "by": "", **key}
+        for name, key in record(url, holder.name).get("keys", {}).items()
+    ]
+    rows = [(key["name"], key["fingerprint"], key["may"], key["ends"] or "never", key["by"]) for key in found]
+    none = f"{holder.name} has no SSH keys; to add one: gitquorum key add ~/.ssh/id_ed25519.pub{holder.option}"
+    output.result(found, table(("key", "fingerprint", "may", "expires", "added by"), rows) if found else none)
+    return found
+
+
+def remove(url: str, holder: Holder, name: str, output: Output) -> dict[str, Any]:
+    look = f"gitquorum key list{holder.option}"
+    if not change(url, {holder.name: {"keys": {name: None}}}, f"{holder.name}'s key {name} still works", look=look):
+        raise CommandError(f"{holder.name} has no key {name}; see: {look}", Exit.NOT_FOUND)
+    result = {"removed": f"{holder.name}/{name}"}
+    output.result(result, f"{holder.name}'s key {name} is removed")
+    return result

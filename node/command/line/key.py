@@ -1,0 +1,59 @@
+"""``gitquorum key …``"""
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from node.command.line.options import At, Json, commands, url_of
+from node.command.output import Output
+
+app = commands("SSH keys: what git signs in with over SSH. Without --user or --repo, your own.")
+
+User = Annotated[str | None, typer.Option("--user", help="The key of another account.", metavar="NAME")]
+Repo = Annotated[str | None, typer.Option("--repo", help="A deploy key: for one repository only.", metavar="OWNER/REPO")]
+
+
+@app.command()
+def add(
+    context: typer.Context,
+    file: Annotated[Path, typer.Argument(help="The public key, as ~/.ssh/id_ed25519.pub; - for standard input.")],
+    name: Annotated[str | None, typer.Option(help="What lists and history call it. Default: the name of the file.")] = None,
+    user: User = None,
+    repo: Repo = None,
+    read: Annotated[bool, typer.Option("--read", help="It may only read.")] = False,
+    days: Annotated[int | None, typer.Option(min=1, max=36_500, help="Days until it expires. Default: never.")] = None,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Add a public key. It works on every node at once."""
+    from node.command.access import keys, tokens
+
+    key, url = keys.read(file), url_of(context, node)
+    holder = tokens.whose(url, user, repo, "key")
+    keys.add(url, holder, name or keys.name_of(file), key, Output(as_json), may="read" if read else "write", days=days)
+
+
+@app.command("list")
+def list_(context: typer.Context, user: User = None, repo: Repo = None, node: At = None, as_json: Json = False) -> None:
+    """List keys, with their fingerprints."""
+    from node.command.access import keys, tokens
+
+    url = url_of(context, node)
+    keys.show_list(url, tokens.whose(url, user, repo, "key"), Output(as_json))
+
+
+@app.command()
+def remove(
+    context: typer.Context,
+    name: Annotated[str, typer.Argument(help="Name of the key.", metavar="NAME")],
+    user: User = None,
+    repo: Repo = None,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """End a key at once, also in connections that are open."""
+    from node.command.access import keys, tokens
+
+    url = url_of(context, node)
+    keys.remove(url, tokens.whose(url, user, repo, "key"), name, Output(as_json))

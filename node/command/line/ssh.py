@@ -1,0 +1,39 @@
+"""``gitquorum ssh …``"""
+
+from typing import Annotated
+
+import typer
+
+from node.command.line.options import At, Json, Yes, commands, confirm, home_of, url_of
+from node.command.output import CommandError, Exit, Output
+
+app = commands("The host keys by which SSH clients know this cluster.")
+
+
+@app.command("known-hosts")
+def known_hosts(context: typer.Context, node: At = None, as_json: Json = False) -> None:
+    """Print the lines for ~/.ssh/known_hosts: of all nodes, or of one."""
+    from node.command import ssh
+
+    urls = [url_of(context, node)] if node else [each.url for each in home_of(context).load().nodes]
+    ssh.known_hosts(urls, Output(as_json))
+
+
+@app.command()
+def rotate(
+    context: typer.Context,
+    finish: Annotated[bool, typer.Option("--finish", help="Drop the old keys: about 30 days after the first step.")] = False,
+    now: Annotated[bool, typer.Option("--now", help="Replace all keys at once, after a theft. Every client warns.")] = False,
+    yes: Yes = False,
+    as_json: Json = False,
+) -> None:
+    """Make new host keys. Nodes announce them beside the old ones until --finish."""
+    from node.command import ssh
+
+    if finish and now:
+        raise CommandError("--finish and --now exclude each other", Exit.USAGE)
+    home, output = home_of(context), Output(as_json)
+    if now:
+        ssh.replace(home, output, lambda question: yes or confirm(question, "replace them"))
+    else:
+        (ssh.finish if finish else ssh.begin)(home, output)

@@ -1,0 +1,186 @@
+"""One client's connection, in its own process: key exchange, the proof of a key, and a relay for each command.
+
+The node says which keys it knows, and does all that a command asks for. There is no shell, terminal, SFTP or forwarding.
+"""
+
+import asyncio
+import signal
+import socket
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+
+import asyncssh
+from asyncssh.kex import get_kex_algs
+
+from node.access.ssh_keys import fingerprint_of
+from node.ssh import words
+from node.ssh.relay import relay
+from node.ssh.words import Broke, Goodbye, Known, Offered, Proved
+
+Options = asyncssh.SSHServerConnectionOptions
+
+KEY_EXCHANGES = (
+    "mlkem768x25519-sha256",
+    "curve25519-sha256",
+    "curve25519-sha256@libssh.org",
+    "ecdh-sha2-nistp256",
+    "ecdh-sha2-nistp384",
+    "ecdh-sha2-nistp521",
+)
+"""No finite-field Diffie-Hellman: each try costs the server much."""
+CIPHERS = ("aes128-gcm@openssh.com", "aes256-gcm@openssh.com", "aes128-ctr", "aes192-ctr", "aes256-ctr")
+MACS = ("hmac-sha2-256", "hmac-sha2-512")
+"""S11: neither ChaCha20-Poly1305 nor encrypt-then-MAC."""
+SIGNATURES = (
+    "ssh-ed25519",
+    "ecdsa-sha2-nistp256",
+    "ecdsa-sha2-nistp384",
+    "ecdsa-sha2-nistp521",
+    "rsa-sha2-256",
+    "rsa-sha2-512",
+    "sk-ssh-ed25519@openssh.com",
+    "sk-ecdsa-sha2-nistp256@openssh.com",
+)
+"""None with SHA-1."""
+
+KEEPALIVE_S = 30
+WINDOW_BYTES = 1024**2
+"""What a client may send ahead in one command. A process holds four times as much for each."""
+UNSENT_BYTES_MAX = 256 * 1024
+"""In the kernel. With megabytes there, a slow client would seem to read nothing for a minute."""
+LAST_WORDS_S = 2.0
+"""When the node has gone, what it has answered may still reach the client for so long."""
+
+
+def options_of(host_keys: Sequence[str]) -> Options:
+    return Options(
+        config=None,
+        server_version="gitquorum",
+        server_host_keys=[asyncssh.import_private_key(key) for key in host_keys],
+        send_server_host_keys=True,
+        kex_algs=[each for each in KEY_EXCHANGES if each.encode() in get_kex_algs()],
+        encryption_algs=CIPHERS,
+        mac_algs=MACS,
+        compression_algs=None,
+        signature_algs=SIGNATURES,
+        pubkey_signature_algs=SIGNATURES,
+        x509_trusted_certs=None,
+        gss_host=None,
+        host_based_auth=False,
+        kbdint_auth=False,
+        password_auth=False,
+        login_timeout=0,  # the node's
+        max_auth_tries=words.KEYS_MAX + 1,
+        max_sessions=words.COMMANDS_MAX,
+        keepalive_interval=KEEPALIVE_S,
+        allow_pty=False,
+        agent_forwarding=False,
+        accept_env=["GIT_PROTOCOL"],
+        encoding=None,
+        window=WINDOW_BYTES,
+    )
+
+
+async def serve(options: Options, client: socket.socket, line: socket.socket) -> None:
+    """Returns when the client or the node has gone. ``options`` is this process's own."""
+    loop, server = asyncio.get_running_loop(), Server(line)
+    loop.set_exception_handler(lambda _, context: server.broke(context.get("exception") or context["message"]))
+    client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
+    options.protocol_factory = lambda: server
+    transport, _ = await loop.connect_accepted_socket(partial(_Connection, loop, options, server.has_room), client)
+    loop.add_reader(line, server.hear)
+    await server.ended.wait()
+    transport.close()
+
+
+class _Connection(asyncssh.SSHServerConnection):
+    """asyncssh sends as much as the client's window allows, however full the socket is. PuTTY's window is 2 GB."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, options: Options, has_room: asyncio.Event) -> None:
+        super().__init__(loop, options)
+        self._has_room = has_room
+
+    def pause_writing(self) -> None:
+        self._has_room.clear()
+
+    def resume_writing(self) -> None:
+        self._has_room.set()
+
+    async def reload_config(self) -> None:
+        """No setting depends on the user's name. asyncssh would start a thread to read all again."""
+
+
+class Server(asyncssh.SSHServer):
+    """What asyncssh asks."""
+
+    def __init__(self, line: socket.socket) -> None:
+        self.ended, self.has_room = asyncio.Event(), asyncio.Event()
+        self.has_room.set()
+        self._line = line
+        self._answers: list[asyncio.Future[Known]] = []
+        """For the keys that were offered, in their order."""
+        self._proved = ""
+        self._signed_in = False
+
+    def connection_made(self, conn: asyncssh.SSHServerConnection) -> None:
+        self._connection = conn
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if exc is not None and not isinstance(exc, asyncssh.Error | OSError):
+            self.broke(exc)
+        self.ended.set()
+
+    def broke(self, error: object) -> None:
+        words.say(self._line, Broke(repr(error)[: words.TEXT_MAX]))
+        self.ended.set()
+
+    # ------------------------------------------------------------ signing in
+
+    def public_key_auth_supported(self) -> bool:
+        return True
+
+    async def validate_public_key(self, username: str, key: asyncssh.SSHKey) -> bool:
+        """S1: asyncssh asks this for keys that are only offered, too. So the key itself notes when its signature is good."""
+        fingerprint, verify = fingerprint_of(key.public_data), key.verify
+
+        def noting(data: bytes, sig: bytes) -> bool:
+            if good := verify(data, sig):
+                self._proved = fingerprint
+            return good
+
+        key.verify = noting  # type: ignore[method-assign]
+        answer: asyncio.Future[Known] = asyncio.get_running_loop().create_future()
+        self._answers.append(answer)
+        words.say(self._line, Offered(fingerprint))
+        known = await asyncio.shield(answer)
+        if known.remark:
+            self._connection.send_auth_banner(f"{known.remark}\n")
+        return known.yes
+
+    def auth_completed(self) -> None:
+        if self._proved:
+            self._signed_in = words.say(self._line, Proved(self._proved))
+            signal.alarm(0)
+
+    # ------------------------------------------------------------ afterwards
+
+    def session_requested(self) -> asyncssh.SSHServerProcess[bytes] | bool:
+        return self._signed_in and asyncssh.SSHServerProcess(partial(relay, self._line, self.has_room), None, 0, False)
+
+    def hear(self) -> None:
+        loop = asyncio.get_running_loop()
+        match words.hear(self._line)[0]:
+            case Known() as known:
+                self._answers.pop(0).set_result(known)
+            case Goodbye(reason):
+                loop.remove_reader(self._line)
+                self._leave(reason)
+            case _:
+                loop.remove_reader(self._line)
+                loop.call_later(LAST_WORDS_S if self._signed_in else 0, self._leave, "this node has stopped: try again")
+
+    def _leave(self, reason: str) -> None:
+        with suppress(asyncssh.Error):
+            self._connection.disconnect(asyncssh.DISC_BY_APPLICATION, reason)
+        self.ended.set()

@@ -1,0 +1,67 @@
+"""The process that forks: it loads asyncssh once, and gives each connection a child, as sshd does.
+
+Its input is a socket. The first packet has the host keys; each further one a client's connection and a socket to the node. A
+client can slow down, fill or crash only its own child.
+"""
+
+import asyncio
+import gc
+import logging
+import os
+import resource
+import signal
+import socket
+import traceback
+from typing import NoReturn
+
+import psutil
+
+from node.ssh import words
+from node.ssh.connection import Options, options_of, serve
+
+NICE = 5
+MEMORY_BYTES = 64 * 1024**2
+"""What a child may allocate."""
+
+
+def main() -> None:
+    logging.disable()  # a client could fill the node's log, which is JSON
+    os.nice(NICE)
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps them
+    node = socket.socket(fileno=0)
+    options = options_of(node.recv(words.BYTES_MAX).decode().split("\0"))
+    memory_bytes = psutil.Process().memory_info().data + MEMORY_BYTES
+    gc.freeze()  # a child that looked for garbage here would copy every page
+    while True:
+        packet, descriptors, _, _ = socket.recv_fds(node, 1, 2)
+        if not packet:
+            return
+        if len(descriptors) == 2 and _fork():
+            node.close()
+            _child(options, memory_bytes, *(socket.socket(fileno=each) for each in descriptors))
+        for each in descriptors:
+            os.close(each)
+
+
+def _fork() -> bool:
+    """Whether this is the child. If the machine has no room for one, only this connection closes."""
+    try:
+        return os.fork() == 0
+    except (BlockingIOError, MemoryError):
+        return False
+
+
+def _child(options: Options, memory_bytes: int, client: socket.socket, line: socket.socket) -> NoReturn:
+    try:
+        resource.setrlimit(resource.RLIMIT_DATA, (memory_bytes, memory_bytes))
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        signal.alarm(words.SIGN_IN_S + 5)  # ends it even if its loop is stuck
+        asyncio.new_event_loop().run_until_complete(serve(options, client, line))
+    except Exception:
+        words.say(line, words.Broke(traceback.format_exc()[-words.TEXT_MAX :]))
+    finally:
+        os._exit(0)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,67 @@
+"""Carries one command's bytes between the client and the node. Each side reads only as fast as the other takes."""
+
+import asyncio
+import socket
+from contextlib import suppress
+
+import asyncssh
+
+from node.ssh import words
+from node.ssh.words import TEXT_MAX, Command, Exit
+
+READ_BYTES = 256 * 1024
+ALL_BYTES = 2**30
+"""Each read takes all that has come. asyncssh opens the client's whole window again at any read, however much still waits."""
+
+NODE_GONE = Exit(1, "ERROR: this node has ended the command, or has stopped: a push may or may not have been taken")
+
+Process = asyncssh.SSHServerProcess[bytes]
+
+
+async def relay(line: socket.socket, has_room: asyncio.Event, process: Process) -> None:
+    """``has_room``: the client's connection takes more."""
+    (data, their_data), (exits, their_exits) = socket.socketpair(), words.pair()
+    with data, exits:
+        with their_data, their_exits:
+            protocol = process.channel.get_environment_bytes().get(b"GIT_PROTOCOL", b"").decode("latin-1")
+            command = Command((process.command or process.subsystem or "")[:TEXT_MAX], protocol[:TEXT_MAX])
+            words.say(line, command, (their_data, their_exits))
+        data.setblocking(False)
+        exits.setblocking(False)
+        up, down, closed = map(
+            asyncio.create_task, (_up(process, data), _down(process, data, exits, has_room), process.wait_closed())
+        )
+        await asyncio.wait((down, closed), return_when=asyncio.FIRST_COMPLETED)
+        process.close()
+        await closed  # the client has all output. Until then the node counts the command as running
+        for task in (up, down):
+            task.cancel()
+        for task in (up, down):
+            # Either side may go at any moment. A client may also send a signal, which ends its input here.
+            with suppress(asyncio.CancelledError, OSError, asyncssh.Error, asyncssh.SignalReceived, asyncssh.BreakReceived):
+                await task
+
+
+async def _up(process: Process, data: socket.socket) -> None:
+    loop = asyncio.get_running_loop()
+    try:
+        while piece := await process.stdin.read(ALL_BYTES):
+            with suppress(ConnectionError):  # the node has refused; the client may look for that only when it has sent all
+                await loop.sock_sendall(data, piece)
+    finally:
+        data.shutdown(socket.SHUT_WR)
+
+
+async def _down(process: Process, data: socket.socket, exits: socket.socket, has_room: asyncio.Event) -> None:
+    loop = asyncio.get_running_loop()
+    with suppress(ConnectionResetError):  # the node has left input unread; all its output came before
+        while piece := await loop.sock_recv(data, READ_BYTES):
+            process.stdout.write(piece)
+            await process.stdout.drain()
+            await has_room.wait()
+            await asyncio.sleep(0)  # none of these waits while both sides are quick
+    said = words.read(await loop.sock_recv(exits, words.BYTES_MAX))
+    ended = said if isinstance(said, Exit) else NODE_GONE
+    if ended.errors:
+        process.stderr.write(f"{ended.errors}\n".encode())
+    process.exit(ended.code)

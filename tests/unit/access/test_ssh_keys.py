@@ -1,0 +1,98 @@
+"""Which SSH keys are taken, and that each has one holder."""
+
+import asyncio
+import subprocess
+from base64 import b64decode, b64encode
+from pathlib import Path
+
+import pytest
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+
+from node.access.edit import KeyTaken, edited, stamped
+from node.access.records import RecordRefused, keys_of
+from node.access.rules import Credential, Right, Ruling, decide
+from node.access.ssh_keys import fingerprint_of_line, public_key
+from node.host_keys import new_pair
+from node.protocol.ids import RepoId
+from node.protocol.outcome import Outcome
+from tests.kit.access import TODAY, access, user
+from tests.kit.runtime import A, B, C
+from tests.kit.site import OPERATOR, site
+from tests.kit.ssh import need, new_key, public_line
+
+KEY = public_line()
+DESK = {"keys": {"desk": {"key": KEY}}}
+
+
+def security_key() -> str:
+    kind = b"sk-ssh-ed25519@openssh.com"
+    blob = b"".join(len(part).to_bytes(4) + part for part in (kind, b64decode(KEY.split()[1])[-32:], b"ssh:"))
+    return f"{kind.decode()} {b64encode(blob).decode()}"
+
+
+def test_a_fingerprint_is_the_one_that_openssh_shows(tmp_path: Path) -> None:
+    need("ssh-keygen")
+    line = new_key(tmp_path / "id")
+    shown = subprocess.run(["ssh-keygen", "-lf", tmp_path / "id.pub"], capture_output=True, text=True, check=True).stdout
+    assert fingerprint_of_line(line) == shown.split()[1]
+
+
+def test_usual_keys_are_taken_without_their_comment() -> None:
+    others = ec.generate_private_key(ec.SECP384R1()), rsa.generate_private_key(65537, 2048)
+    for line in (KEY, security_key(), *map(public_line, others)):
+        assert public_key(f" {line}\tada's läptop\r\n") == line
+
+
+def test_what_is_no_usable_key_is_refused_with_advice_and_never_repeated() -> None:
+    kind, blob = KEY.split()
+    for text, said in (
+        (new_pair(), "a private key"),
+        ("---- BEGIN SSH2 PUBLIC KEY ----\nAAAA", "ssh-keygen -i"),
+        ("", "one line"),
+        (f"{KEY}\n{KEY}", "one line"),
+        (f'command="id" {KEY}', "without options"),
+        (f"ssh-dss {blob}", "only Ed25519"),
+        (f"ssh-ed25519-cert-v01@openssh.com {blob}", "certificate"),
+        (f"ssh-rsa {blob}", "damaged"),
+        (KEY[:-4], "cut short"),
+        (f"{kind} {b64encode(b64decode(blob) + b'x').decode()}", "damaged"),
+        (f"{kind} ü", "damaged"),
+        (public_line(rsa.generate_private_key(65537, 1024)), "has 1024"),
+    ):
+        with pytest.raises(ValueError, match=said) as refused:
+            public_key(text)
+        assert blob[:40] not in str(refused.value)
+
+
+def test_a_key_has_one_holder_and_may_move() -> None:
+    """S3."""
+    world = access({"ada": user("ada", **DESK), "bob": user("bob")})
+    for patch in ({"bob": DESK}, {"bob/web": {"keys": {"ci": {"key": f"{KEY} with a comment"}}}}):
+        with pytest.raises(KeyTaken) as taken:
+            edited(world, patch)
+        assert "ada" not in str(taken.value)
+    with pytest.raises(RecordRefused, match="by another name"):
+        edited(world, {"ada": {"keys": {"again": {"key": KEY}}}})
+    with pytest.raises(KeyTaken):
+        edited(world, {"ada": {"keys": None}, "bob": DESK, "bob/web": DESK})
+    moved = stamped(world, edited(world, {"ada": {"keys": None}, "bob": {"keys": {"k": {"key": KEY, "by": "eve"}}}}), "bob/all")
+    assert keys_of(moved["bob"])["k"].by == "bob/all"
+
+
+def test_a_key_in_two_records_opens_neither() -> None:
+    """S3."""
+    world, by = access({"ada": user("ada", **DESK), "bob": user("bob", **DESK)}), Credential(key=fingerprint_of_line(KEY))
+    for name in ("ada/web", "bob/web"):
+        assert decide(world, by, TODAY, Right.FETCH, RepoId(name)).answer is Ruling.UNIDENTIFIED
+
+
+async def test_of_additions_of_one_key_on_three_nodes_at_once_one_succeeds(tmp_path: Path) -> None:
+    """S3: they change different records."""
+    holders = {A: "ada", B: "bob", C: "eve"}
+    async with site(tmp_path, (A, B, C)) as made:
+        await made.edit({name: {"kind": "user"} for name in holders.values()})
+        edits = [made.cluster[node].service.edit_access(OPERATOR, {name: DESK}) for node, name in holders.items()]
+        results = await asyncio.gather(*edits, return_exceptions=True)
+        assert sorted(isinstance(each, Outcome) for each in results) == [False, False, True], results
+        await made.service.access.ask()
+        assert len(made.service.access.snapshot.keys[fingerprint_of_line(KEY)]) == 1

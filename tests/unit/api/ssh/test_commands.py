@@ -1,0 +1,181 @@
+"""Fetch, push and archive over SSH: what differs from HTTP. ``tests/cluster/test_git_features.py`` runs over both."""
+
+import asyncio
+import os
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from api.git.pkt import FLUSH_PKT, pkt
+from api.ssh import fetch, guest
+from api.ssh.channel import Channel
+from node.protocol.ids import ZERO_OID
+from node.protocol.names import RepositoryName
+from tests.cluster.harness import git
+from tests.kit.runtime import A
+from tests.kit.ssh_door import WEB, SshSite, children, ssh_site, started, until
+from tests.kit.storage import history, pack_of
+
+V0 = ("-c", "protocol.version=0")
+
+
+def command(new: str, ref: str) -> bytes:
+    return pkt(f"{ZERO_OID} {new} refs/heads/{ref}\0report-status".encode()) + FLUSH_PKT
+
+
+async def test_a_push_ends_with_its_pack_though_the_client_keeps_its_side_open(here: SshSite) -> None:
+    """S5, also if the checksum comes byte by byte."""
+    things = history(3, b"new\n")
+    async with here.connect("ada") as connection:
+        for ref, cut in (("whole", 0), ("pieces", 30)):
+            process, data = await started(connection, "receive-pack"), command(things[-1].oid, ref) + pack_of(*things)
+            for piece in (data[: len(data) - cut], *(bytes([byte]) for byte in data[len(data) - cut :])):
+                process.stdin.write(piece)
+                await asyncio.sleep(0.002)
+            ran = await process.wait(timeout=20)
+            assert (ran.exit_status, ran.stdout) == (
+                0,
+                pkt(b"unpack ok\n") + pkt(f"ok refs/heads/{ref}\n".encode()) + FLUSH_PKT,
+            )
+
+
+async def test_a_push_may_be_silent_before_its_commands_and_its_pack_but_not_within(tmp_path: Path) -> None:
+    """S6."""
+    async with ssh_site(tmp_path, body_timeout_s=1) as here, here.connect("ada") as connection:
+        hook, packing, cut = [await started(connection, "receive-pack") for _ in range(3)]
+        packing.stdin.write(command(here.tip, "packing"))
+        cut.stdin.write(command(here.tip, "cut") + pack_of()[:15])
+        assert b"nothing of the request body came for 1 s" in (await cut.wait()).stderr
+        await asyncio.sleep(0.5)
+        assert not here.house.requests
+        hook.stdin.write(command(here.tip, "hook") + pack_of())
+        packing.stdin.write(pack_of())
+        assert b"ok refs/heads/hook" in (await hook.wait()).stdout
+        assert b"ok refs/heads/packing" in (await packing.wait()).stdout
+
+
+async def test_a_fetch_that_stays_silent_ends_without_an_error(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    """S7: git may need long for its deltas, and keeps the command open meanwhile."""
+    async with here.connect("ada") as connection:
+        process = await started(connection, "upload-pack", env={"GIT_PROTOCOL": "version=2"})
+        monkeypatch.setattr(fetch, "SILENT_S", 0.1)
+        process.stdin.write(pkt(b"command=fetch") + b"0001" + pkt(f"want {here.tip}".encode()) + pkt(b"done") + FLUSH_PKT)
+        ran = await process.wait(timeout=60)
+    assert (ran.exit_status, ran.stderr, b"PACK" in ran.stdout) == (0, b"", True)
+
+
+async def test_the_old_dialogue_finds_what_is_common_with_few_processes(here: SshSite) -> None:
+    """The client has 5,000 commits of its own on top of what is common, and sends them in about twenty rounds."""
+    await here.git(*V0, "clone", "--bare", here.url, "copy")
+    copy, own = here.folder / "copy", b"commit refs/heads/own\ncommitter A <a@b.c> %d +0000\ndata 1\nx\n"
+    git("fast-import", "--quiet", cwd=copy, stdin=b"".join(own % (4_000_000_000 + number) for number in range(5000)))
+    tip = await here.site.commit(WEB, {"new": "file\n"})
+    seconds = here.site.cluster[A].store.git_seconds["upload-pack"]
+    before = sum(seconds.counts)
+    ran = await here.git(*V0, "fetch", "--progress", here.url, "main:main", cwd=copy, GIT_TRACE_PACKET="1")
+    assert git("rev-parse", "main", cwd=copy).out.strip() == tip
+    assert "Total 3 " in ran.err, "the new commit, its tree and its file"
+    rounds = ran.err.count("fetch< NAK")
+    assert rounds > 15
+    assert sum(seconds.counts) - before < rounds
+
+
+async def test_a_client_without_multi_ack_hears_at_the_end_what_is_common(here: SshSite) -> None:
+    old, tip = here.tip, await here.site.commit(WEB, {"new": "file\n"})
+    async with here.connect("ada") as connection:
+        process = await started(connection, "upload-pack")
+        process.stdin.write(
+            pkt(f"want {tip} no-done".encode()) + FLUSH_PKT + pkt(f"have {old}".encode()) + FLUSH_PKT + pkt(b"done")
+        )
+        answer = (await process.wait()).stdout
+    assert answer.startswith(pkt(b"NAK\n") + pkt(f"ACK {old}\n".encode()) + b"PACK\0\0\0\2\0\0\0\3")
+
+
+async def test_an_archive_is_of_a_ref_as_it_is_now(here: SshSite) -> None:
+    for text in ("one\n", "two\n", "three\n"):
+        tip = await here.site.commit(WEB, {"docs/a": text})
+        await here.git("archive", f"--remote={here.url}", "--prefix=web/", "-o", "web.tar.gz", "main", "docs")
+        with tarfile.open(here.folder / "web.tar.gz") as archive:
+            assert archive.getnames() == ["web", "web/docs", "web/docs/a"]
+            assert archive.extractfile("web/docs/a").read().decode() == text
+    assert "no such ref" in (await here.git("archive", f"--remote={here.url}", tip, ok=False)).err
+    assert "Repository not found" in (await here.git("archive", f"--remote={here.url}", "main", key="bob", ok=False)).err
+
+
+async def test_a_key_has_the_rights_of_its_holder_and_its_own_limits(here: SshSite) -> None:
+    client = here.site.client(WEB)
+    await here.add_key(WEB, "ci", may="read")
+    await here.add_key("ada", "old", ends="2020-01-01")
+    await here.site.create("ada/other", {"a": "b"})
+    async with here.connect("ci") as connection:
+        said = f"Hello ci of ada/web. There is no shell here. Clone with: git clone {here.url}\n"
+        assert (await connection.run()).stderr.decode() == said
+    assert here.tip in (await here.git("ls-remote", here.url, key="ci")).out
+    for key, url, said in (
+        ("ci", here.url, "ERROR: this needs write on ada/web, and the key ada/web/ci allows only read"),
+        ("ci", here.url.replace("web", "other"), "ERROR: Repository not found: no ada/other here, or ada/web may not read it"),
+        ("old", here.url, "ERROR: the key ada/old ended on 2020-01-01"),
+    ):
+        assert said in (await here.git("push", url, "main:new", key=key, cwd=client, ok=False)).err
+    await here.git("push", here.url, "main:refs/tags/v1", cwd=client)
+    assert "force needs admin; no SSH key acts as admin" in (await here.git("push", here.url, ":v1", cwd=client, ok=False)).err
+    (change,) = await here.site.service.history(RepositoryName.parse(WEB), 2, 1)
+    assert change.change.requests[0].actor == "ada/ada"
+    await here.site.edit({"ada": {"disabled": True}})
+    assert "the account ada is disabled" in (await here.git("ls-remote", here.url, ok=False)).err
+
+
+async def test_a_node_that_stops_finishes_the_push_that_is_under_way(tmp_path: Path) -> None:
+    async def finish() -> bytes:
+        await until(lambda: not here.door._listener)
+        process.stdin.write(pack_of()[15:])
+        said: bytes = (await process.wait()).stdout
+        return said
+
+    async with ssh_site(tmp_path) as here:
+        connection = await here.connect("ada")
+        process = await started(connection, "receive-pack")
+        process.stdin.write(command(here.tip, "late") + pack_of()[:15])
+        await until(lambda: here.visits.told["refs", "ok"] == 2 and here.house.requests)
+        finishing = asyncio.create_task(finish())
+        here.door.drain(60)
+    assert b"ok refs/heads/late" in await finishing
+    await asyncio.wait_for(connection.wait_closed(), 60)
+
+
+async def test_a_connection_is_not_idle_while_its_client_still_reads(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The node has written all, and the end of it waits for the client's window."""
+    tip = await here.site.commit(WEB, {"some": os.urandom(40_000)})
+    async with here.connect("ada") as connection:
+        process = await started(connection, "upload-pack", window=4096)
+        monkeypatch.setattr(guest, "IDLE_S", 0.05)
+        process.stdin.write(pkt(f"want {tip}".encode()) + FLUSH_PKT + pkt(b"done"))
+        await until(lambda: here.visits.told["clone", "ok"])
+        await asyncio.sleep(0.5)
+        ran = await process.wait()
+    assert (ran.exit_status, len(ran.stdout) > 40_000) == (0, True)
+
+
+async def test_a_fetch_that_git_refuses_is_not_counted_as_the_nodes_failure(here: SshSite) -> None:
+    await here.git(*V0, "clone", "--shallow-since=2090-01-01", here.url, ok=False)
+    assert (here.visits.told["clone", "refused"], here.visits.told["clone", "failed"]) == (1, 0)
+
+
+async def test_a_client_that_is_faster_than_the_node_fills_no_memory(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    read = Channel._read
+
+    async def slowly(channel: Channel) -> bytes:
+        await asyncio.sleep(0.004)
+        return await read(channel)
+
+    monkeypatch.setattr(Channel, "_read", slowly)
+    async with here.connect("ada") as connection:
+        process = await started(connection, "receive-pack")
+        (child,) = children()
+        before = child.memory_info().rss
+        process.stdin.write(command(here.tip, "large") + b"PACK")
+        for _ in range(32):
+            process.stdin.write(bytes(1024**2))
+            await process.stdin.drain()
+        assert child.memory_info().rss - before < 16 * 1024**2

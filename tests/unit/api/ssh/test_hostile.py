@@ -1,0 +1,293 @@
+"""A client that is not git tries each rule and limit of the SSH door. Honest clients go on meanwhile."""
+
+import asyncio
+import os
+import signal
+import socket
+from contextlib import AsyncExitStack, suppress
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import asyncssh
+import psutil
+import pytest
+from asyncssh.connection import SSHClientConnection
+from asyncssh.packet import String, UInt32
+from cryptography.hazmat.primitives.asymmetric import rsa
+
+from api.git.pkt import FLUSH_PKT, pkt
+from api.ssh import door, guest, negotiation
+from api.ssh.seats import Seats, network_of
+from node.protocol.ids import ZERO_OID, NodeId
+from node.ssh import words
+from tests.kit.ssh import new_key
+from tests.kit.ssh_door import WEB, SshSite, children, ssh_site, started, until
+from tests.kit.storage import pack_of
+
+V2 = {"GIT_PROTOCOL": "version=2"}
+LS_REFS = pkt(b"command=ls-refs\n") + FLUSH_PKT
+
+
+async def greeting(connection: Any) -> bytes:
+    said: bytes = (await connection.run()).stderr
+    return said.partition(b".")[0]
+
+
+async def closed(reader: asyncio.StreamReader) -> None:
+    with suppress(ConnectionError):
+        await asyncio.wait_for(reader.read(), 60)
+
+
+async def test_the_node_acts_only_for_the_key_that_has_signed(here: SshSite) -> None:
+    """S1, as in CVE-2024-45337."""
+    ada, bob, forged = (asyncssh.load_keypairs(str(here.folder / name))[0] for name in ("ada", "bob", "bob"))
+    forged.public_data = ada.public_data
+    with pytest.raises(asyncssh.PermissionDenied):
+        await here.connect(forged)
+    async with here.connect(forged, bob, username="ada") as connection:
+        assert await greeting(connection) == b"Hello bob"
+        assert b"Repository not found: no ada/web here, or bob may" in (await connection.run(f"git-upload-pack '{WEB}'")).stderr
+
+
+async def test_no_command_runs_before_a_key_has_signed(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    """S1, as in CVE-2018-7749."""
+
+    def opening(self: Any, **_: Any) -> None:
+        self._auth_complete = True
+        self.send_packet(90, String("session"), UInt32(0), UInt32(1 << 20), UInt32(1 << 15))
+
+    monkeypatch.setattr(SSHClientConnection, "try_next_auth", opening)
+    with pytest.raises(asyncssh.ProtocolError, match="before authentication"):
+        await here.connect("ada")
+
+
+async def test_a_key_that_is_removed_ends_in_an_open_connection(here: SshSite) -> None:
+    """S2: also between two requests of one command."""
+    async with here.connect("ada") as connection:
+        fetch, old = await started(connection, "upload-pack", env=V2), await started(connection, "upload-pack")
+        push = await started(connection, "receive-pack")
+        await here.site.edit({"ada": {"keys": None}})
+        fetch.stdin.write(LS_REFS)
+        old.stdin.write(pkt(f"want {here.tip}".encode()) + FLUSH_PKT + pkt(b"done"))
+        push.stdin.write(pkt(f"{ZERO_OID} {here.tip} refs/heads/new\0report-status".encode()) + FLUSH_PKT + pack_of())
+        later = [await connection.run(command) for command in (None, f"git-upload-archive '{WEB}'")]
+        for ran in (await fetch.wait(), await old.wait(), await push.wait(), *later):
+            assert (ran.exit_status, ran.stdout) == (1, b"")
+            assert b"is unknown or was removed" in ran.stderr
+
+
+async def test_only_gits_commands_run_and_no_environment_reaches_them(here: SshSite) -> None:
+    """S4."""
+    mark = here.folder / "mark"
+    async with here.connect("ada") as connection:
+        for command in ("id", "git-lfs-transfer ada/web upload", f"git-upload-pack 'ada/web'; touch {mark}", "x" * 100_000):
+            assert (await connection.run(command)).exit_status == 127
+        for path in ("../../etc", "--help", f"$(touch {mark})", "ada/web/../web", "ada/web\n", "", "gitquorum/access"):
+            ran = await connection.run(f"git-upload-pack '{path}'")
+            assert (ran.exit_status, ran.stdout, ran.stderr[:27]) == (1, b"", b"ERROR: Repository not found"), path
+        hostile = {"GIT_PROTOCOL": f"version=2:x=$(touch {mark})", "GIT_TRACE": str(mark), "LD_PRELOAD": str(mark)}
+        fetch = pkt(b"command=fetch") + b"0001" + pkt(f"want {here.tip}".encode()) + pkt(b"done") + FLUSH_PKT
+        assert b"PACK" in (await connection.run(f"git upload-pack {WEB}", env=hostile, input=fetch)).stdout
+        for option in ("--add-file=/etc/passwd", f"--output={mark}", "--exec=id", "--remote=x", "--worktree-attributes"):
+            asked = pkt(f"argument {option}".encode()) + pkt(b"argument HEAD") + FLUSH_PKT
+            assert b"takes only --format" in (await connection.run(f"git-upload-archive '{WEB}'", input=asked)).stderr
+        for garbage in (b"zzzz", b"0003", pkt(b"want x") + FLUSH_PKT + pkt(b"done"), pkt(b"deepen 1") + FLUSH_PKT, b"0001"):
+            for program in ("upload-pack", "receive-pack"):
+                ran = await connection.run(f"git-{program} '{WEB}'", input=garbage)
+                assert (ran.exit_status, ran.stderr[:7]) == (1, b"ERROR: "), (program, garbage)
+                assert b"this node has ended" not in ran.stderr
+
+        assert (await connection.run(subsystem="netconf")).exit_status == 127
+        for refused in (
+            connection.start_sftp_client(),
+            connection.run(term_type="xterm"),
+            connection.open_connection("127.0.0.1", here.config.ssh_port),
+            connection.open_unix_connection(str(mark)),
+            connection.forward_remote_port("", 0, "127.0.0.1", 1),
+        ):
+            with pytest.raises((asyncssh.ChannelOpenError, asyncssh.ChannelListenError)):
+                await refused
+    assert not mark.exists()
+    assert not here.visits.told["clone", "failed"]
+
+
+async def test_weak_or_costly_algorithms_are_not_offered(here: SshSite) -> None:
+    """S11."""
+    for options in (
+        {"encryption_algs": ["chacha20-poly1305@openssh.com", "aes128-cbc"]},
+        {"encryption_algs": ["aes128-ctr"], "mac_algs": ["hmac-sha2-256-etm@openssh.com", "hmac-sha1"]},
+        {"kex_algs": ["diffie-hellman-group14-sha256", "diffie-hellman-group-exchange-sha256"]},
+        {"compression_algs": ["zlib@openssh.com", "zlib"]},
+    ):
+        with pytest.raises((asyncssh.KeyExchangeFailed, asyncssh.ConnectionLost)):
+            await here.connect("ada", **options)
+    await here.add_key("ada", "rsa", rsa.generate_private_key(65537, 2048))
+    async with here.connect("rsa") as connection:
+        assert await greeting(connection) == b"Hello ada"
+    (sha1,) = asyncssh.load_keypairs(str(here.folder / "rsa"))
+    sha1.sig_algorithms = (b"ssh-rsa",)
+    with pytest.MonkeyPatch.context() as patched, pytest.raises(asyncssh.PermissionDenied):  # noqa: PT012
+        patched.setattr(SSHClientConnection, "_choose_signature_alg", lambda self, key, *_: True)
+        await here.connect(sha1)
+
+
+async def test_an_agent_offers_twenty_keys_and_a_majority_is_asked_once(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    strangers = [asyncssh.generate_private_key("ssh-ed25519") for _ in range(words.KEYS_MAX + 1)]
+    access, asked, answers = here.site.service.access, [], [True]
+
+    async def ask() -> bool:
+        asked.append(asyncio.current_task())
+        return answers[0]
+
+    monkeypatch.setattr(access, "ask", ask)
+    async with here.connect(*strangers[: words.KEYS_MAX - 1], "ada") as connection:
+        assert await greeting(connection) == b"Hello ada"
+    assert sum("Guest" in repr(task) for task in asked) == 1
+    with pytest.raises(asyncssh.DisconnectError):
+        await here.connect(*strangers, "ada")
+    answers[0] = False
+    with pytest.raises(asyncssh.DisconnectError, match="cannot ask the others") as ended:
+        await here.connect(strangers[0])
+    assert not isinstance(ended.value, asyncssh.PermissionDenied)
+
+
+async def test_connections_that_never_sign_in_keep_nobody_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(door, "SIGNING_IN_MAX", 4)
+    monkeypatch.setattr(door, "SIGN_IN_SURE_S", 600)
+    async with ssh_site(tmp_path) as here, AsyncExitStack() as stack:
+
+        async def knock() -> asyncio.StreamReader:
+            reader, writer = await asyncio.open_connection("127.0.0.1", here.config.ssh_port, local_addr=("127.0.0.2", 0))
+            stack.callback(writer.close)
+            return reader
+
+        silent = [await knock() for _ in range(4)]
+        for reader in silent:
+            assert await reader.readline() == b"SSH-2.0-gitquorum\r\n"
+        assert await (await knock()).read() == b""
+        assert here.tip in (await here.git("ls-remote", here.url)).out
+        await closed(silent[0])
+        assert not any(reader.at_eof() for reader in silent[1:])
+        await until(lambda: here.door.load.waiting == 3)
+        monkeypatch.setattr(words, "SIGN_IN_S", 0.1)
+        await closed(await knock())
+        assert here.door.load.refused == 2
+
+
+async def test_one_account_cannot_keep_all_connections(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(door, "SIGNED_IN_MAX", 3)
+    async with ssh_site(tmp_path) as here, AsyncExitStack() as stack:
+        await here.site.create("bob/own")
+        for key in ("one", "two"):
+            await here.add_key("bob/own", key)
+        bobs = []
+        for key in ("one", "bob", "two"):
+            bobs.append(await stack.enter_async_context(here.connect(key)))
+            await until(lambda: here.door.load.running == len(bobs))
+        with suppress(asyncssh.Error):
+            await asyncio.wait_for((await stack.enter_async_context(here.connect("bob"))).wait_closed(), 60)
+        assert here.tip in (await here.git("ls-remote", here.url)).out
+        await asyncio.wait_for(bobs[0].wait_closed(), 60)
+        assert await greeting(bobs[1]) == b"Hello bob"
+
+
+async def test_a_connection_has_ten_commands_and_ends_without_any(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with here.connect("ada") as connection:
+        running = [await started(connection, "receive-pack") for _ in range(words.COMMANDS_MAX)]
+        with pytest.raises(asyncssh.ChannelOpenError):
+            await connection.run()
+        monkeypatch.setattr(guest, "IDLE_S", 0.1)
+        for process in running[1:]:
+            process.close()
+        await asyncio.sleep(0.3)
+        running[0].stdin.write(FLUSH_PKT)
+        assert (await running[0].wait()).exit_status == 0
+        await asyncio.wait_for(connection.wait_closed(), 30)
+    await until(lambda: not children() and not here.door.load.running)
+
+
+async def test_a_client_that_does_not_read_fills_no_memory_and_keeps_no_turn(tmp_path: Path) -> None:
+    """S10: the node sees that it has gone. Its window says that it takes 2 GB, as PuTTY's does."""
+    async with ssh_site(tmp_path, fetches_max=1, body_timeout_s=600) as here:
+        tip = await here.site.commit(WEB, {"large": os.urandom(16 * 1024**2)})
+        async with here.connect("ada") as connection:
+            process = await started(connection, "upload-pack", window=2**31 - 1)
+            (child,) = children()
+            before = child.memory_info().rss
+            process.stdin.write(pkt(f"want {tip} side-band-64k".encode()) + FLUSH_PKT + pkt(b"done"))
+            connection._transport.pause_reading()
+            await here.git("clone", "--bare", here.url, "copy")
+            assert child.memory_info().rss - before < 6 * 1024**2
+            connection.abort()
+        await until(lambda: not here.house.requests and not children())
+        assert here.visits.told["clone", "left"] == 1
+        assert not here.site.service.loads["fetches"].running
+
+
+async def test_a_process_that_dies_takes_only_its_own_connection(here: SshSite) -> None:
+    async with here.connect("bob") as first:
+        (child,) = children()
+        async with here.connect("ada") as second:
+            forker = child.parent()
+            child.send_signal(signal.SIGSEGV)
+            await asyncio.wait_for(first.wait_closed(), 60)
+            forker.kill()
+            await until(lambda: not psutil.pid_exists(forker.pid))
+            assert await greeting(second) == b"Hello ada"
+    assert here.tip in (await here.git("ls-remote", here.url)).out
+
+
+async def test_the_port_is_open_only_while_the_node_serves_and_a_peer_knows_its_keys(here: SshSite) -> None:
+    """S8 and S9."""
+
+    async def expect(word: str, problem: str = "") -> None:
+        await until(lambda: here.state.word == word and problem in here.state.problem and (problem or not here.state.problem))
+        with socket.socket() as probe:
+            assert (probe.connect_ex(("127.0.0.1", here.config.ssh_port)) == 0) == (word == "open")
+
+    here.serves = False
+    await expect("closed")
+    here.host_keys.peers |= {NodeId("node-2"): ("SHA256:other",), NodeId("node-3"): ()}
+    here.serves = True
+    await expect("closed", "no other node knows the host keys")
+    here.host_keys.peers[NodeId("node-3")] = here.host_keys.fingerprints
+    await expect("open")
+    new_key(here.config.ssh_host_keys)
+    await expect("open", "needs an Ed25519 key and then an ECDSA key")
+    assert here.tip in (await here.git("ls-remote", here.url)).out, "with the keys from before"
+
+
+async def test_a_command_ends_with_its_channel_also_while_it_waits(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    """S10. Else a client could open and close channels, and leave any number of commands in the node."""
+    monkeypatch.setattr(here.house.budget, "held", 2**40)
+    async with here.connect("ada") as connection:
+        process = await started(connection, "upload-pack")
+        process.stdin.write(pkt(f"want {here.tip}".encode()) * 2000)
+        await until(lambda: here.house.requests)
+        process.close()
+        await until(lambda: not here.house.requests)
+    assert here.visits.told["clone", "left"] == 1
+
+
+async def test_git_is_asked_about_a_bounded_number_of_haves(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    service, sizes = here.site.service, []
+
+    def upload_pack(register: Any, wanted: Any, ask: Any = service.upload_pack, **options: Any) -> Any:
+        sizes.append(len(wanted.body))
+        return ask(register, wanted, **options)
+
+    monkeypatch.setattr(service, "upload_pack", upload_pack)
+    wants, command = pkt(f"want {here.tip} multi_ack".encode()) + FLUSH_PKT, f"git-upload-pack '{WEB}'"
+    haves = b"".join(pkt(b"have %040x" % number) for number in range(1, 20_000))
+    async with here.connect("ada") as connection:
+        assert b"PACK" in (await connection.run(command, input=wants + haves + FLUSH_PKT + pkt(b"done"))).stdout
+        assert b"unexpected line" in (await connection.run(command, input=wants + pkt(b"have "))).stderr
+    assert max(sizes) < 50 * negotiation.HAVES_MAX
+
+
+def test_behind_one_address_an_old_connection_gives_way_to_a_new_one() -> None:
+    for sure_s, gives_way in ((600, False), (0, True)):
+        seats, old = Seats[Any](1, lead=1, sure_s=sure_s), Mock()
+        seats.take(old, network_of("2001:db8::1"))
+        assert (seats.make_room(network_of("2001:db8::2")), old.give_way.called) == (gives_way, gives_way)

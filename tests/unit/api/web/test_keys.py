@@ -1,0 +1,37 @@
+"""SSH keys on the account's page and in a repository's settings."""
+
+from pathlib import Path
+
+from node.host_keys import new_pair
+from tests.kit.site import site, words
+from tests.kit.ssh import public_line
+
+
+async def test_a_key_is_added_with_the_token_again_listed_and_removed(tmp_path: Path) -> None:
+    async with site(tmp_path, ssh_port=3021) as made:
+        ada = await made.account("ada")
+        await made.create("ada/web", {"README": "hello"})
+        assert "git clone http://" in await ada.reads("/ada/web")
+        for page, holder in (("/-/account", "ada"), ("/ada/web/settings", "ada/web")):
+            fields = {"do": "key", "name": "desk", "key": f"{public_line()} ada@desk\n", "may": "read"}
+            assert "Whoever has its private key may read" in words(await ada.post(page, fields))
+            assert (await ada.post(page, {**fields, "sure": "1", "token": "gqt_other"})).status == 403
+            assert (await ada.post(page, {**fields, "sure": "1", "token": ada.token})).status == 303
+            assert "desk SHA256:" in await ada.reads(page)
+            assert made.service.access.snapshot.records[holder].keys["desk"].by == "ada/browser"
+            assert "there is a key desk already" in words(await ada.post(page, {**fields, "key": public_line()}))
+            private = await ada.post(page, {**fields, "key": new_pair()})
+            assert (private.status, "a private key" in words(private), b"BEGIN" in private.body) == (422, True, False)
+        assert "git clone ssh://git@" in await ada.reads("/ada/web")
+        for page in ("/-/account", "/ada/web/settings"):
+            assert (await ada.post(page, {"do": "unkey", "name": "desk", "sure": "1"})).status == 303
+            assert "SHA256:" not in await ada.reads(page)
+
+
+async def test_a_token_that_may_only_write_adds_no_key(tmp_path: Path) -> None:
+    async with site(tmp_path, ssh_port=3021) as made:
+        ada = await made.account("ada", may="write")
+        fields = {"do": "key", "name": "desk", "key": public_line(), "sure": "1", "token": ada.token}
+        assert (await ada.post("/-/account", fields)).status == 403
+        assert not made.service.access.snapshot.keys
+        assert (await made.stranger().get("/-/ssh")).headers["content-type"].startswith("text/plain")
