@@ -27,6 +27,7 @@ def main() -> int:
     parser.add_argument("--faults", default="all", help=f"all, or some of: {', '.join(kind.name for kind in KINDS)}")
     parser.add_argument("--persons", type=int, default=6, help="clients that speak HTTP by themselves (6)")
     parser.add_argument("--git-users", type=int, default=1, help="clients that are stock git (1)")
+    parser.add_argument("--ssh-users", type=int, default=0, help="the same over SSH; the cluster is then a closed one (0)")
     parser.add_argument(
         "--json", action="store_true", help="the summary as JSON on standard output; progress is on standard error"
     )
@@ -40,7 +41,15 @@ def main() -> int:
         return 2
     seed = options.seed if options.seed is not None else int(time.time())
     folder = new_folder()
-    wish = Wish(folder, options.minutes * 60, seed, options.faults.split(","), options.persons, options.git_users)
+    wish = Wish(
+        folder,
+        options.minutes * 60,
+        seed,
+        options.faults.split(","),
+        options.persons,
+        options.git_users,
+        ssh_users=options.ssh_users,
+    )
     began = time.monotonic()
 
     def say(line: str) -> None:

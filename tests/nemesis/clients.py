@@ -48,6 +48,8 @@ class Recorder:
     _numbers: "count[int]" = field(default_factory=lambda: count(1))
     odd: list[str] = field(default_factory=list)
     """Answers that no client should get: status 500, and what cannot be parsed."""
+    authorization: Mapping[str, str] = field(default_factory=dict)
+    """The header of all clients, on a closed cluster."""
 
     def now(self) -> float:
         return time.monotonic() - self.began_at
@@ -91,7 +93,9 @@ class Client:
         self._urls = urls
         self._recorder = recorder
         self._session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(force_close=True, limit=0), timeout=aiohttp.ClientTimeout(total=TIMEOUT_S)
+            connector=aiohttp.TCPConnector(force_close=True, limit=0),
+            timeout=aiohttp.ClientTimeout(total=TIMEOUT_S),
+            headers=recorder.authorization,
         )
         # Else a DELETE whose connection breaks is sent again, behind our back; refused then, it would pass for never sent.
         self._session._retry_connection = False
@@ -172,7 +176,7 @@ def _refused(status: int, data: bytes) -> Told:
     reason = f"{status} {kind}: {document.get('detail', '')}"
     if kind == "quorum-not-reached":
         return Told(Outcome.ABORTED, reason, transaction=document.get("transaction_id"))
-    if status >= 500 and kind not in ("not-ready", "busy", "read-unavailable"):
+    if status >= 500 and kind not in ("not-ready", "busy", "read-unavailable", "access-unknown"):
         return Told(Outcome.UNKNOWN, reason)
     return Told(Outcome.REJECTED, reason)
 

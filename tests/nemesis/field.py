@@ -27,10 +27,13 @@ from node.command.local.home import Cluster, Home, NodePlace
 from node.command.local.init import init, set_transport
 from node.command.local.processes import node_command, node_environment
 from node.command.local.rabbitmq import PrivateRabbitmq, server_script
+from node.command.wallet import Wallet
+from node.host_keys import read_host_keys
 from node.protocol.ids import NodeId
 from tests.cluster.brokers import ADMIN
 from tests.cluster.harness import free_port_range
 from tests.cluster.management import Management, word
+from tests.kit.ssh import new_key
 from tests.nemesis.proxy import BROKER, Network
 
 UPKEEP = {
@@ -117,6 +120,10 @@ class Field:
     disks: bool = field(default_factory=own_disks)
     clocks: bool = field(default_factory=lambda: compiler() is not None)
     nodes: dict[int, Node] = field(default_factory=dict)
+    closed: bool = False
+    """With accounts, and so with SSH."""
+    token: str = ""
+    """An admin's, once there is one."""
 
     def __post_init__(self) -> None:
         self.folder.mkdir(parents=True, exist_ok=True)
@@ -124,6 +131,7 @@ class Field:
         self.rabbit = PrivateRabbitmq(self.folder / "broker")
         self.session: aiohttp.ClientSession | None = None
         self._home = Home(self.folder / "cluster")
+        self._wallet = Wallet(self._home)
         self._amqp_port = 0
         self._admin = Management("", "", "")
 
@@ -145,6 +153,25 @@ class Field:
             await self.start(number, wait=False)
         for number in NODES:
             await self.ready(number)
+        if self.closed:
+            await self._admit()
+
+    async def _admit(self) -> None:
+        """One account, with a token and a key. Nodes that have just started may not trust each other yet."""
+        record = {"kind": "user", "admin": True, "keys": {"desk": {"key": new_key(self.folder / "id")}}}
+        wish = {"for": "ada", "name": "all", "may": "all", "days": None, "rotate": True}
+        async with asyncio.timeout(READY_TIMEOUT_S):
+            while not self.token:
+                await asyncio.sleep(0.5)
+                await self._ask(1, "PATCH", "/access", {}, {"ada": record})
+                status, made = await self.post(1, "/tokens", wish)
+                self.token = made["token"] if status == 201 else ""
+        host_keys = read_host_keys(self.nodes[1].place.folder / "ssh.key")
+        (self.folder / "known_hosts").write_text("".join(f"* {key.public}\n" for key in host_keys))
+
+    @property
+    def authorization(self) -> dict[str, str]:
+        return {"Authorization": f"Bearer {self.token}"} if self.token else {}
 
     @property
     def _library(self) -> Path:
@@ -155,7 +182,8 @@ class Field:
         subprocess.run(command, check=True, capture_output=True)
 
     def _make(self) -> Cluster:
-        return init(self._home, nodes=len(NODES), base_port=free_port_range(len(NODES)), name="nemesis", access="open")
+        access = "tokens" if self.closed else "open"
+        return init(self._home, nodes=len(NODES), base_port=free_port_range(len(NODES)), name="nemesis", access=access)
 
     def _configure(self, node: Node) -> None:
         """It sees its peers and the broker through its own links."""
@@ -259,7 +287,7 @@ class Field:
         """Wait until it serves; not until it has a quorum, which others may lack as well."""
         node = self.nodes[number]
         give_up_at = time.monotonic() + timeout_s
-        while (await self.get(number, "/readyz"))[0] != 200:
+        while not _serves(*await self.get(number, "/readyz")):
             if not node.alive:
                 raise RuntimeError(f"{node.name} ended: {node.log()[-2000:]}")
             if time.monotonic() > give_up_at:
@@ -277,6 +305,8 @@ class Field:
         if self.session is None:
             self.session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=15))
         named = {name.replace("_", "-"): value for name, value in headers.items()}
+        if self.closed:  # an operator is answered without a majority, too
+            named["Authorization"] = f"Bearer {self._wallet.operator()}"
         try:
             async with self.session.request(method, self.nodes[number].url + path, headers=named, json=body) as answer:
                 return answer.status, await answer.json(content_type=None)
@@ -426,6 +456,10 @@ class Field:
         """API paths of a node's two queues."""
         inbox, replies = (f"gitquorum.node-{number}.{what}" for what in ("inbox", "replies"))
         return f"queues/{VHOST}/{word(inbox)}", f"queues/{VHOST}/{word(replies)}"
+
+
+def _serves(status: int, body: Any) -> bool:
+    return status == 200 or (status == 503 and body["type"].endswith("access-unknown"))
 
 
 def port_of(url: str) -> int:

@@ -5,6 +5,7 @@ import re
 from pathlib import Path
 
 from tests.cluster.harness import GIT, git, git_environment, refs_of
+from tests.kit.ssh import ssh_command
 from tests.nemesis.clients import Recorder, Told, told_committed, told_refused
 from tests.nemesis.history import ZERO, Kind, Operation, Outcome, Update, refs
 
@@ -23,6 +24,7 @@ class GitClient:
         self._recorder = recorder
         self._folder = folder
         self._count = 0
+        self._via = "ssh" if urls[1].startswith("ssh:") else "git"
 
     def open(self) -> None:
         git("init", "--quiet", "--bare", str(self._folder), cwd=self._folder.parent)
@@ -38,7 +40,7 @@ class GitClient:
             told = Told(Outcome.COMMITTED, "not found")
         else:
             told = Told(Outcome.UNKNOWN, err[-300:])
-        return self._recorder.add(self.name, Kind.READ, repository, node, start, told, "git")
+        return self._recorder.add(self.name, Kind.READ, repository, node, start, told, self._via)
 
     async def push(self, node: int, repository: str, ref: str) -> Operation | None:
         """Fetch the ref, commit on top of it, push that; ``None`` if there was nothing to be had."""
@@ -55,7 +57,7 @@ class GitClient:
         lease = f"--force-with-lease={ref}:{'' if old == ZERO else old}"
         code, out, err = await self._git("push", "--porcelain", lease, url, f"{new}:{ref}")
         return self._recorder.add(
-            self.name, Kind.PUSH, repository, node, start, _told(code, out, err), "git", (Update(ref, old, new),)
+            self.name, Kind.PUSH, repository, node, start, _told(code, out, err), self._via, (Update(ref, old, new),)
         )
 
     def _url(self, node: int, repository: str) -> str:
@@ -63,12 +65,14 @@ class GitClient:
 
     async def _git(self, *arguments: str) -> tuple[int, str, str]:
         """Code, output, errors; code -1 if it took too long."""
+        headers = {name: f"{name}: {value}" for name, value in self._recorder.authorization.items()}
         process = await asyncio.create_subprocess_exec(
             GIT,
             *("-c", "gc.auto=0", "-c", "maintenance.auto=false", "-c", "core.fsync=none"),
+            *(f"--config-env=http.extraHeader={name}" for name in self._recorder.authorization),
             *arguments,
             cwd=self._folder,
-            env=git_environment(),
+            env=git_environment(GIT_SSH_COMMAND=ssh_command(self._folder.parent), **headers),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
@@ -92,6 +96,6 @@ def _told(code: int, out: str, err: str) -> Told:
     refused = _REFUSED.search(out)
     if refused:
         return told_refused(refused[1])
-    if "Failed to connect" in err and "RPC failed" not in err:
+    if ("Failed to connect" in err and "RPC failed" not in err) or "ssh: connect to host" in err:
         return Told(Outcome.UNSENT, err[-300:])
     return Told(Outcome.UNKNOWN, err[-300:])

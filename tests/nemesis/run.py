@@ -11,6 +11,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
+from node.command.local.home import SSH_ABOVE
 from tests.nemesis import replicas
 from tests.nemesis.chains import Fault, Violation, check_chains
 from tests.nemesis.clients import Client, Recorder
@@ -48,6 +49,7 @@ class Summary:
     seconds: float = 0.0
     attempts: int = 0
     acknowledged: int = 0
+    acknowledged_over_ssh: int = 0
     aborted: int = 0
     rejected: int = 0
     unknown: int = 0
@@ -95,11 +97,13 @@ class Wish:
     persons: int = 6
     git_users: int = 1
     configurations_max: int = CONFIGURATIONS_MAX
+    ssh_users: int = 0
+    """With any, the cluster is closed."""
 
 
 async def run(wish: Wish, say: Say) -> Summary:
     """Do it; everything that was started is ended when this returns, or raises."""
-    place = Field(wish.folder)
+    place = Field(wish.folder, closed=bool(wish.ssh_users))
     kinds, impossible = chosen(wish.faults, place)
     summary = Summary(wish.seed, _git_commit(), faults_not_possible=impossible)
     for each in impossible:
@@ -110,6 +114,7 @@ async def run(wish: Wish, say: Say) -> Summary:
     try:
         say(f"seed {wish.seed}, {wish.seconds:g} s, {len(kinds)} kinds of faults, data in {wish.folder}")
         await place.open()
+        recorder.authorization = place.authorization
         say("three nodes and a broker run")
         began = time.monotonic()
         await _storm(wish, place, kinds, town, recorder, tally, say)
@@ -163,9 +168,10 @@ async def _storm(
     """Clients and faults side by side; afterwards no client is under way and nothing is broken."""
     urls = {number: node.url for number, node in place.nodes.items()}
     persons = [Person(number, wish.seed, urls, town, recorder) for number in range(wish.persons + 1)]
+    over_ssh = {number: f"ssh://git@127.0.0.1:{node.place.port + SSH_ABOVE}" for number, node in place.nodes.items()}
     users = [
-        GitUser(number, wish.seed, urls, town, recorder, wish.folder / f"git-{number}.git")
-        for number in range(1, wish.git_users + 1)
+        GitUser(number, wish.seed, door, town, recorder, wish.folder / f"git-{number}.git")
+        for number, door in enumerate([urls] * wish.git_users + [over_ssh] * wish.ssh_users, start=1)
     ]
     for user in users:
         await asyncio.to_thread(user.client.open)
@@ -242,6 +248,7 @@ def _count(summary: Summary, recorder: Recorder, tally: Tally, kinds: Sequence[A
     writes = Counter(each.outcome for each in operations if each.writes)
     summary.attempts = sum(writes.values())
     summary.acknowledged = writes[Outcome.COMMITTED]
+    summary.acknowledged_over_ssh = sum(o.writes and o.via == "ssh" and o.outcome is Outcome.COMMITTED for o in operations)
     summary.aborted = writes[Outcome.ABORTED]
     summary.rejected = writes[Outcome.REJECTED]
     summary.unknown = writes[Outcome.UNKNOWN]
@@ -285,7 +292,7 @@ def _judge(summary: Summary, wish: Wish, recorder: Recorder, seen: replicas.Look
     summary.certificates, summary.certificates_missing = seen.certificates, seen.certificates_missing
     summary.objects_read = seen.objects
     summary.bad += [*map(str, violations), *seen.unequal, *seen.corrupt, *unsettled]
-    if not summary.acknowledged or not summary.reads:
+    if not summary.acknowledged or not summary.reads or (wish.ssh_users and not summary.acknowledged_over_ssh):
         summary.bad.append("nothing was acknowledged, or nothing read: this run shows nothing")
 
 
