@@ -23,12 +23,14 @@ from node.peers.retry_budget import RetryBudget
 from node.ports.errors import NoAnswer, PeerUnreachable, TransportError
 from node.ports.transport import Answers, Letter, Mailbox
 from node.protocol.ids import NodeId
-from node.protocol.messages import Commit, DirectReply, DirectRequest, Download, Message, Query
+from node.protocol.messages import AnyDownload, Commit, DirectReply, DirectRequest, Message, Query
 from node.tls import peer_context
 
 OUTSTANDING_MAX = 4096
 CONNECTIONS_PER_PEER = 64
 BULK_CONNECTIONS_PER_PEER = 16
+FILE_CONNECTIONS_PER_PEER = 48
+"""Large files have connections of their own: an upload takes as long as its client likes, and no push may wait for it."""
 TURN_S = 60.0
 """How long a download waits for one of the peer's connections, if all of them are transferring packs."""
 CHUNK_BYTES = 256 * 1024
@@ -56,7 +58,9 @@ class HttpPeers:
         self._tls = peer_context() if any(url.startswith("https:") for url in self._urls.values()) else None
         self._quick = {node: HttpPeer(url, CONNECTIONS_PER_PEER, self._tls) for node, url in self._urls.items()}
         self._bulk = {node: HttpPeer(url, BULK_CONNECTIONS_PER_PEER, self._tls) for node, url in self._urls.items()}
-        self._session: aiohttp.ClientSession | None = None
+        self._files = {node: HttpPeer(url, FILE_CONNECTIONS_PER_PEER, self._tls) for node, url in self._urls.items()}
+        self._sessions: dict[str, aiohttp.ClientSession] = {}
+        """By the kind of download."""
         self._outstanding = 0
         self._stopped = False
 
@@ -99,10 +103,9 @@ class HttpPeers:
         finally:
             self._outstanding -= 1
 
-    async def download(self, to: NodeId, message: Download, *, stall_s: float) -> AsyncIterator[bytes]:
+    async def download(self, to: NodeId, message: AnyDownload, *, stall_s: float) -> AsyncIterator[bytes]:
         sealed = self._seal(to, message)
-        size = message.pack.index_size_bytes if message.index else message.pack.size_bytes
-        wanted = size - message.offset
+        wanted = message.size_bytes - message.offset
         try:
             async with self._stream(sealed, stall_s) as response:
                 if response.status != 200:
@@ -110,19 +113,19 @@ class HttpPeers:
                 async for chunk in response.content.iter_chunked(CHUNK_BYTES):
                     wanted -= len(chunk)
                     if wanted < 0:
-                        raise NoAnswer(f"{to} sent more of {message.pack.name} than there is")
+                        raise NoAnswer(f"{to} sent more of {message.name} than there is")
                     yield chunk
         except (TimeoutError, aiohttp.ClientError) as error:
             raise _mapped(to, error) from error
         if wanted:
-            raise NoAnswer(f"{to} sent {wanted} bytes too few of {message.pack.name}")
+            raise NoAnswer(f"{to} sent {wanted} bytes too few of {message.name}")
 
     async def stop(self) -> None:
         self._stopped = True
-        for peer in (*self._quick.values(), *self._bulk.values()):
+        for peer in (*self._quick.values(), *self._bulk.values(), *self._files.values()):
             await peer.stop()
-        if self._session is not None:
-            await self._session.close()
+        for session in list(self._sessions.values()):
+            await session.close()
 
     # ------------------------------------------------------------ one request
 
@@ -148,7 +151,7 @@ class HttpPeers:
             raise NoAnswer(f"{sealed.receiver} closed the connection, then: {error}") from error
 
     async def _post_once(self, sealed: Sealed, word: str, answer_bytes_max: int) -> bytes:
-        pool = (self._bulk if word in _BULK else self._quick)[sealed.receiver]
+        pool = (self._bulk if word in _BULK else self._files if word == "stage-file" else self._quick)[sealed.receiver]
         try:
             status, data = await pool.post(f"/replicate/{word}", sealed.data, answer_bytes_max=answer_bytes_max)
         except Unreachable as error:
@@ -171,18 +174,22 @@ class HttpPeers:
         return {letter.id: cast(DirectReply, letter.message) for letter in opened.letters}
 
     def _stream(self, sealed: Sealed, stall_s: float) -> "aiohttp.client._RequestContextManager":
-        if self._session is None:  # aiohttp must be built inside the loop that it works on
+        word = sealed.kind.word
+        if word not in self._sessions:  # aiohttp must be built inside the loop that it works on
+            limit = BULK_CONNECTIONS_PER_PEER if word == "download" else FILE_CONNECTIONS_PER_PEER
             connector = aiohttp.TCPConnector(
-                limit=BULK_CONNECTIONS_PER_PEER * max(1, len(self._urls)),
-                limit_per_host=BULK_CONNECTIONS_PER_PEER,
+                limit=limit * max(1, len(self._urls)),
+                limit_per_host=limit,
                 keepalive_timeout=IDLE_S,
                 ssl=self._tls or True,
             )
-            self._session = aiohttp.ClientSession(connector=connector, cookie_jar=aiohttp.DummyCookieJar(), trust_env=False)
-        url = f"{self._urls[sealed.receiver]}/replicate/{sealed.kind.word}"
+            self._sessions[word] = aiohttp.ClientSession(
+                connector=connector, cookie_jar=aiohttp.DummyCookieJar(), trust_env=False
+            )
+        url = f"{self._urls[sealed.receiver]}/replicate/{word}"
         timeout = aiohttp.ClientTimeout(total=None, connect=TURN_S, sock_connect=CONNECT_TIMEOUT_S, sock_read=stall_s)
         headers = {"Content-Type": "application/json"}
-        return self._session.post(url, data=sealed.data, headers=headers, timeout=timeout, allow_redirects=False)
+        return self._sessions[word].post(url, data=sealed.data, headers=headers, timeout=timeout, allow_redirects=False)
 
 
 class DirectTransport:

@@ -19,7 +19,7 @@ from broker.direct import DirectTransport
 from broker.kinds import BY_MESSAGE, DIRECT_REQUESTS, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
 from node.ports.errors import NodeError
 from node.ports.transport import DirectAnswer, Letter, Respondent
-from node.protocol.messages import DirectReply, DirectRequest, Download, HistoryPage, Query, Status
+from node.protocol.messages import AnyDownload, DirectReply, DirectRequest, HistoryPage, Query, Status
 
 SERVED_MAX = 1024
 """Requests of peers handled at once; more get 503."""
@@ -87,7 +87,7 @@ class DirectServer:
             self._codec.refused["wrong path"] += 1
             raise EnvelopeRefused("wrong path", f"a {word} sent as {kind}")
         message = cast(DirectRequest, opened.letters[0].message)
-        if isinstance(message, Download):
+        if isinstance(message, AnyDownload):
             return await self._download(opened, message)
         return self._seal(opened, await self._respondent.on_question(opened.sender, message))
 
@@ -108,10 +108,10 @@ class DirectServer:
         letters = [Letter(number, reply) for number, reply in zip(answers, replies, strict=True) if isinstance(reply, Status)]
         return next((sealed.data for sealed in self._codec.seal_all(opened.sender, letters)), b"")
 
-    async def _download(self, opened: Opened, download: Download) -> DirectAnswer:
+    async def _download(self, opened: Opened, download: AnyDownload) -> DirectAnswer:
         chunks = await self._respondent.on_download(opened.sender, download)
         if chunks is None:
-            return problem(HTTPStatus.NOT_FOUND, f"{download.pack.name} is not here")
+            return problem(HTTPStatus.NOT_FOUND, f"{download.name} is not here")
         return DirectAnswer(HTTPStatus.OK, chunks, "application/octet-stream")
 
     def _seal(self, opened: Opened, reply: DirectReply) -> DirectAnswer:

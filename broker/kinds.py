@@ -74,9 +74,11 @@ DIRECT_REPLIES = (
     Kind(m.Enrolment, "enrolment", 16 * _KIB),
     Kind(m.AcceptorPage, "acceptor-page", PAGE_BYTES_MAX),
     Kind(m.HookMarkPage, "hook-mark-page", 4 * _MIB),
+    Kind(m.UploadPage, "upload-page", PAGE_BYTES_MAX),
 )
 DIRECT_REQUESTS = (
     Kind(m.Stage, "stage", 1 * _MIB, ("staged",)),
+    Kind(m.StageFile, "stage-file", 16 * _KIB, ("staged",)),
     Kind(m.Ping, "ping", 16 * _KIB, ("pong",)),
     Kind(m.Query, "query", 16 * _KIB, ("status",)),
     Kind(m.History, "history", 16 * _KIB, ("history-page",)),
@@ -85,9 +87,11 @@ DIRECT_REQUESTS = (
     Kind(m.TreeHashes, "tree-hashes", 16 * _KIB, ("tree-page",)),
     Kind(m.Transaction, "transaction", 16 * _KIB, ("transaction-report",)),
     Kind(m.Download, "download", 64 * _KIB),
+    Kind(m.DownloadFile, "download-file", 16 * _KIB),
     Kind(m.Enrol, "enrol", 16 * _KIB, ("enrolment",)),
     Kind(m.AcceptorRecords, "acceptor-records", 16 * _KIB, ("acceptor-page",)),
     Kind(m.HookMarks, "hook-marks", 16 * _KIB, ("hook-mark-page",)),
+    Kind(m.Uploads, "uploads", 16 * _KIB, ("upload-page",)),
 )
 
 KINDS = (*TRANSPORT_REQUESTS, *TRANSPORT_REPLIES, *DIRECT_REQUESTS, *DIRECT_REPLIES)

@@ -1,7 +1,8 @@
 """Group commit: combines the requests that wait for one repository into one change, in order (C1).
 
 Requests that fail by themselves (stale old values, names, conflicts) are rejected here, before any prepare, and leave the
-batch. After the prepare the batch has one outcome. Creations, deletions and upkeep get a change of their own.
+batch. After the prepare the batch has one outcome. Pushes share a change, and so do uploads. Everything else gets
+one of its own.
 """
 
 from collections.abc import Sequence
@@ -19,8 +20,10 @@ CHANGE_BYTES_MAX = 6 * 1024 * 1024
 
 HEAD = RefName("HEAD")
 
-_UPDATE_BYTES = 220
-"""Size of an update as JSON, without the name of the ref."""
+UPDATE_BYTES = 220
+"""Size of an update as JSON, without the name of the ref. A large file takes less."""
+
+_SHARED = (ChangeKind.UPDATE, ChangeKind.UPLOAD)
 
 
 @dataclass(slots=True)
@@ -63,9 +66,10 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
     draft = Draft(register.refs, register.head)
     requests: list[Request] = []
     change_bytes = inline_bytes = 0
+    kind = ChangeKind.UPDATE
     for n, pending in enumerate(queue):
         asked = pending.submitted
-        if asked.kind is not ChangeKind.UPDATE or pending.alone:
+        if asked.kind not in _SHARED or pending.alone:
             if requests:
                 batch.left += queue[n:]
                 break
@@ -74,18 +78,20 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
                 batch.left += queue[n + 1 :]
                 return batch
             continue
-        change_bytes += sum(len(update.ref) + _UPDATE_BYTES for update in asked.request.updates)
+        change_bytes += sum(len(update.ref) + UPDATE_BYTES for update in asked.request.updates)
+        change_bytes += UPDATE_BYTES * len(asked.request.lfs.adds) if asked.request.lfs else 0
         inline_bytes += asked.inline_bytes
         full = len(requests) >= REQUESTS_PER_CHANGE_MAX or change_bytes > CHANGE_BYTES_MAX
-        if requests and (full or inline_bytes > INLINE_TOTAL_BYTES_MAX):
+        if requests and (full or inline_bytes > INLINE_TOTAL_BYTES_MAX or asked.kind is not kind):
             batch.left += queue[n:]
             break
         request = _lay(register, draft, pending, batch)
         if request is not None:
+            kind = asked.kind
             requests.append(request)
             batch.taken.append(pending)
     if requests:
-        batch.change = _change(register, ChangeKind.UPDATE, tuple(requests))
+        batch.change = _change(register, kind, tuple(requests))
     return batch
 
 
@@ -99,7 +105,7 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
     asked = pending.submitted
     request: Request | None = replace(asked.request, txn=pending.txn)
     creates = asked.kind is ChangeKind.CREATE
-    if asked.kind is ChangeKind.UPDATE:
+    if asked.kind in _SHARED:
         request = _lay(register, draft, pending, batch)
     elif creates and register.exists:
         batch.rejected.append((pending, f"{register.name} exists"))
@@ -113,7 +119,7 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
     if request is None:
         return
     change = _change(register, asked.kind, (request,), asked.name)
-    if asked.kind in UPKEEP and (reason := register.refuses(change)):
+    if (asked.kind in UPKEEP or asked.kind is ChangeKind.LOCK) and (reason := register.refuses(change)):
         batch.rejected.append((pending, reason))
     else:
         batch.change = change
@@ -129,7 +135,8 @@ def _lay(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
     if asked.after not in (None, register.deleted_at_version):
         batch.rejected.append((pending, "the repository was deleted and created again meanwhile: push again"))
         return None
-    if asked.request.marked != register.marked and (asked.request.updates or asked.request.packs):
+    swept = asked.request.marked != register.marked or asked.request.dropped != register.dropped
+    if swept and (asked.request.updates or asked.request.packs):
         batch.rejected.append((pending, MARKED_MEANWHILE))
         return None
     fitting, refused = _sift(draft, asked.request, asked.judged_head)

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from enum import Enum
 
 from node.protocol.ids import ZERO_OID, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId, digest_of
+from node.protocol.lfs import LargeFile, LfsUpdate
 from node.protocol.names import (
     RepositoryName,
     check_digest,
@@ -21,7 +22,8 @@ from node.protocol.names import (
 )
 from node.protocol.quorum import VoterSet
 
-PACKS_PER_REQUEST_MAX = 8
+PACKS_PER_REQUEST_MAX = 2048
+"""A fork names all packs at once: some of them alone would lack what they link to."""
 UPDATES_PER_REQUEST_MAX = 25_000
 REQUESTS_PER_CHANGE_MAX = 64
 REPLACED_MAX = 2048
@@ -42,10 +44,17 @@ class ChangeKind(Enum):
     """K3: a sweep begins. Of the packs that are listed now, only what refs reach will stay."""
     SWEEP = "sweep"
     """K3: one pack with what stays takes the place of all marked ones."""
+    UPLOAD = "upload"
+    """L1: large files come."""
+    DROP = "drop"
+    """L5: large files go."""
+    LOCK = "lock"
+    """A path is locked, or unlocked."""
 
 
-UPKEEP = frozenset({ChangeKind.PACK, ChangeKind.MARK, ChangeKind.SWEEP})
-"""Changes that move no ref."""
+UPKEEP = frozenset({ChangeKind.PACK, ChangeKind.MARK, ChangeKind.SWEEP, ChangeKind.DROP})
+"""Changes that nodes make for themselves. They move no ref."""
+LFS = frozenset({ChangeKind.UPLOAD, ChangeKind.DROP, ChangeKind.LOCK})
 REPLACING = frozenset({ChangeKind.PACK, ChangeKind.SWEEP})
 
 
@@ -93,7 +102,7 @@ class PackRef:
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """What one client asked for: a push, a creation or a deletion. Or a node, for itself: other packs."""
+    """What one client asked for: a push, an upload, a creation or a deletion. Or a node, for itself: other packs."""
 
     txn: TxnId
     actor: str
@@ -114,6 +123,11 @@ class Request:
     """K3: ``Register.marked`` when its objects were examined."""
     keeps_from: int = 0
     """In a mark: what a ref has reached at this version, or at a later one, stays."""
+    dropped: int = 0
+    """L5: ``Register.dropped`` when its pointers were examined."""
+    lfs: LfsUpdate | None = None
+    parent: str = ""
+    """In the changes that make a fork: the register that it is made from."""
 
     def __post_init__(self) -> None:
         check_txn_id(self.txn)
@@ -124,6 +138,10 @@ class Request:
             raise ValueError("too many ref updates or packs in one request")
         if self.replaces and (self.updates or self.head or not self.packs or len(self.replaces) > REPLACED_MAX):
             raise ValueError("a bounded number of packs is replaced by at least one, and no ref moves")
+        if self.lfs and (self.updates or self.head or self.packs):
+            raise ValueError("a request for large files or locks changes neither refs nor packs")
+        if self.parent:
+            check_repo_id(self.parent)
         if len(self.actor) > 256 or (self.key is not None and len(self.key) > 256):
             raise ValueError("actor and idempotency key are at most 256 characters long")
 
@@ -179,6 +197,10 @@ class Change(_Remembered):
                 raise ValueError("a join or a sweep, and nothing else, replaces packs; like a mark, it has one request")
             if marks != (request.keeps_from > 0) or (marks and (request.updates or request.head or request.packs)):
                 raise ValueError("a mark, and nothing else, says what is kept; it changes neither refs nor packs")
+            if (request.lfs or self.kind in LFS) and _kind_of(request.lfs) is not self.kind:
+                raise ValueError("the kind of a change says what it does to large files and locks")
+            if request.lfs and not request.lfs.adds and len(self.requests) > 1:
+                raise ValueError("a drop or a lock has one request")
 
     @property
     def position(self) -> Position:
@@ -211,6 +233,12 @@ class Change(_Remembered):
             object.__setattr__(self, "_packs", packs)
             return packs
 
+    @property
+    def files(self) -> tuple[LargeFile, ...]:
+        """L1: the large files that a voter needs on its disk."""
+        adds = (file for request in self.requests if request.lfs for file in request.lfs.adds)
+        return tuple(dict.fromkeys(file for file in adds if not file.upload))
+
     def _digest(self) -> Digest:
         lines = ["gitquorum-change-v1", self.base.digest, str(self.base.version), self.repository, self.kind.value, self.name]
         lines.append(" ".join(self.voters.nodes) if self.voters else "-")
@@ -223,6 +251,16 @@ class Change(_Remembered):
                 lines.append(f"replaces {json.dumps(request.replaces)}")
             if request.marked or request.keeps_from:
                 lines.append(f"marked {request.marked} {request.keeps_from}")
+            if request.dropped or request.parent:
+                lines.append(f"dropped {request.dropped} parent {request.parent}")
+            if request.lfs:
+                lines += request.lfs.lines()
         if self.value:
             lines.append(f"value {self.value}")
         return digest_of(*lines)
+
+
+def _kind_of(update: LfsUpdate | None) -> ChangeKind | None:
+    if update is None:
+        return None
+    return ChangeKind.UPLOAD if update.adds else ChangeKind.DROP if update.drops else ChangeKind.LOCK

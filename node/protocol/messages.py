@@ -5,7 +5,7 @@ The envelope says who speaks, from which life, and which incarnations it knows (
 Over the transport (AMQP, or direct HTTP): claim, prepare, abort, commit and their replies promise, refused, vote,
 acknowledged. Always by direct HTTP: stage and the questions ping, query, history, snapshot, summaries, transaction,
 download, with their replies; so reads and catch-up work while the broker is down. So do enrol,
-acceptor-records and hook-marks.
+acceptor-records, hook-marks, stage-file, download-file and uploads.
 """
 
 from dataclasses import dataclass
@@ -17,6 +17,7 @@ from node.protocol.change import Change, PackRef
 from node.protocol.hash_tree import PREFIXES_MAX, Subtree, check_prefix
 from node.protocol.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.incarnations import Incarnations
+from node.protocol.lfs import LargeFile, ListedFile, Lock
 from node.protocol.lives import Life, MemberRecord
 from node.protocol.names import check_repo_id, check_txn_id
 from node.protocol.quorum import VoterSet
@@ -183,9 +184,26 @@ class Stage:
     """A version that lists them."""
     marked: int = 0
     """K3: the pack is not joined from them, but has what stays after this mark."""
+    parent: str = ""
+    """For a fork: the register whose packs these are. The receiver links those that it has there."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
+        if self.parent:
+            check_repo_id(self.parent)
+
+
+@dataclass(frozen=True, slots=True)
+class StageFile:
+    """L2: "read along while this upload arrives here"; answered when the file is durable."""
+
+    repository: RepoId
+    file: LargeFile
+    upload: TxnId
+
+    def __post_init__(self) -> None:
+        check_repo_id(self.repository)
+        check_txn_id(self.upload)
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,6 +213,8 @@ class Staged:
     repository: RepoId
     ok: bool
     reason: str = ""
+    copied_bytes: int = 0
+    """For a fork: of the packs that could not be linked."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -396,6 +416,7 @@ class Outline:
     head: RefName
     deleted_at_version: int
     marked: int = 0
+    dropped: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -410,6 +431,8 @@ class SnapshotPage:
     more: bool = False
     packs: tuple[InlinePack, ...] = ()
     """Small ones of ``listed`` that came after ``since``."""
+    files: tuple[ListedFile, ...] = ()
+    locks: tuple[Lock, ...] = ()
 
 
 SUMMARY_PAGE = 256
@@ -491,6 +514,49 @@ class Download:
         if self.offset < 0:
             raise ValueError("an offset is not negative")
 
+    @property
+    def name(self) -> str:
+        return self.pack.name
+
+    @property
+    def size_bytes(self) -> int:
+        return self.pack.index_size_bytes if self.index else self.pack.size_bytes
+
+
+@dataclass(frozen=True, slots=True)
+class DownloadFile:
+    """The same for a large file. With ``upload``, the bytes come as that upload brings them."""
+
+    file: LargeFile
+    offset: int = 0
+    upload: str = ""
+
+    def __post_init__(self) -> None:
+        if not 0 <= self.offset <= self.file.size_bytes:
+            raise ValueError("an offset is within the file")
+
+    @property
+    def name(self) -> str:
+        return self.file.sha256
+
+    @property
+    def size_bytes(self) -> int:
+        return self.file.size_bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Uploads:
+    """Asks which files in the bucket the receiver's journal names, of those whose names begin with these two digits."""
+
+    prefix: str
+
+
+@dataclass(frozen=True, slots=True)
+class UploadPage:
+    """The answer: ``LargeFile.upload`` of each."""
+
+    named: tuple[str, ...]
+
 
 @dataclass(frozen=True, slots=True)
 class HookMarks:
@@ -529,10 +595,12 @@ class HookMarkPage:
     """For people: (hook, why its events fail on the answering node)."""
 
 
+AnyDownload = Download | DownloadFile
 TransportRequest = Claim | Prepare | Abort | Commit
 TransportReply = Promise | Refused | Vote
 DirectRequest = (
     Stage
+    | StageFile
     | Ping
     | Query
     | History
@@ -541,9 +609,11 @@ DirectRequest = (
     | TreeHashes
     | Transaction
     | Download
+    | DownloadFile
     | Enrol
     | AcceptorRecords
     | HookMarks
+    | Uploads
 )
 DirectReply = (
     Staged
@@ -557,6 +627,7 @@ DirectReply = (
     | Enrolment
     | AcceptorPage
     | HookMarkPage
+    | UploadPage
 )
 Message = TransportRequest | TransportReply | DirectRequest | DirectReply
 

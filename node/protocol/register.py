@@ -1,4 +1,4 @@
-"""The register's value (refs, HEAD, packs, "deleted"), and pure functions of it.
+"""The register's value (refs, HEAD, packs, large files, locks, "deleted"), and pure functions of it.
 
 ``refuses`` says why a change is not possible. ``applied`` is the value after a change. Both depend on the value alone, so all
 voters at one base give the same answer: no voter can refuse a found change for a reason that another does not have.
@@ -7,8 +7,9 @@ voters at one base give the same answer: no voter can refuse a found change for 
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
-from node.protocol.change import REPLACED_MAX, UPKEEP, Change, ChangeKind, Needs, PackRef, Request
+from node.protocol.change import LFS, REPLACED_MAX, UPKEEP, Change, ChangeKind, Needs, PackRef, Request
 from node.protocol.ids import ORIGIN, Digest, NodeId, Position, RefName, RepoId, digest_of
+from node.protocol.lfs import LOCKS_MAX, NO_FILES, NO_LOCKS, FileTable, LfsUpdate, Lock
 from node.protocol.quorum import VoterSet
 from node.protocol.refs import EMPTY, Draft, Ref, RefTable, value_of
 from node.protocol.table import Table
@@ -51,11 +52,19 @@ class Register:
     """By name. They hold everything that the refs reach."""
     marked: int = 0
     """K3: the version of the last mark. Packs that came before it wait for the sweep."""
+    files: FileTable = field(default_factory=lambda: NO_FILES)
+    """L3: its large files, by name."""
+    dropped: int = 0
+    """L5: the version of the last change that dropped some."""
+    locks: Table[str, Lock] = field(default_factory=lambda: NO_LOCKS)
+    """By path."""
 
     @property
     def value(self) -> Digest:
         """K6: a digest of all but the position."""
         facts = f"{self.exists} {self.name} {self.head} {self.deleted_at_version} {self.refs.sum:x} {self.packs.sum:x}"
+        if self.files.count or self.dropped or self.locks.count:
+            facts += f" lfs {self.files.sum:x} {self.dropped} {self.locks.sum:x}"
         return digest_of(
             "gitquorum-value-v1", self.repository, self.voters.digest, f"{facts} {self.marked}" if self.marked else facts
         )
@@ -87,9 +96,11 @@ class Register:
             head = change.requests[0].head or DEFAULT_HEAD
             return Register(self.repository, change.voters, at, True, change.name, head, EMPTY, self.deleted_at_version)
         if change.kind is ChangeKind.DELETE:
-            return replace(self, position=at, exists=False, refs=EMPTY, deleted_at_version=version, packs=NO_PACKS, marked=0)
+            return Register(self.repository, self.voters, at, False, self.name, self.head, EMPTY, version)
         if change.kind is ChangeKind.MARK:
             return replace(self, position=at, marked=version)
+        if change.kind in LFS:
+            return self._after_lfs([request.lfs for request in change.requests if request.lfs], at, version)
         head = self.head
         refs: dict[RefName, Ref | None] = {}
         packs: dict[str, Listed | None] = {}
@@ -102,9 +113,15 @@ class Register:
             for pack in request.packs:
                 packs[pack.name] = Listed(pack, version)
         table, listed = self.refs.changed(refs), self.packs.changed(packs)
+        rest = self.marked, self.files, self.dropped, self.locks
         return Register(
-            self.repository, self.voters, at, self.exists, self.name, head, table, self.deleted_at_version, listed, self.marked
+            self.repository, self.voters, at, self.exists, self.name, head, table, self.deleted_at_version, listed, *rest
         )
+
+    def _after_lfs(self, updates: list[LfsUpdate], at: Position, version: int) -> "Register":
+        files = self.files.changed({name: new for update in updates for name, new in update.files_after(version).items()})
+        dropped, locks = version if updates[0].drops else self.dropped, self.locks.changed(updates[0].locks_after())
+        return replace(self, position=at, files=files, dropped=dropped, locks=locks)
 
     def refuses(self, change: Change) -> str | None:
         """Why ``change`` cannot follow this value, or ``None``. A voter checks this before its yes (V2)."""
@@ -115,11 +132,13 @@ class Register:
             return "the voter set of a repository never changes" if known and change.voters != self.voters else None
         if not self.exists:
             return "repository does not exist"
+        if lfs := change.requests[0].lfs:
+            return self._refuses_lfs(lfs)
         if change.kind in UPKEEP:
             return self._refuses_upkeep(change.kind, change.requests[0])
         draft = Draft(self.refs, self.head)
         for request in change.requests:
-            if request.marked != self.marked and (request.updates or request.packs):
+            if (request.marked != self.marked or request.dropped != self.dropped) and (request.updates or request.packs):
                 return MARKED_MEANWHILE
             for update in request.updates:
                 if reason := draft.refuses(update):
@@ -128,6 +147,20 @@ class Register:
             if reason := draft.refuses_head(request.head):
                 return reason
             draft.point_head(request.head)
+        return None
+
+    def _refuses_lfs(self, update: LfsUpdate) -> str | None:
+        if update.locks:
+            full = f"the repository has {LOCKS_MAX:,} locks: unlock some" if len(self.locks) >= LOCKS_MAX else None
+            return "it is locked already" if update.locks.path in self.locks else full
+        if update.unlocks:
+            return None if self.locks.get(update.unlocks.path) == update.unlocks else "there is no such lock"
+        if not update.drops:
+            return None
+        if any(each.version > update.searched for each in self.packs.values()):
+            return "a pack has come that was not searched for pointers"
+        if any(name not in self.files or self.files[name].version > update.searched for name in update.drops):
+            return "a file has come or gone since the search for pointers"
         return None
 
     def _refuses_upkeep(self, kind: ChangeKind, request: Request) -> str | None:

@@ -11,6 +11,7 @@ from itertools import islice
 from node.protocol.catch_up import HistoryRefused
 from node.protocol.certificate import Certificate
 from node.protocol.ids import Position, RepoId
+from node.protocol.lfs import FileTable
 from node.protocol.messages import HistoryEntry, Outline, SnapshotPage
 from node.protocol.names import check_writable_ref
 from node.protocol.quorum import VoterSet
@@ -37,20 +38,33 @@ class Snapshot:
 
     def page(self, number: int) -> SnapshotPage:
         value = self.register
-        refs = islice(value.refs.items(), number * REFS_PER_PAGE, (number + 1) * REFS_PER_PAGE)
+        start, end = number * REFS_PER_PAGE, (number + 1) * REFS_PER_PAGE
+        refs = islice(value.refs.items(), start, end)
+        files, locks = tuple(islice(value.files.values(), start, end)), tuple(islice(value.locks.values(), start, end))
         listed = islice(value.packs.values(), number * PACKS_PER_PAGE, (number + 1) * PACKS_PER_PAGE)
-        more = len(value.refs) > (number + 1) * REFS_PER_PAGE or len(value.packs) > (number + 1) * PACKS_PER_PAGE
+        more = _entries(value) > end or len(value.packs) > (number + 1) * PACKS_PER_PAGE
         outline = Outline(
-            self.entry, value.voters, value.exists, value.name, value.head, value.deleted_at_version, value.marked
+            self.entry,
+            value.voters,
+            value.exists,
+            value.name,
+            value.head,
+            value.deleted_at_version,
+            value.marked,
+            value.dropped,
         )
         rows = tuple((name, ref.oid, ref.peeled) for name, ref in refs)
-        return SnapshotPage(value.position.version, None if number else outline, rows, tuple(listed), more)
+        return SnapshotPage(value.position.version, None if number else outline, rows, tuple(listed), more, (), files, locks)
 
 
 def is_shorter(register: Register, since: int) -> bool:
     """Whether a snapshot of ``register`` is less work than its history after version ``since``."""
     behind = register.position.version - since
-    return behind > FAR + len(register.refs) // REFS_PER_CHANGE and len(register.packs) <= PACKS_MAX
+    return behind > FAR + _entries(register) // REFS_PER_CHANGE and len(register.packs) <= PACKS_MAX
+
+
+def _entries(register: Register) -> int:
+    return max(len(register.refs), len(register.files), len(register.locks))
 
 
 def proved(
@@ -91,6 +105,9 @@ def proved(
         outline.deleted_at_version,
         packs,
         outline.marked,
+        FileTable({each.file.sha256: each for page in pages for each in page.files}),
+        outline.dropped,
+        Table({lock.path: lock for page in pages for lock in page.locks}),
     )
     if register.value != change.value:
         raise HistoryRefused(f"the snapshot is not the value of version {position.version}")

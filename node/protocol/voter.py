@@ -187,7 +187,7 @@ class Voter:
             self._grow(session, base)
         elif change is not None and (reason := session.obstacle or self._objection(change, message.quorum)):
             self._vote(session, VoteKind.NO, reason)
-        elif change is not None and change.packs and change.position.digest not in self._staged:
+        elif change is not None and (change.packs or change.files) and change.position.digest not in self._staged:
             assert isinstance(message, Prepare)
             session.move(VoterTrigger.STAGE)
             self._out.append(StageObjects(change, (*message.holders, session.sender), message.packs))

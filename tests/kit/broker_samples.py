@@ -15,6 +15,7 @@ from node.protocol.certificate import Certificate, SignedVote
 from node.protocol.change import Change, ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.hash_tree import Leaf, Subtree
 from node.protocol.ids import ORIGIN, ZERO_OID, Ballot, Digest, NodeId, Oid, RefName, RepoId, TxnId
+from node.protocol.lfs import LargeFile
 from node.protocol.lives import Life, MemberRecord, MemberState
 from node.protocol.messages import (
     Abort,
@@ -23,6 +24,7 @@ from node.protocol.messages import (
     Claim,
     Commit,
     Download,
+    DownloadFile,
     Enrol,
     Enrolment,
     HeldRecord,
@@ -44,6 +46,7 @@ from node.protocol.messages import (
     SnapshotWanted,
     Stage,
     Staged,
+    StageFile,
     Status,
     Summaries,
     Summary,
@@ -52,6 +55,8 @@ from node.protocol.messages import (
     TransactionReport,
     TreeHashes,
     TreePage,
+    UploadPage,
+    Uploads,
     Vote,
     VoteKind,
 )
@@ -126,6 +131,10 @@ EVERY_KIND: tuple[Message, ...] = (
     TreeHashes(("", "0a")),
     Transaction(TxnId("tx-1")),
     Download(REPO, PACK, True, 10),
+    StageFile(REPO, LargeFile(PACK.sha256, 48_000_000), TxnId("20261127-7c1e")),
+    DownloadFile(LargeFile(PACK.sha256, 48_000_000), 0, "20261127-7c1e"),
+    Uploads("9d"),
+    UploadPage(("20261127-7c1e",)),
     Enrol(2, "a-life"),
     AcceptorRecords(2, "a-life", "alice/a"),
     HookMarks("a-run", 7),

@@ -47,7 +47,8 @@ from node.protocol.events import (
     Tick,
     Written,
 )
-from node.protocol.ids import NodeId, Position, RefName, TxnId
+from node.protocol.ids import Digest, NodeId, Position, RefName, TxnId
+from node.protocol.lfs import LfsUpdate
 from node.protocol.messages import (
     Abort,
     Claim,
@@ -72,7 +73,7 @@ from tests.scenarios.laws import Broken
 from tests.scenarios.learner import Learner
 from tests.scenarios.membership import Membership
 from tests.scenarios.reader import Answers, Reader
-from tests.scenarios.values import REPOSITORY, pack, sign, stem, update
+from tests.scenarios.values import POINTERS, REPOSITORY, file, pack, sign, stem, update
 from tests.scenarios.words import describe, describe_answer, describe_op, names
 
 if TYPE_CHECKING:
@@ -205,11 +206,13 @@ class Node:
         head: RefName | None = None,
         replaces: tuple[str, ...] = (),
         after: int | None = None,
+        lfs: LfsUpdate | None = None,
     ) -> None:
         world, register = self.world, self.register
         keeps_from = register.position.version if kind is ChangeKind.MARK else 0
         at_ms = int((world.now + self.wall_skew_s) * 1000)
         request = Request(txn, "alice", self.name, at_ms, updates, head, packs, None, replaces, register.marked, keeps_from)
+        request = replace(request, dropped=register.dropped, lfs=lfs) if lfs or register.dropped else request
         self.disk.keep(txn, packs)
         name = str(REPOSITORY) if kind is ChangeKind.CREATE else ""
         deadline_at = self.clock() + world.timing.of(request).prepare_s
@@ -233,6 +236,24 @@ class Node:
         completed = register.marked_packs and brought.name not in self.world.laws.truth.reached(register.refs)
         packs = (brought,) if completed else ()
         self.submit(txn, ChangeKind.UPDATE, (update(txn, "-", word),), packs, after=register.deleted_at_version)
+
+    def upload(self, txn: TxnId, word: str) -> None:
+        """L1. No peer has read along, as if all had lost the file since."""
+        self.disk.files.add(file(word))
+        self.submit(txn, ChangeKind.UPLOAD, (), lfs=LfsUpdate(adds=(file(word),)))
+
+    def point(self, txn: TxnId, word: str) -> None:
+        """L4: a push of a pointer, whose file this node has found listed."""
+        self.submit(txn, ChangeKind.UPDATE, (update(txn, "-", word),), (pack(word),), after=self.register.deleted_at_version)
+
+    def unneeded(self) -> tuple[Digest, ...]:
+        """L5."""
+        pointed = {POINTERS.get(name) for name in self.world.laws.truth.objects(self.register.packs)}
+        return tuple(sorted(name for name in self.register.files if name not in pointed))
+
+    def drop(self, txn: TxnId) -> None:
+        lfs = LfsUpdate(drops=self.unneeded(), searched=self.register.position.version)
+        self.submit(txn, ChangeKind.DROP, (), lfs=lfs)
 
     def suspect(self, nodes: frozenset[NodeId]) -> None:
         self.suspected = nodes
@@ -459,7 +480,7 @@ class Node:
         if isinstance(op, AcceptOp) and op.change is not None:
             packs = op.change.packs
             self.world.laws.named(op.change)
-            if packs and not self.disk.holds(packs):
+            if (packs and not self.disk.holds(packs)) or not self.disk.files.issuperset(op.change.files):
                 raise Broken(f"{self.name} accepts {names(op.change)} without its objects")
             return Pending(record, register, stage=(op.change.position.digest, packs) if packs else None)
         if isinstance(op, CommitOp):
@@ -619,7 +640,7 @@ class Node:
     # ------------------------------------------------------------ objects
 
     def _stage(self, change: Change, holders: tuple[NodeId, ...], tries: int) -> None:
-        if problem := self.get(change, holders):
+        if problem := self.get(change, holders) or self.get_files(change):
             if tries < 5:
                 self.after(0.2, self._stage, change, holders, tries + 1)
                 return
@@ -638,6 +659,15 @@ class Node:
             if not all(any(self.reaches(node) and node.disk.holds((each,)) for node in nodes) for each in missing):
                 return "nobody in reach has the objects"
         self._keep(change.position.digest if isinstance(change, Change) else SNAPSHOT, change.packs)
+        return ""
+
+    def get_files(self, change: Change) -> str:
+        """L1: for a vote only. A node that learns of a change takes it without its files."""
+        if missing := set(change.files) - self.disk.files:
+            peers = (node for node in self.world.nodes.values() if node is not self and missing <= node.disk.files)
+            if not (self.world.conditions.may_stage(self.name) and any(map(self.reaches, peers))):
+                return "nobody in reach has the large files"
+            self.disk.files |= missing
         return ""
 
     def _keep(self, owner: str, packs: tuple[PackRef, ...]) -> None:

@@ -40,6 +40,9 @@ class Occasion(Enum):
 
     JOINED = "packs joined"
     SWEPT = "objects swept"
+    UPLOADED = "large file uploaded"
+    DROPPED = "large file dropped"
+    LOCKED = "lock changed"
     REVIVED = "push to an object that no ref reaches"
     PACKS_GONE = "history names packs that are gone"
     SKIPPED = "snapshot skips versions"

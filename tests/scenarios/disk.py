@@ -19,6 +19,7 @@ from node.protocol.acceptor import AcceptorRecord
 from node.protocol.change import PackRef
 from node.protocol.ids import Digest, NodeId
 from node.protocol.incarnations import FIRST, Incarnations, merged
+from node.protocol.lfs import LargeFile
 from node.protocol.lives import Life, MemberRecord, MemberState
 from node.protocol.messages import HistoryEntry
 from node.protocol.register import Register
@@ -68,6 +69,8 @@ class Disk:
     """Stages whose files are not fsynced."""
     objects: set[Digest] = field(default_factory=set)
     """Packs that the register lists. A replaced pack vanishes with the commit, sooner than on any real node."""
+    files: set[LargeFile] = field(default_factory=set)
+    """Large files, fsynced."""
     applied: int = 0
     """The version of the refs on the disk."""
     marked: int = 0
@@ -101,6 +104,7 @@ class Disk:
             stage={owner: set(packs) for owner, packs in self.stage.items()},
             loose=set(),
             objects=set(self.objects),
+            files=set(self.files),
             tail=[],
             enrolled=dict(self.enrolled),
             failed=False,

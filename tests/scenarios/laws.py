@@ -12,6 +12,8 @@
 * The value that a change names, and that of every replica in service, is the one computed from all history (K6). Joining packs
   leaves a repository with the same objects (K1). No sweep takes an object that a ref reaches, then or later (K3).
 * A voter that says yes has every pack that its register lists, unless the repository was deleted since.
+* A voter accepts an upload only with its files (L1). No pointer that a ref reaches lacks its file (L5). Nobody takes a lock
+  that another one has.
 * A snapshot changes neither ``promised`` nor ``accepted`` (K9). Skipped history comes back, unless disks were destroyed and no
   node has it any more (K10).
 * Reads: a served version is committed, and at least every version that was acknowledged or read before the read began.
@@ -178,6 +180,9 @@ class Laws:
         if position.version not in self.truth.values:
             self._world.occasions[Occasion.JOINED] += change.kind is ChangeKind.PACK
             self._world.occasions[Occasion.SWEPT] += change.kind is ChangeKind.SWEEP
+            self._world.occasions[Occasion.UPLOADED] += change.kind is ChangeKind.UPLOAD
+            self._world.occasions[Occasion.DROPPED] += change.kind is ChangeKind.DROP
+            self._world.occasions[Occasion.LOCKED] += change.kind is ChangeKind.LOCK
             if wrong := self.truth.take(change):
                 raise Broken(f"{names(change)} {wrong}")
 

@@ -346,6 +346,8 @@ class Membership:
             if not any(self._in_reach(peer) and peer.disk.holds(change.packs) for peer in peers):
                 return "nobody in reach has the objects"
             disk.keep(change.position.digest, change.packs)
+        if change is not None and change.base == disk.register.position and (problem := node.get_files(change)):
+            return problem
         record, verdict = RejoinOp(REPOSITORY, wanted.promised, accepted).on(disk.record)
         if verdict is WriteVerdict.DIVERGENT:
             raise Broken(f"{node.name} rejoins, and one ballot or one version has two values")

@@ -1,4 +1,4 @@
-"""The value at every version, computed from all history with plain dictionaries (K1, K3, K6).
+"""The value at every version, computed from all history with plain dictionaries (K1, K3, K6, L5).
 
 It shares no arithmetic with ``Register.applied``: each value gets new tables, so no running sum is carried over.
 """
@@ -7,10 +7,12 @@ from collections.abc import Iterable, Mapping
 
 from node.protocol.change import Change, ChangeKind, Request
 from node.protocol.ids import Digest, RefName
+from node.protocol.lfs import FileTable, ListedFile, Lock
 from node.protocol.quorum import VoterSet
 from node.protocol.refs import Ref, RefTable
 from node.protocol.register import DEFAULT_HEAD, Listed, Register
 from node.protocol.table import Table
+from tests.scenarios.values import POINTERS
 
 
 class Truth:
@@ -30,6 +32,9 @@ class Truth:
         """By mark: the objects that refs reached then."""
         self._had: set[str] = set()
         """Every object since the creation. Other values of refs stand for no object."""
+        self._files: dict[Digest, ListedFile] = {}
+        self._dropped = 0
+        self._locks: dict[str, Lock] = {}
 
     def take(self, change: Change) -> str:
         """What is wrong with the change, if anything."""
@@ -39,6 +44,7 @@ class Truth:
         elif change.kind is ChangeKind.DELETE:
             self._refs, self._packs, self.deleted_at_version = {}, {}, position.version
             self._marked, self._had = 0, set()
+            self._files, self._dropped, self._locks = {}, 0, {}
         elif change.kind is ChangeKind.MARK:
             self._marked, self._stays[position.version] = position.version, self.reached(self._refs) & before
         else:
@@ -56,11 +62,16 @@ class Truth:
             self.deleted_at_version,
             tables[1],
             self._marked,
+            FileTable(self._files),
+            self._dropped,
+            Table(self._locks),
         ).value
         after = self.objects(self._packs)
         self._had |= after
         if lost := self.reached(self._refs) & self._had - after:
             return f"leaves a ref without its object {min(lost)}"
+        if any(POINTERS[name] not in self._files for name in self.reached(self._refs) & POINTERS.keys()):
+            return "leaves a pointer without its large file"
         if change.kind is ChangeKind.PACK and after != before:
             return "joins packs, and the repository has other objects than before"
         prepared = change.txns == ("t0",)  # ``values.creation`` names no value
@@ -72,6 +83,12 @@ class Truth:
             self._refs[update.ref] = Ref(update.new, update.peeled)
             if update.deletes:
                 del self._refs[update.ref]
+        if lfs := request.lfs:
+            self._files = {name: each for name, each in self._files.items() if name not in lfs.drops}
+            self._files |= {file.sha256: ListedFile(file, version) for file in lfs.adds}
+            self._dropped = version if lfs.drops else self._dropped
+            self._locks = {path: lock for path, lock in self._locks.items() if lock != lfs.unlocks}
+            self._locks |= {lfs.locks.path: lfs.locks} if lfs.locks and lfs.locks.path not in self._locks else {}
         for name in request.replaces:
             self._packs.pop(name, None)
         for pack in request.packs:

@@ -5,6 +5,7 @@ from hashlib import sha1, sha256
 from node.protocol.certificate import Certificate, SignedVote, Statement, StatementKind
 from node.protocol.change import Change, ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.ids import ZERO_OID, Ballot, Digest, NodeId, Oid, RefName, RepoId, TxnId
+from node.protocol.lfs import LargeFile
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 
@@ -51,6 +52,15 @@ def update(branch: str, old: str, new: str) -> RefUpdate:
 def pack(letter: str) -> PackRef:
     digest = Digest(sha256(letter.encode()).hexdigest())
     return PackRef(f"pack-{oid(letter)}", digest, 1000, digest, 1000)
+
+
+def file(word: str) -> LargeFile:
+    return LargeFile(Digest(sha256(f"file {word}".encode()).hexdigest()), 1000)
+
+
+FILES = ("logo", "film")
+POINTERS = {pack(word).name: file(word).sha256 for word in FILES}
+"""The objects that point to large files."""
 
 
 def stem(txn: str) -> str:

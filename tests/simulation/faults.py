@@ -118,6 +118,8 @@ class Profile:
     """How often a node joins some of the packs that it lists (K1)."""
     sweeps: tuple[int, ...] = (0, 0, 0, 2)
     """How often a node marks or sweeps, and a client pushes to an old object (K3)."""
+    files: int = 0
+    """How often two nodes are asked at nearly the same time for something with large files or locks."""
     stranded: tuple[int, ...] = (0,)
     """How often a node is cut off from all others a moment after a push has reached it."""
     far: tuple[int, ...] = (FAR, FAR, 1)
@@ -198,6 +200,7 @@ PROFILES = (
         network_s=(0.002, 0.02),
         sync_s=(0.0, 0.02, 0.05),
     ),
+    Profile("files", 2, files=10, pushes=(0, 2), sweeps=(0, 2), far=(FAR, 1), amnesia=(0, 0, 1), network_s=(0.002, 0.02)),
     Profile("broker", 2, broker=(1, 2, 3), intruders=(0, 1, 2), pauses=(0, 1), clocks=(0, 1)),
     Profile(
         "readers",

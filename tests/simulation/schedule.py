@@ -16,6 +16,7 @@ from random import Random
 from node.protocol.change import ChangeKind
 from node.protocol.coordinator_states import State as Doing
 from node.protocol.ids import ZERO_OID, NodeId, RefName, TxnId
+from node.protocol.lfs import LfsUpdate, Lock
 from node.protocol.lives import MemberRecord, MemberState
 from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
@@ -25,7 +26,7 @@ from tests.scenarios.cluster_node import PATIENCE_S
 from tests.scenarios.conditions import Occasion
 from tests.scenarios.disk import Disk, new_life
 from tests.scenarios.laws import Broken
-from tests.scenarios.values import REPOSITORY, creation, pack, update
+from tests.scenarios.values import FILES, REPOSITORY, creation, file, pack, update
 from tests.scenarios.world import World
 from tests.simulation.faults import PROFILES, Fault, Profile
 from tests.simulation.weather import Weather
@@ -114,6 +115,8 @@ class Schedule:
         for counts, kinds in plans:
             for _ in range(rng.choice(counts)):
                 self._at(rng.choice(kinds))
+        for _ in range(profile.files):
+            self._at(self._two_with_files)
         for _ in range(self._losses):
             if rng.random() < 0.5:
                 self._at(self._take_snapshot)
@@ -345,6 +348,26 @@ class Schedule:
                 self._asked[txn] = (node.name, node.life, self.world.now)
                 self.world.occasions[Occasion.REVIVED] += 1
                 node.revive(txn, self._rng.choice(words))
+
+    def _two_with_files(self) -> None:
+        self._with_files()
+        self.world.after(0.01 * self._rng.random(), self._with_files)
+
+    def _with_files(self) -> None:
+        node, rng = self.world.nodes[self._any()], self._rng
+        if not (node.open and node.paused_until <= self.world.now and node.register.exists):
+            return
+        txn, word, draw = TxnId(f"t{len(self._asked) + 1}"), rng.choice(FILES), rng.random()
+        self._asked[txn] = (node.name, node.life, self.world.now)
+        if draw < 0.2:
+            held = node.register.locks.get("a")
+            node.submit(txn, ChangeKind.LOCK, (), lfs=LfsUpdate(unlocks=held, locks=None if held else Lock(txn, "a", "al", 0)))
+        elif draw < 0.6 and node.unneeded():
+            node.drop(txn)
+        elif file(word).sha256 in node.register.files:
+            node.point(txn, word)
+        else:
+            node.upload(txn, word)
 
     def _strand(self) -> None:
         name = self._any()

@@ -96,6 +96,15 @@ _TABLE = (
         prompt=True,
     ),
     Bound(
+        "files",
+        "an upload; one staging or one write of anybody fails; any losses and copies; one timer of 1 or 2",
+        3,
+        ((1, "t1f"),),
+        Budget(refusals=1, timers=1, claims=2),
+        settlers=(1, 2),
+        prompt=True,
+    ),
+    Bound(
         "wipe",
         "a push; the disk of 2 is lost at any point, and it rejoins; any losses and copies; no timer",
         3,

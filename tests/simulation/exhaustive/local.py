@@ -58,6 +58,7 @@ from node.protocol.events import (
 )
 from node.protocol.ids import NodeId, Position, TxnId
 from node.protocol.incarnations import FIRST, Incarnations, merged
+from node.protocol.lfs import LfsUpdate
 from node.protocol.messages import (
     Abort,
     AcceptorPage,
@@ -83,7 +84,7 @@ from node.protocol.snapshot import proved
 from node.protocol.timing import Timing
 from node.protocol.voter import Voter
 from tests.scenarios.laws import Broken
-from tests.scenarios.values import REPOSITORY, genuine, pack, sign, update
+from tests.scenarios.values import REPOSITORY, file, genuine, pack, sign, update
 from tests.simulation.exhaustive import happenings as hp
 from tests.simulation.exhaustive.copying import FAR, NOW, Keys, copied
 from tests.simulation.exhaustive.timers import fire, fire_at
@@ -326,6 +327,10 @@ class Step:
         self._feed(Requested(number, sender, message))
 
     def _submit(self, txn: TxnId) -> None:
+        if txn.endswith("f"):
+            upload = Request(txn, "alice", self.local.me, 0, lfs=LfsUpdate(adds=(file(txn),)))
+            self._feed(Submitted(ChangeKind.UPLOAD, upload, FAR))
+            return
         packs: tuple[PackRef, ...] = (pack(txn),) if txn.endswith("p") else ()
         request = Request(txn, "alice", self.local.me, 0, (update(txn, "-", txn),), packs=packs)
         self._feed(Submitted(ChangeKind.UPDATE, request, FAR))
@@ -530,7 +535,7 @@ class Step:
             case Reply(number, reply):
                 self._leave(hp.Parcel(local.me, self.senders.pop(number), self._finished(reply), local.incarnations))
             case StageObjects(change, _):
-                if change.packs:
+                if change.packs or change.files:
                     local.staging = (*local.staging, change)
                 else:
                     later.append(("staged", change))

@@ -166,8 +166,8 @@ DISK = (
                 Voter,
                 "_look_at_prepare",
                 (
-                    "elif change is not None and change.packs and change.position.digest not in self._staged:",
-                    "elif False and change is not None:",
+                    "(change.packs or change.files) and change.position.digest not in self._staged:",
+                    "False:",
                 ),
             ),
         ),

@@ -1,4 +1,4 @@
-"""The part of the catalogue about packs and snapshots (K1, K3, K6, K9, K10).
+"""The part of the catalogue about packs and snapshots (K1, K3, K6, K9, K10), and large files (L1, L5).
 
 P5 has no entry. While the voters of a repository never change, the rule before it is safe too, so no law can break.
 """
@@ -179,5 +179,29 @@ PACKS = (
         "each base proves the change before it",
         (replaced(catch_up, "leading_to", lambda _, __, entries: list(entries)),),
         profile="packs",
+    ),
+    Mutation(
+        "files_not_checked",
+        "L1",
+        "a yes says that the large files are here",
+        (rewritten(Voter, "_look_at_prepare", ("(change.packs or change.files)", "change.packs")),),
+        profile="files",
+    ),
+    Mutation(
+        "push_from_before_the_drop",
+        "L5",
+        "a push that was examined before a drop is refused",
+        (
+            rewritten(batch, "_lay", ("asked.request.dropped != register.dropped", "False")),
+            rewritten(Register, "refuses", ("request.dropped != self.dropped", "False")),
+        ),
+        profile="files",
+    ),
+    Mutation(
+        "drop_from_before_the_push",
+        "L5",
+        "a drop is refused if a pack has come since the search",
+        (rewritten(Register, "_refuses_lfs", ("each.version > update.searched", "False")),),
+        profile="files",
     ),
 )

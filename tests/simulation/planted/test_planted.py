@@ -45,6 +45,9 @@ QUICK = (
     "snapshot_before_its_packs",
     "skipped_history_stays_away",
     "skipped_history_unproved",
+    "files_not_checked",
+    "push_from_before_the_drop",
+    "drop_from_before_the_push",
 )
 BOUND = 600
 SECONDS_MAX = 15.0

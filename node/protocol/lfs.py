@@ -1,0 +1,123 @@
+"""Large files and locks of Git LFS, as parts of a repository's value (L1 to L5).
+
+A *file* is what Git LFS calls an object; its name is the SHA-256 of its bytes. A *pointer* is the small blob that names it in
+git. Like packs, files travel outside the vote.
+"""
+
+import json
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Self
+
+from node.protocol.ids import Digest
+from node.protocol.names import BadIdentifier, check_digest, check_txn_id
+from node.protocol.table import Table
+
+FILES_PER_REQUEST_MAX = 2000
+LOCKS_MAX = 10_000
+PATH_BYTES_MAX = 1024
+
+
+@dataclass(frozen=True, slots=True)
+class LargeFile:
+    """The claim check for one file."""
+
+    sha256: Digest
+    size_bytes: int
+    upload: str = ""
+    """If it is in the bucket: the id of the upload that put it there. Then no voter needs a copy."""
+
+    def __post_init__(self) -> None:
+        check_digest(self.sha256)
+        if self.upload:
+            check_txn_id(self.upload)
+        if not 0 <= self.size_bytes < 2**62:
+            raise BadIdentifier("the size of a file is a number of bytes")
+
+    def __str__(self) -> str:
+        return f"{self.sha256} {self.size_bytes} {self.upload or '-'}"
+
+
+@dataclass(frozen=True, slots=True)
+class ListedFile:
+    """L3: a file of the repository, and the version of the last change that brought it."""
+
+    file: LargeFile
+    version: int
+
+    def __str__(self) -> str:
+        return f"{self.file} {self.version}"
+
+
+class FileTable(Table[Digest, ListedFile]):
+    """``size_bytes`` is that of all files together."""
+
+    __slots__ = ("size_bytes",)
+
+    def __init__(self, files: Mapping[Digest, ListedFile] | None = None) -> None:
+        super().__init__(files)
+        self.size_bytes = sum(map(_size, self.values()))
+
+    def changed(self, changes: Mapping[Digest, ListedFile | None]) -> Self:
+        more = sum(_size(new) - _size(self.get(name)) for name, new in changes.items())
+        twin = super().changed(changes)
+        twin.size_bytes = self.size_bytes + more
+        return twin
+
+
+def _size(listed: ListedFile | None) -> int:
+    return listed.file.size_bytes if listed else 0
+
+
+@dataclass(frozen=True, slots=True)
+class Lock:
+    """Somebody's word that they are editing a path. git-lfs respects it; no node does."""
+
+    id: str
+    path: str
+    holder: str
+    at_ms: int
+
+    def __post_init__(self) -> None:
+        check_txn_id(self.id)
+        control = any(letter < " " or "\x7f" <= letter <= "\x9f" or "\ud800" <= letter <= "\udfff" for letter in self.path)
+        if control or not 0 < len(self.path.encode()) <= PATH_BYTES_MAX:
+            raise BadIdentifier(f"a path is 1 to {PATH_BYTES_MAX} bytes of UTF-8, without control characters")
+
+    def __str__(self) -> str:
+        return json.dumps([self.id, self.path, self.holder, self.at_ms])
+
+
+NO_FILES = FileTable()
+NO_LOCKS = Table[str, Lock]()
+
+
+@dataclass(frozen=True, slots=True)
+class LfsUpdate:
+    """What one request does to files or locks. It does one of the four."""
+
+    adds: tuple[LargeFile, ...] = ()
+    drops: tuple[Digest, ...] = ()
+    searched: int = 0
+    """L5: the version at which no pointer to ``drops`` was found."""
+    locks: Lock | None = None
+    unlocks: Lock | None = None
+
+    def __post_init__(self) -> None:
+        if sum(map(bool, (self.adds, self.drops, self.locks, self.unlocks))) != 1:
+            raise ValueError("a request adds files, drops files, locks or unlocks")
+        if max(len(self.adds), len(self.drops)) > FILES_PER_REQUEST_MAX:
+            raise ValueError("too many files in one request")
+
+    def files_after(self, version: int) -> dict[Digest, ListedFile | None]:
+        """The entries that change at ``version``. ``None`` deletes."""
+        return {**{file.sha256: ListedFile(file, version) for file in self.adds}, **dict.fromkeys(self.drops)}
+
+    def locks_after(self) -> dict[str, Lock | None]:
+        lock = self.locks or self.unlocks
+        return {lock.path: self.locks} if lock else {}
+
+    def lines(self) -> Iterator[str]:
+        """For the digest of its change."""
+        yield from (f"file {file}" for file in self.adds)
+        yield f"lfs {json.dumps(self.drops)} {self.searched} {self.locks} {self.unlocks}"
