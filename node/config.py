@@ -353,6 +353,20 @@ class Config(BaseSettings):
         description="How long replaced packs stay on disk, for nodes that are behind. Below 5 s a page may miss an object.",
     )
 
+    lfs_file_bytes_max: int = Field(default=4 * 1024**3, ge=1, description="Largest large file of Git LFS (docs/lfs.md).")
+    lfs_repository_bytes_max: int = Field(
+        default=0, ge=0, description="Size of a repository's large files together at which uploads are refused. 0: no limit."
+    )
+    lfs_store: str | None = Field(
+        default=None,
+        pattern=r"^s3://[a-z0-9][a-z0-9.-]{1,61}[a-z0-9](/[A-Za-z0-9_-][A-Za-z0-9._-]*)*$",
+        description="A bucket for new large files: s3://bucket/prefix. Unset: the nodes' disks. The same on all nodes.",
+    )
+    lfs_endpoint: str | None = Field(default=None, description="URL of the bucket's S3 server. Unset: Amazon's, in lfs_region.")
+    lfs_region: str = Field(default="us-east-1", pattern=r"^[a-z0-9-]{1,64}$", description="Region of the bucket.")
+    lfs_access_key: str = Field(default="", description="Access key for the bucket.")
+    lfs_secret_key: str = Field(default="", repr=False, description="Its secret.")
+
     drills: bool = Field(
         default=False,
         description="For staging only: lets the cluster's admins cut the node off from its peers, for up to a minute, with "
@@ -397,7 +411,7 @@ class Config(BaseSettings):
         paths = {name: folder / path for name in PATHS if (path := getattr(config, name)) is not None}
         return Config(**{**config.model_dump(), **paths})
 
-    @field_validator("public_url")
+    @field_validator("public_url", "lfs_endpoint")
     @classmethod
     def _public(cls, value: str | None) -> str | None:
         return value and _http_url(value)
@@ -468,6 +482,10 @@ class Config(BaseSettings):
                 f"{unprotected[0]} connects this machine with others without TLS: use tls_certificate, https:// and amqps://, "
                 "or set plaintext = true if the network is private"
             )
+        if self.lfs_store and not (self.lfs_access_key and self.lfs_secret_key):
+            raise ValueError("lfs_store needs lfs_access_key and lfs_secret_key")
+        if self.lfs_store and self.lfs_file_bytes_max > 5 * 1024**3:
+            raise ValueError("a bucket takes 5 GiB at once: lower lfs_file_bytes_max")
         if self.metrics_port == self.port:
             raise ValueError("metrics_port and port are the same: metrics need a port of their own")
         if self.ssh_port is not None and self.ssh_port in (self.port, self.metrics_port):
@@ -492,8 +510,9 @@ class Config(BaseSettings):
                 yield f"the broker on {parts.hostname}", parts.scheme == "amqps"
 
     def _receiver_elsewhere(self) -> Iterator[tuple[str, bool]]:
-        if self.otlp_url and not _is_loopback((parts := urlsplit(self.otlp_url)).hostname):
-            yield f"otlp_url = {self.otlp_url}", parts.scheme == "https"
+        for name, url in (("otlp_url", self.otlp_url), ("lfs_endpoint", self.lfs_endpoint)):
+            if url and not _is_loopback((parts := urlsplit(url)).hostname):
+                yield f"{name} = {url}", parts.scheme == "https"
 
     @property
     def me(self) -> NodeId:

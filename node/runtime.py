@@ -20,6 +20,7 @@ from node.peers.retry_budget import RetryBudget
 from node.peers.voice import Voice
 from node.ports.hooks import HookEdges
 from node.ports.journal import Journal
+from node.ports.large_files import Bucket
 from node.ports.objects import ObjectStore
 from node.ports.surroundings import Clock, Entropy, Signer
 from node.ports.transport import Direct, Transport
@@ -30,9 +31,11 @@ from node.replica.alarms import Alarms
 from node.replica.context import Context
 from node.replica.damage_signs import DamageSigns
 from node.replica.distribute import Distributor
+from node.replica.file_copies import FileCopies
 from node.replica.moves import Moves
 from node.replica.records import Records
 from node.replica.registry import Registry
+from node.replica.relay import Relays
 from node.replica.report import Report
 from node.replica.transactions import Transactions
 from node.service.access import Access
@@ -48,6 +51,7 @@ from node.tls import ServerCertificate
 from node.upkeep.anti_entropy import AntiEntropy
 from node.upkeep.audit import Examiner
 from node.upkeep.backfill import Backfill
+from node.upkeep.file_keeper import FileKeeper
 from node.upkeep.follower import Follower
 from node.upkeep.healing import Healing
 from node.upkeep.old_history import OldHistory
@@ -84,10 +88,12 @@ class Runtime:
         budget: RetryBudget | None = None,
         certificate: ServerCertificate | None = None,
         host_keys: HostKeys | None = None,
+        bucket: Bucket | None = None,
     ) -> None:
         """``lives`` says who speaks, and adapters read it for every envelope. ``budget`` is given if an adapter retries
         requests by itself, and must share it. ``certificate`` is only watched here, and ``host_keys`` compared."""
         self._host_keys = host_keys
+        self._bucket = bucket
         self._tasks = Tasks()
         self._lasting = lasting = Lasting(clock)
         self.parted = asyncio.Event()
@@ -111,6 +117,7 @@ class Runtime:
             DamageSigns(),
             report,
             Moves(config.join_packs),
+            FileCopies(config, peers, store.files),
         )
         self._registry = registry = Registry(context)
         self.membership = Membership(context, registry, self._tasks)
@@ -122,17 +129,18 @@ class Runtime:
         self._follower = Follower(peers, registry, journal.followed, clock, self._tasks)
         self._backfill = Backfill(context, registry)
         self._old_history = OldHistory(context, registry)
+        self._keeper = keeper = FileKeeper(context)
         self._access = access = Access(context, registry, self.healing)
         self.hooks = sender = Sender(context, registry, access, access.changed, hooks)
         hook_key = sender.delivery.key_fingerprint
         self.status = status = NodeStatus(
-            context, self.membership, disk, self.care, access, lasting, certificate, hook_key, host_keys
+            context, self.membership, disk, self.care, access, lasting, certificate, hook_key, host_keys, keeper, bucket
         )
-        records, distributor = Records(context), Distributor(context)
+        records, distributor, relays = Records(context), Distributor(context), Relays(context)
         usage = Usage(context, self._tasks)
         self._overview = overview = NodeOverview(context, registry, records, disk, usage)
         self.service = ClientService(
-            context, registry, records, distributor, disk, self.healing, access, status, sender, overview
+            context, registry, records, distributor, disk, self.healing, access, status, sender, overview, relays, bucket
         )
         replacing = Replacing(context, registry, distributor)
         self._packing = packing = Packing(context, registry, replacing, self.service.writes.gate, self._tasks)
@@ -142,6 +150,7 @@ class Runtime:
             registry,
             records,
             distributor,
+            relays,
             packing,
             self.membership,
             self.anti_entropy,
@@ -166,6 +175,7 @@ class Runtime:
             certificate,
             sender,
             self.traces,
+            keeper,
         )
         peers.on_pong = self._on_pong
         peers.on_change = lambda: registry.suspect(peers.suspected)
@@ -189,6 +199,10 @@ class Runtime:
         spawn(lasting("the download of skipped history", self._backfill.run))
         spawn(lasting("the compression of old history", self._old_history.run))
         spawn(lasting("the upkeep of packs", self._packing.run))
+        spawn(lasting("the look at large files", self._keeper.look))
+        spawn(lasting("the download of large files", self._keeper.fetch))
+        spawn(lasting("the scrub of large files", self._keeper.scrub))
+        spawn(lasting("the check of the bucket", self.service.files.check_bucket))
         spawn(lasting("the webhooks", self.hooks.run))
         if self._context.config.otlp_url:
             spawn(lasting("the traces", self.traces.run))
@@ -205,6 +219,9 @@ class Runtime:
             stack.push_async_callback(context.journal.close)
             stack.push_async_callback(context.store.close)
             stack.push_async_callback(context.peers.stop)
+            if self._bucket is not None:
+                stack.push_async_callback(self._bucket.close)
+            stack.push_async_callback(context.files.close)
             stack.push_async_callback(self._registry.close)
             stack.push_async_callback(self.membership.close)
             stack.push_async_callback(self.healing.close)

@@ -46,6 +46,7 @@ from node.peers.partition import GatedEndpoint, GatedPeers, GatedTransport, Isol
 from node.peers.retry_budget import RetryBudget
 from node.ports.errors import NodeError
 from node.ports.hooks import HookEdges
+from node.ports.large_files import Bucket
 from node.ports.transport import Direct, DirectEndpoint, Transport
 from node.protocol.ids import NodeId
 from node.runtime import Runtime
@@ -166,6 +167,7 @@ async def _live(
         budget=budget,
         certificate=certificate,
         host_keys=host_keys,
+        bucket=_bucket(config),
     )
     direct: DirectEndpoint = DirectServer(
         codec, runtime.serving, transport=carrier if isinstance(carrier, DirectTransport) else None
@@ -266,6 +268,14 @@ def _keyring(config: Config) -> Keyring:
     public = {NodeId(member.id): member.public_keys for member in config.members}
     retired = {NodeId(member.id): member.retired_keys for member in config.members}
     return Keyring(config.me, read_private(config.private_key), public, retired)
+
+
+def _bucket(config: Config) -> Bucket | None:
+    if config.lfs_store is None:
+        return None
+    from node.storage.lfs.bucket import S3Bucket  # botocore takes time and memory
+
+    return S3Bucket(config)
 
 
 def _transport(config: Config, codec: Codec, peers: HttpPeers) -> Transport:

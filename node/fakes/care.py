@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from node.ports.care import NamedFiles
 from node.ports.errors import DamagedPart, JournalDamaged
 from node.protocol.change import PackRef
 from node.protocol.ids import ORIGIN, Digest, Position, RepoId
@@ -30,6 +31,16 @@ class MemoryCare:
 
     async def marked(self, limit: int) -> Sequence[RepoId]:
         return [name for name, row in self._journal._rows.items() if row.register and row.register.marked][:limit]
+
+    async def file_prefixes(self) -> set[str]:
+        return {file.sha256[:2] for file in (await self.named_files("")).listed}
+
+    async def named_files(self, prefix: str) -> NamedFiles:
+        rows = self._journal._rows.values()
+        listed = {each.file for row in rows if row.register for each in row.register.files.values()}
+        requests = (request for row in rows if row.record.in_doubt for request in row.record.in_doubt.requests)
+        accepted = {file for request in requests if request.lfs for file in request.lfs.adds}
+        return NamedFiles(*({file for file in files if file.sha256.startswith(prefix)} for files in (listed, accepted)))
 
     async def aside(self, cause: Cause | None = None) -> Sequence[RepoId]:
         rows = sorted(self._journal._rows.items())

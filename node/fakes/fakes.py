@@ -19,6 +19,7 @@ from types import TracebackType
 from dulwich.object_format import DEFAULT_OBJECT_FORMAT
 from dulwich.pack import PackData
 
+from node.fakes.files import MemoryFiles
 from node.ports.errors import DiskRefused, NoAnswer, NodeError, PackRefused, PeerUnreachable, RepositoryAbsent, TransportError
 from node.ports.lives import Origin, Origins
 from node.ports.objects import EMPTY_PACK, NEW_GROUND, Export, Finding, Ground, RemoteArchive, Spend, Suspicion
@@ -27,15 +28,17 @@ from node.protocol.change import Change, ChangeKind, Needs, PackRef, RefUpdate
 from node.protocol.ids import Digest, NodeId, Oid, RefName, RepoId, TxnId
 from node.protocol.messages import (
     INLINE_PACK_BYTES_MAX,
+    AnyDownload,
     DirectReply,
     DirectRequest,
-    Download,
+    DownloadFile,
     InlinePack,
     Message,
     Query,
     Status,
 )
 from node.protocol.names import RepositoryName
+from node.protocol.pointers import file_named_by
 from node.protocol.refs import RefTable
 from node.protocol.register import Register
 
@@ -44,7 +47,7 @@ CHUNK_BYTES = 64 * 1024
 
 
 DirectHandler = Callable[[NodeId, DirectRequest], Coroutine[None, None, DirectReply]]
-DownloadHandler = Callable[[NodeId, Download], Coroutine[None, None, AsyncIterator[bytes] | None]]
+DownloadHandler = Callable[[NodeId, AnyDownload], Coroutine[None, None, AsyncIterator[bytes] | None]]
 
 
 @dataclass
@@ -245,22 +248,26 @@ class FakePeers:
             raise ends[0]
         return answers
 
-    async def download(self, to: NodeId, message: Download, *, stall_s: float) -> AsyncIterator[bytes]:
+    async def download(self, to: NodeId, message: AnyDownload, *, stall_s: float) -> AsyncIterator[bytes]:
         try:
             async with asyncio.timeout(stall_s):
                 place = await self._network.carry(self._me, to, message)
         except TimeoutError as error:
             raise NoAnswer(f"no answer from {to}") from error
         chunks = await place.download(self._me, message) if place.download else None
+        left = message.size_bytes - message.offset
         if chunks is None:
-            raise PeerUnreachable(f"{message.pack.name} is not at {to}")
+            raise PeerUnreachable(f"{message.name} is not at {to}")
         async for chunk in chunks:
             try:
                 async with asyncio.timeout(stall_s):
                     await self._network.carry(to, self._me, message)
             except TimeoutError as error:
                 raise NoAnswer(f"{to} stalled") from error
+            left -= len(chunk)
             yield chunk
+        if left and isinstance(message, DownloadFile):  # a fake pack is shorter than it says
+            raise NoAnswer(f"{to} sent {left} bytes too few")
 
     async def stop(self) -> None:
         return None
@@ -317,6 +324,14 @@ class FakeQuarantine:
     async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:
         self._store.check("complete")
 
+    async def pointers(self) -> Mapping[Oid, Digest]:
+        """The content of a pack may be one pointer."""
+        named = ((pack, file_named_by(inline.pack)) for pack, inline in self._pairs)
+        return {Oid(pack.sha256[:40]): file for pack, file in named if file}
+
+    async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
+        return {Oid(pack.sha256[:40]) for pack in packs}.intersection(oids)
+
     async def promote(self) -> None:
         self._store.check("promote")
         self._store.staged |= {pack.sha256: inline for pack, inline in self._pairs if not self.inline}
@@ -370,6 +385,7 @@ class FakeObjects:
         """Repository → the files that another program changed on this disk."""
         self.free = 1 << 40
         self.streams_open = 0
+        self.files = MemoryFiles()
 
     def check(self, method: str) -> None:
         if method in self.failures:
@@ -454,6 +470,11 @@ class FakeObjects:
         if sha256(content).hexdigest() != pack.sha256:
             raise PackRefused("checksum mismatch")
         self.staged[pack.sha256] = InlinePack(pack.sha256, content, index)
+
+    async def stage_linked(self, name: str, pack: PackRef) -> bool:
+        if found := self.repositories.get(name, FakeRepository(RefName(""))).packs.get(pack.sha256):
+            self.staged[pack.sha256] = found
+        return found is not None
 
     async def discard(self, change: Change | Needs) -> None:
         self.check("discard")

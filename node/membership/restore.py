@@ -168,7 +168,7 @@ class Restoring:
         change = accepted.change if accepted is not None else None
         packs: tuple[InlinePack, ...] = ()
         if change is not None and change.base == self._register.position:
-            problem = await self._packs.stage_change(change, self._peers)
+            problem = await self._packs.stage_change(change, self._peers) or await context.files.for_vote(change)
             if problem and not self._lossy:
                 return problem
             packs = context.store.inline(change.packs)

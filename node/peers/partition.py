@@ -18,7 +18,7 @@ import structlog
 from node.ports.errors import NoAnswer
 from node.ports.transport import Answers, Direct, DirectAnswer, DirectEndpoint, Letter, Mailbox, Transport
 from node.protocol.ids import NodeId
-from node.protocol.messages import DirectReply, DirectRequest, Download, Query
+from node.protocol.messages import AnyDownload, DirectReply, DirectRequest, Query
 
 log = structlog.get_logger()
 
@@ -143,7 +143,7 @@ class GatedPeers:
         except TimeoutError as error:
             raise NoAnswer(f"no answer from {to} within {timeout_s:.1f} s") from error
 
-    async def download(self, to: NodeId, message: Download, *, stall_s: float) -> AsyncIterator[bytes]:
+    async def download(self, to: NodeId, message: AnyDownload, *, stall_s: float) -> AsyncIterator[bytes]:
         await self._within(stall_s, to)
         async with aclosing(self._inner.download(to, message, stall_s=stall_s)) as chunks:  # type: ignore[type-var]
             async for chunk in chunks:

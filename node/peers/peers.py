@@ -9,8 +9,8 @@ Two sets say which nodes to leave out. The vote of a ``suspected`` node is not w
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncGenerator, Callable, Collection, Iterator
+from contextlib import aclosing, contextmanager
 from dataclasses import replace
 from typing import overload
 
@@ -31,6 +31,7 @@ from node.protocol.ids import NodeId
 from node.protocol.messages import (
     AcceptorPage,
     AcceptorRecords,
+    AnyDownload,
     DirectReply,
     DirectRequest,
     Download,
@@ -47,6 +48,7 @@ from node.protocol.messages import (
     SnapshotWanted,
     Stage,
     Staged,
+    StageFile,
     Status,
     Summaries,
     SummaryPage,
@@ -54,10 +56,12 @@ from node.protocol.messages import (
     TransactionReport,
     TreeHashes,
     TreePage,
+    UploadPage,
+    Uploads,
 )
 from node.tasks import Lasting
 
-GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, Transaction, Download)
+GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, Download)
 QUICK = (Ping, Query, Transaction)
 """A healthy peer answers these at once. For other kinds, a late answer says nothing about the peer."""
 
@@ -173,9 +177,11 @@ class Peers:
     @overload
     async def ask(self, to: NodeId, message: HookMarks, *, timeout_s: float) -> HookMarkPage: ...
     @overload
+    async def ask(self, to: NodeId, message: Uploads, *, timeout_s: float) -> UploadPage: ...
+    @overload
     async def ask(self, to: NodeId, message: SnapshotWanted, *, timeout_s: float) -> SnapshotPage: ...
     @overload
-    async def ask(self, to: NodeId, message: Stage, *, timeout_s: float) -> Staged: ...
+    async def ask(self, to: NodeId, message: Stage | StageFile, *, timeout_s: float) -> Staged: ...
     @overload
     async def ask(self, to: NodeId, message: Enrol | AcceptorRecords, *, timeout_s: float) -> Enrolment | AcceptorPage: ...
     @overload
@@ -196,12 +202,13 @@ class Peers:
         with self._watched(to, quick=True, ping=False):
             return await self._direct.ask_together(to, queries, timeout_s=timeout_s)
 
-    async def download(self, to: NodeId, message: Download, *, stall_s: float) -> AsyncIterator[bytes]:
-        """Download bytes of a pack, over direct HTTP."""
+    async def download(self, to: NodeId, message: AnyDownload, *, stall_s: float) -> AsyncGenerator[bytes, None]:
+        """Download bytes of a pack or a large file, over direct HTTP."""
         self._check(to)
         self._budget.earn()
-        async for chunk in self._direct.download(to, message, stall_s=stall_s):
-            yield chunk
+        async with aclosing(self._direct.download(to, message, stall_s=stall_s)) as chunks:  # type: ignore[type-var]
+            async for chunk in chunks:
+                yield chunk
 
     async def stop(self) -> None:
         await self._direct.stop()

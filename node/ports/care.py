@@ -1,14 +1,23 @@
 """Checks and repairs of the journal: which rows on disk are not what was written, and how to restore them."""
 
 from collections.abc import Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from node.ports.errors import JournalDamaged
 from node.protocol.change import PackRef
 from node.protocol.ids import Digest, Position, RepoId
+from node.protocol.lfs import LargeFile
 from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
+
+
+class NamedFiles(NamedTuple):
+    """Large files of all repositories."""
+
+    listed: set[LargeFile]
+    accepted: set[LargeFile]
+    """Of changes in doubt."""
 
 
 class JournalCare(Protocol):
@@ -26,6 +35,14 @@ class JournalCare(Protocol):
 
     async def marked(self, limit: int) -> Sequence[RepoId]:
         """K3: repositories that have a mark, the last changed first."""
+        ...
+
+    async def file_prefixes(self) -> set[str]:
+        """The first two digits of the names of all listed large files."""
+        ...
+
+    async def named_files(self, prefix: str) -> NamedFiles:
+        """Those whose names begin so, at one moment."""
         ...
 
     async def aside(self, cause: Cause | None = None) -> Sequence[RepoId]:

@@ -8,11 +8,14 @@ NodeError
 │   ├── DataDirectoryInUse      another process holds it
 │   ├── JournalRefused          it belongs to another node or cluster, or is damaged
 │   │   └── JournalDamaged      a row is not what was written, and which
+│   ├── BucketFailed            the bucket for large files does not answer, or refuses
 │   └── DiskRefused             full, or failing: nothing was promised
 │       ├── DiskFull            it works again once there is space
 │       ├── DiskFailed          what was written before may be lost as well
 │       └── WrongKind           the disk works, but a folder is where a file should be, or the other way round
 ├── PackRefused                 the client's objects, in git's own words
+├── FileRefused                 bytes that are not the large file that they are said to be
+│   └── FileTooLarge            or a limit of large files is reached
 ├── PreReceiveBroke             the operator's program did not judge a push
 ├── FetchBroke                  git could not answer a fetch
 │   └── FetchRefused            because of what the client asked for
@@ -117,6 +120,18 @@ class WrongKind(DiskRefused):
 
 class PackRefused(NodeError):
     """Received objects were refused; the text is git's own, ready for ``unpack`` in a report-status."""
+
+
+class BucketFailed(StorageError):
+    """The bucket for large files does not answer, or refuses."""
+
+
+class FileRefused(NodeError):
+    """A large file was refused: its bytes do not have its SHA-256."""
+
+
+class FileTooLarge(FileRefused):
+    """A limit of large files is reached."""
 
 
 class PreReceiveBroke(NodeError):

@@ -6,6 +6,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO, Literal, NamedTuple, Protocol
 
+from node.ports.large_files import FileStore
 from node.ports.packing import Joinery, Strays
 from node.protocol.change import Change, Needs, PackRef, RefUpdate
 from node.protocol.ids import Digest, Oid, RefName, RepoId, TxnId
@@ -73,6 +74,14 @@ class Quarantine(Protocol):
         Raises:
             PackRefused: an object is missing.
         """
+        ...
+
+    async def pointers(self) -> Mapping[Oid, Digest]:
+        """L4: the blobs in its packs that point to large files, with the names of these. Not after ``promote``."""
+        ...
+
+    async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
+        """Those of ``oids`` that are in these packs of the repository."""
         ...
 
     async def promote(self) -> None:
@@ -146,6 +155,9 @@ class ObjectStore(Protocol):
         """``None``: this store cannot remove packs, so its node joins none."""
         ...
 
+    @property
+    def files(self) -> FileStore: ...
+
     async def receive(
         self,
         repository: RepositoryName,
@@ -200,6 +212,10 @@ class ObjectStore(Protocol):
     async def stage_downloaded(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
         """Download pack and index with ``read(index, offset)``, resuming earlier downloads. Verify both checksums, and the
         trailers of pack and index. fsync file and directory. Raises ``PackRefused`` or what ``read`` raises."""
+        ...
+
+    async def stage_linked(self, name: str, pack: PackRef) -> bool:
+        """For a fork: stage the pack by links to its files in repository ``name``, if they have the right checksums."""
         ...
 
     async def discard(self, change: Change | Needs) -> None:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from node.protocol.change import PackRef
-from node.protocol.ids import Oid
+from node.protocol.ids import Digest, Oid
 from node.protocol.register import Register
 
 GIT_VERSION_MIN = (2, 34)
@@ -30,6 +30,10 @@ class Joinery(Protocol):
 
     async def check_swept(self, swept: PackRef, roots: Collection[Oid]) -> None:
         """K3: git makes the named index of the staged pack, and it lists exactly what ``roots`` reach."""
+        ...
+
+    async def pointed_to(self, name: str, packs: Sequence[PackRef], staged: Sequence[PackRef]) -> set[Digest]:
+        """L5: the large files that any blob in these packs points to. Their checksums are verified first."""
         ...
 
     async def reached_bytes(self, name: str, roots: Collection[Oid]) -> int:

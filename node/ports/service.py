@@ -14,10 +14,11 @@ from node.access.tokens import Token
 from node.ports.contents import Contents
 from node.ports.hooks import Hooks
 from node.ports.journal import TransactionRecord
+from node.ports.lfs import Forked, LargeFiles, Locks
 from node.ports.objects import Stored
 from node.ports.overview import Overview
 from node.ports.snapshots import Snapshots
-from node.protocol.ids import ZERO_OID, NodeId, Oid, Position, RefName, TxnId
+from node.protocol.ids import ZERO_OID, NodeId, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.messages import HistoryEntry
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Base, Outcome
@@ -95,6 +96,10 @@ class NodeState:
     ssh: Literal["off", "open", "closed"] = "off"
     host_keys: tuple[str, ...] = ()
     """SSH's public keys, as ``known_hosts`` has them."""
+    lfs_missing: int | None = 0
+    """L6: large files that are not on this node's disk yet. ``None``: it has not counted them."""
+    lfs_store: str = ""
+    """The bucket; empty without one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -199,8 +204,13 @@ class AccessControl(Protocol):
         """Have the records of now, or of later. False if that fails."""
         ...
 
-    async def credential(self, secret: str) -> Credential:
-        """What a client has shown: a token, an operator's secret, a company login, or nothing."""
+    async def credential(self, secret: str, *, tickets: bool = False) -> Credential:
+        """What a client has shown: a token, an operator's secret, a company login, or nothing. Only Git LFS takes
+        ``tickets``."""
+        ...
+
+    def ticket(self, credential: Credential, repository: RepoId, right: Right) -> str:
+        """See ``access/tickets.py``. It may be empty."""
         ...
 
     def signing_in(self, secret: str) -> Credential:
@@ -242,6 +252,12 @@ class Service(Protocol):
     @property
     def snapshots(self) -> Snapshots: ...
 
+    @property
+    def files(self) -> LargeFiles: ...
+
+    @property
+    def locks(self) -> Locks: ...
+
     async def edit_access(self, by: Credential, patch: Mapping[str, object]) -> Outcome | None:
         """Change accounts, groups and rights (``access/edit.py``). ``None``: everything is so already.
 
@@ -267,6 +283,10 @@ class Service(Protocol):
         """REJECTED if it exists. If it was created with the same ``key``, returns the original outcome again."""
         ...
 
+    async def fork(self, source: RepositoryName, name: RepositoryName, *, by: Credential, key: str | None) -> Forked:
+        """REJECTED if ``name`` exists, unless it is an unfinished fork of ``source``. Raises ``ReadRefused`` too."""
+        ...
+
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome: ...
 
     async def set_head(self, name: RepositoryName, head: RefName, *, by: Credential) -> Outcome:
@@ -290,12 +310,13 @@ class Service(Protocol):
         by: Credential,
         atomic: bool = False,
         shallow: Sequence[Oid] = (),
+        options: Sequence[bytes] = (),
         progress: Callable[[str], None] = lambda line: None,
         say: Callable[[str], None] = lambda text: None,
     ) -> Outcome:
         """A push, from the first byte of its pack to its outcome. ``pack`` may not be read to its end; a client that sends none
-        has an ``EMPTY_PACK``. ``shallow`` are the commits at which its history is cut. ``progress`` gets a line for it now and
-        then, and ``say`` what ``Config.pre_receive`` prints.
+        has an ``EMPTY_PACK``. ``shallow`` are the commits at which its history is cut. ``options`` are those of
+        ``git push -o``. ``progress`` gets a line for it now and then, and ``say`` what ``Config.pre_receive`` prints.
 
         Raises, and then nothing was written:
             PackRefused: in git's own words.

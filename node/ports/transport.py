@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from node.protocol.ids import NodeId
-from node.protocol.messages import DirectReply, DirectRequest, Download, Message, Query
+from node.protocol.messages import AnyDownload, DirectReply, DirectRequest, Message, Query
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,10 +80,10 @@ class Respondent(Protocol):
     """Answers what peers ask by direct HTTP."""
 
     async def on_question(self, sender: NodeId, message: DirectRequest, /) -> DirectReply:
-        """All but ``Download``. What it promises is durable when it returns."""
+        """All but downloads. What it promises is durable when it returns."""
         ...
 
-    async def on_download(self, sender: NodeId, message: Download, /) -> AsyncIterator[bytes] | None:
+    async def on_download(self, sender: NodeId, message: AnyDownload, /) -> AsyncIterator[bytes] | None:
         """The requested bytes, or ``None`` if this node does not have them."""
         ...
 
@@ -104,7 +104,7 @@ class Direct(Protocol):
         """Like ``ask``, for up to ``TOGETHER_MAX`` queries in one request. The peer may leave out any of them."""
         ...
 
-    def download(self, to: NodeId, message: Download, *, stall_s: float) -> AsyncIterator[bytes]:
+    def download(self, to: NodeId, message: AnyDownload, *, stall_s: float) -> AsyncIterator[bytes]:
         """The bytes from ``message.offset`` on; raises ``TransportError`` if nothing arrives for ``stall_s``."""
         ...
 

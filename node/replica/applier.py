@@ -25,7 +25,7 @@ import structlog
 from node.ports.errors import DiskFailed, DiskFull, NodeError, StorageError
 from node.ports.journal import Loaded
 from node.protocol.acceptor import AcceptorRecord, WriteVerdict
-from node.protocol.change import REPLACING, Change, ChangeKind
+from node.protocol.change import LFS, REPLACING, Change, ChangeKind
 from node.protocol.ids import Digest, RepoId
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
@@ -143,7 +143,7 @@ class Applier:
         self._waiting.append((change, after))
         if change.kind is ChangeKind.UPDATE:
             self.recent.extendleft([pack.sha256 for pack in change.packs])
-        elif change.kind not in REPLACING:
+        elif change.kind not in REPLACING and change.kind not in LFS:
             self.recent.clear()
         version = after.position.version
         accepted_here = self._unwritten and self._unwritten[-1][0] == version

@@ -13,6 +13,7 @@ from node.ports.objects import ObjectStore
 from node.ports.surroundings import Clock, Entropy, Signer
 from node.replica.alarms import Alarms
 from node.replica.damage_signs import DamageSigns
+from node.replica.file_copies import FileCopies
 from node.replica.moves import Moves
 from node.replica.report import Report
 from node.replica.transactions import Transactions
@@ -37,5 +38,6 @@ class Context:
     damage_signs: DamageSigns
     report: Report
     moves: Moves
+    files: FileCopies
     skipped: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when a snapshot has skipped history, for ``upkeep/backfill.py``."""

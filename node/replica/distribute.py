@@ -55,9 +55,12 @@ class Distributor:
         replaces: tuple[str, ...] = (),
         version: int = 0,
         marked: int = 0,
+        parent: str = "",
+        copied: Callable[[int], None] = lambda size_bytes: None,
     ) -> str:
-        """O3: copy large packs to a quorum, before the vote. Returns empty, or what went wrong. See also ``Stage``."""
-        message = Stage(name.key, packs, (self._config.me,), replaces, version, marked)
+        """O3: copy large packs to a quorum, before the vote. Returns empty, or what went wrong. See also ``Stage``, and
+        ``Staged`` for what ``copied`` gets."""
+        message = Stage(name.key, packs, (self._config.me,), replaces, version, marked, parent)
         suspected = self._peers.suspected
         peers = [node for node in self._config.voters.others(self._config.me) if node not in suspected]
         needed = self._config.write_quorum - 1
@@ -66,7 +69,7 @@ class Distributor:
             return f"quorum not reachable ({1 + len(peers)}/{needed + 1}): {', '.join(problems)}; nothing was sent"
         size = sum(pack.size_bytes for pack in packs) / 1e6
         progress(f"gitquorum: staging {size:.1f} MB on {', '.join(peers) or 'no peer'}")
-        tasks = {asyncio.create_task(self._stage_on(peer, message)): peer for peer in peers}
+        tasks = {asyncio.create_task(self._stage_on(peer, message, copied)): peer for peer in peers}
         staged = 0
         try:
             for done in asyncio.as_completed(list(tasks)):
@@ -88,7 +91,7 @@ class Distributor:
         _, pending = await asyncio.wait(tasks, timeout=STRAGGLERS_S)
         return bool(pending)
 
-    async def _stage_on(self, peer: NodeId, message: Stage) -> str:
+    async def _stage_on(self, peer: NodeId, message: Stage, copied: Callable[[int], None]) -> str:
         """Returns empty, or why ``peer`` could not stage the packs. Gives up if the transfer stalls, or the peer is silent."""
         packs, size = message.packs, sum(pack.size_bytes for pack in message.packs)
         stall_s = self._config.stage_stall_timeout_s + size / CHECKED_BYTES_PER_S
@@ -115,4 +118,5 @@ class Distributor:
                 self._transfers[key].discard(transfer)
                 if not self._transfers[key]:
                     del self._transfers[key]
+        copied(reply.copied_bytes)
         return "" if reply.ok else f"{peer} could not stage: {reply.reason}"

@@ -9,7 +9,7 @@ import asyncio
 import math
 from collections import deque
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, ExitStack, suppress
 from functools import partial
 
 import structlog
@@ -21,7 +21,7 @@ from node.ports.journal import Loaded
 from node.protocol.acceptor import AcceptOp, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.catch_up import Step
 from node.protocol.certificate import Certificate
-from node.protocol.change import REPLACING, Change
+from node.protocol.change import REPLACING, Change, ChangeKind
 from node.protocol.effects import (
     Aborted,
     Alarm,
@@ -420,7 +420,9 @@ class ReplicaHost:
             change = op.change
             if op.ballot.node == self.voter.me:
                 self._context.transactions.proposed(op)
-        if change is None or not change.packs:
+        if change is not None and change.kind is ChangeKind.UPLOAD:
+            self._tasks.spawn(self._accept_files(op, change))
+        elif change is None or not change.packs:
             self._write_with(op, certificate, ())
         elif (packs := self._context.store.at_hand(change)) is not None:
             self._write_with(op, certificate, packs)
@@ -436,6 +438,20 @@ class ReplicaHost:
             self._not_written(op, error)
         else:
             self._write_with(op, None, store.inline(change.packs))
+
+    async def _accept_files(self, op: Op, change: Change) -> None:
+        """L1: the files stay from the look at them until the journal names them."""
+        files = self._context.store.files
+        with ExitStack() as stack:
+            stack.enter_context(files.kept(change.files))
+            try:
+                if lacking := await files.lacking(change.files, durably=True):
+                    raise DiskRefused(f"large file {lacking[0].sha256} is missing")
+            except Exception as error:
+                self._not_written(op, error)
+            else:
+                kept = stack.pop_all()
+                self._write_with(op, None, ()).add_done_callback(lambda _: kept.close())
 
     def _write_with(self, op: Op, certificate: Certificate | None, packs: tuple[InlinePack, ...]) -> Writing:
         context = self._context
@@ -511,6 +527,8 @@ class ReplicaHost:
             self._certified = certificate.position
             if certificate.ballot.node == me:
                 context.faults.hit(FaultPoint.BEFORE_COMMIT_SENT)
+        if effect.snapshot or change.kind is not ChangeKind.UPDATE:
+            self._tell_files(effect)
         if effect.snapshot:
             self._applier.skip_to(effect.register)
             context.skipped.set()
@@ -520,6 +538,19 @@ class ReplicaHost:
             if request.node == me and request.txn not in self._answers:
                 self._tasks.spawn(self._settle_records(change, certificate))
                 break
+
+    def _tell_files(self, effect: Apply) -> None:
+        before, after = self._applier.register.files, effect.register.files
+        if effect.change.kind is ChangeKind.UPLOAD and not effect.snapshot:
+            self._context.files.committed(effect.change)
+        elif before.sum != after.sum:
+            self._tasks.spawn(self._stir_files())
+
+    async def _stir_files(self) -> None:
+        """The keeper reads the journal, which may not have the commit yet (J1)."""
+        with suppress(NodeError):
+            await self._context.journal.flush()
+        self._context.files.stirred.set()
 
     async def _settle_records(self, change: Change, certificate: Certificate | None) -> None:
         entry = HistoryEntry(change, certificate, self._context.clock.wall_ms())
@@ -561,7 +592,7 @@ class ReplicaHost:
         problem = "staging broke off"
         try:
             async with lock:
-                problem = await self.packs.stage_change(change, holders, packs)
+                problem = await self.packs.stage_change(change, holders, packs) or await self._context.files.for_vote(change)
         except NodeError as error:
             problem = str(error) or type(error).__name__
         finally:

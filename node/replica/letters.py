@@ -91,7 +91,8 @@ class Letters:
         once."""
         if self._prepare[0] is not prepare:
             context = self._context
-            packs, holders = context.store.inline(prepare.change.packs), (context.config.me, *prepare.holders)
+            forks, holders = prepare.change.requests[0].parent, (context.config.me, *prepare.holders)
+            packs = () if forks else context.store.inline(prepare.change.packs)  # a fork's are many, and linked already
             self._prepare = (prepare, replace(prepare, packs=packs, holders=holders))
         assert self._prepare[1] is not None
         return self._prepare[1]
@@ -150,7 +151,8 @@ class Letters:
             log.error("objects of an accepted change unreadable", repository=self._repository, error=str(error))
             self._post(request, message)  # the promise holds; another node may have the objects
             return
-        self._post(request, replace(message, staged=not missing, packs=tuple(packs.values())))
+        along = () if change.requests[0].parent else tuple(packs.values())
+        self._post(request, replace(message, staged=not missing, packs=along))
 
     def _post(self, request: int, message: TransportReply) -> None:
         if (waiting := self._requests.pop(request, None)) is not None:

@@ -36,8 +36,23 @@ class Packs:
                 self._swept = marked
         return committed().marked == marked and marked in (0, self._swept)
 
-    async def stage(self, packs: tuple[PackRef, ...], holders: tuple[NodeId, ...], inline: tuple[InlinePack, ...] = ()) -> str:
-        """Make these packs durable, or hold them in memory if they are small. Returns empty, or what went wrong."""
+    async def link(self, packs: tuple[PackRef, ...], parent: RepoId) -> tuple[PackRef, ...]:
+        """For a fork: stage those that ``parent`` has on this disk. Returns the others. Raises ``StorageError``."""
+        store = self._context.store
+        for name in await store.namesakes(parent):
+            packs = tuple([pack for pack in packs if not await store.stage_linked(name, pack)])
+        return packs
+
+    async def stage(
+        self,
+        packs: tuple[PackRef, ...],
+        holders: tuple[NodeId, ...],
+        inline: tuple[InlinePack, ...] = (),
+        *,
+        source: RepoId | None = None,
+    ) -> str:
+        """Make these packs durable, or hold them in memory if they are small. Returns empty, or what went wrong. ``source``:
+        the peers have them in that repository."""
         context = self._context
         along = {pack.sha256: pack for pack in inline}
         try:
@@ -48,7 +63,7 @@ class Packs:
             if others := tuple(pack for pack in packs if pack.sha256 not in along):
                 members = context.config.voters.others(context.config.me)
                 live = tuple(peer for peer in members if peer not in context.peers.suspected)
-                await self._download(others, tuple(dict.fromkeys((*holders, *live))))
+                await self._download(others, tuple(dict.fromkeys((*holders, *live))), source or self._repository)
         except NodeError as error:
             return str(error) or type(error).__name__
         return ""
@@ -60,6 +75,9 @@ class Packs:
         known = {pack.sha256 for pack in inline}
         along = tuple(pack for pack in change.packs if pack.sha256 in known)
         missing = await self._context.store.missing(change) if along != change.packs else ()
+        if missing and isinstance(change, Change) and (parent := change.requests[0].parent):
+            missing = await self.link(missing, RepoId(parent))
+            missing = missing or await self._context.store.missing(change)
         wanted = tuple(dict.fromkeys((*along, *missing)))
         if wanted and (problem := await self.stage(wanted, holders, inline)):
             return problem
@@ -86,18 +104,18 @@ class Packs:
                 packs[pack.sha256] = kept
         return packs
 
-    async def _download(self, packs: tuple[PackRef, ...], holders: tuple[NodeId, ...]) -> None:
+    async def _download(self, packs: tuple[PackRef, ...], holders: tuple[NodeId, ...], source: RepoId) -> None:
         """Raises ``NobodyHasIt``, and ``PackRefused`` or ``StorageError`` if a pack is wrong or cannot be stored."""
         others = [node for node in holders if node != self._context.config.me]
         for pack in packs:
-            await self._download_one(pack, others)
+            await self._download_one(pack, others, source)
 
-    async def _download_one(self, pack: PackRef, holders: list[NodeId]) -> None:
+    async def _download_one(self, pack: PackRef, holders: list[NodeId], source: RepoId) -> None:
         failures: list[str] = []
         for holder in holders:
 
             def read(index: bool, offset: int, holder: NodeId = holder) -> AsyncIterator[bytes]:
-                message = Download(self._repository, pack, index, offset)
+                message = Download(source, pack, index, offset)
                 return self._context.peers.download(holder, message, stall_s=self._context.config.stage_stall_timeout_s)
 
             try:

@@ -80,7 +80,7 @@ async def _proved(context: Context, here: Register, pages: Sequence[SnapshotPage
         return certificate.flaw(voters, context.signer.verify_history)
 
     work = partial(proved, here.repository, pages, flaw, frozenset(known))
-    snapshot = await asyncio.to_thread(work) if len(pages) > 1 and pages[1].refs else work()
+    snapshot = await asyncio.to_thread(work) if len(pages) > 1 and (pages[1].refs or pages[1].files) else work()
     if snapshot.register.position.version <= here.position.version:
         raise NoSnapshot("it knows no more")
     if here.position.version and snapshot.register.voters != here.voters:

@@ -45,9 +45,9 @@ def optional(metric: Metric) -> Metric:
     return Metric(metric.name, metric.kind, metric.help, metric.labels, optional=True)
 
 
-GATES = ("writes", "reads", "fetches", "packs", "pages", "connections", "ssh")
+GATES = ("writes", "reads", "fetches", "packs", "pages", "connections", "ssh", "lfs")
 TIMED_ROUTES = ("clone", "push", "rest", "page")
-ROUTES = ("refs", *TIMED_ROUTES, "peer", "probe", "unread")
+ROUTES = ("refs", *TIMED_ROUTES, "lfs", "peer", "probe", "unread")
 REFUSALS = (
     "bad signature", "malformed", "not UTF-8", "outdated", "oversize", "unknown kind", "unknown sender",
     "wrong cluster", "wrong path", "wrong receiver", "wrong version",
@@ -143,6 +143,7 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
             fate=("replaced", "deleted"),
         ),
         counter("packs_saved_bytes_total", "How much smaller joined and swept packs are than those that they replaced."),
+        optional(gauge("lfs_missing", "Large files that are not on this node's disk yet. Absent until they are counted.")),
     ),
     "Webhooks, logs and traces": (
         counter("hook_events_total", "Tries to deliver an event, of all hooks together.", told=("ok", "failed")),

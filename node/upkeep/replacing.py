@@ -17,6 +17,7 @@ from node.protocol.change import ChangeKind, Needs, PackRef, Request
 from node.protocol.events import Submitted
 from node.protocol.ids import ORIGIN, Position, RepoId
 from node.protocol.joining import size_of
+from node.protocol.lfs import LfsUpdate
 from node.protocol.messages import Stage
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
@@ -106,8 +107,15 @@ class Replacing:
     def _making_in(self, repository: RepoId) -> _Making | None:
         return self._making if self._making and self._making.register.repository == repository else None
 
-    async def propose(self, kind: ChangeKind, register: Register, pack: PackRef, replaces: tuple[str, ...]) -> None:
-        """``register`` is the value from which the pack was made."""
+    async def propose(
+        self,
+        kind: ChangeKind,
+        register: Register,
+        pack: PackRef,
+        replaces: tuple[str, ...],
+        checked: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
+        """``register`` is the value from which the pack was made. ``checked`` is called when a quorum has checked it."""
         version, marked = register.position.version, register.marked if kind is ChangeKind.SWEEP else 0
         store, needs = self._context.store, Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
         try:
@@ -116,6 +124,8 @@ class Replacing:
                 RepositoryName.parse(register.name), (pack,), lambda _: None, replaces=replaces, version=version, marked=marked
             ):
                 raise NotReplaced(problem)
+            if checked is not None:
+                await checked()
             if kind is ChangeKind.SWEEP:  # a marked pack may have been pushed again
                 replaces = (await self._registry.get(register.repository)).register.marked_packs or replaces
             await self.submit(kind, register, (pack,), replaces)
@@ -129,11 +139,12 @@ class Replacing:
         packs: tuple[PackRef, ...] = (),
         replaces: tuple[str, ...] = (),
         keeps_from: int = 0,
+        lfs: LfsUpdate | None = None,
     ) -> None:
         """A change that this node makes for itself."""
         context, config = self._context, self._context.config
         txn, at_ms = context.entropy.txn_id(), context.clock.wall_ms()
-        request = Request(txn, SYSTEM, config.me, at_ms, (), None, packs, None, replaces, register.marked, keeps_from)
+        request = Request(txn, SYSTEM, config.me, at_ms, (), None, packs, None, replaces, register.marked, keeps_from, lfs=lfs)
         replica = await self._registry.get(register.repository)
         deadline_at = context.clock.now() + config.prepare_timeout_s
         patient_until, after = deadline_at + config.prepare_timeout_s, register.deleted_at_version
@@ -163,6 +174,10 @@ class Replacing:
         except NodeError as error:
             return str(error) or type(error).__name__
         return ""
+
+    async def placed(self, register: Register) -> Register:
+        """The newest value of this repository, once it is on disk."""
+        return await self._placed(register, (await self._registry.get(register.repository)).register.position.version)
 
     async def _placed(self, register: Register, version: int) -> Register:
         """The value on disk, at ``version`` or later."""

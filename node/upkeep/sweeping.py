@@ -3,6 +3,8 @@
 The mark fixes the roots, and later pushes bring all else that they need. So this work races with no push. Any node can do it.
 """
 
+from functools import partial
+
 import structlog
 
 from node.access.records import SYSTEM
@@ -12,6 +14,7 @@ from node.protocol.joining import size_of
 from node.protocol.messages import Stage
 from node.protocol.register import MARKED_MEANWHILE, Register
 from node.replica.context import Context
+from node.upkeep.dropping import drop_files
 from node.upkeep.replacing import NotReplaced, Replacing
 from node.upkeep.roots import kept_by_mark, oldest_kept, roots_of
 
@@ -67,7 +70,9 @@ class Sweeping:
             return swept
 
         swept = await self._replacing.make(ChangeKind.SWEEP, register, packs, checked)
-        await self._replacing.propose(ChangeKind.SWEEP, register, swept, marked)
+        await self._replacing.propose(
+            ChangeKind.SWEEP, register, swept, marked, partial(drop_files, self._context, self._replacing, register, swept)
+        )
         took_ms = round((self._context.clock.now() - began_at) * 1000)
         about = {"count": len(marked), "bytes": size_of(swept), "bytes_before": sum(map(size_of, packs)), "ms": took_ms}
         log.info("packs swept", repository=register.repository, **about)

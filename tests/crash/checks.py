@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Iterable, Mapping
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
@@ -46,6 +47,10 @@ async def promises(node: Subject, told: Told) -> list[str]:
                 own = record.in_doubt
                 if own is not None and message.get("txn") in own.txns and record.promised == record.accepted_ballot:
                     wrong.append(f"{message['txn']} was {message['kind']} and may still be decided")
+    for name in register.files:  # L1
+        path = node.data_dir / ".lfs" / name[:2] / name
+        if not path.is_file() or sha256(path.read_bytes()).hexdigest() != name:
+            wrong.append(f"large file {name} is listed, and not whole on the disk")
     there = refs_of(register)
     return wrong + [f"{ref} was pushed and is {there.get(ref)}" for ref, oid in pushed.items() if there.get(ref) != oid]
 

@@ -110,6 +110,24 @@ async def _created_and_pushed(script: Script, node: Subject) -> bool:
     return await node.create() and await _push(script, node)
 
 
+async def _upload(script: Script, node: Subject) -> bool:
+    """L1. Other bytes each time."""
+    return await node.upload(script.packs[len((await node.replica()).register.files)].content)
+
+
+async def _fork(script: Script, node: Subject) -> bool:
+    """Of a fork that broke off, the rest. If that has been done, another one."""
+    for number in range(1, PUSHES_MAX):
+        name = RepositoryName("alice", f"project-{number}")
+        if (await node.replica(name.key)).register.refs:
+            continue
+        if await node.fork(name):
+            return True
+        if not (await node.replica(name.key)).register.refs:
+            return False
+    raise AssertionError("all names are taken")
+
+
 async def _delete(script: Script, node: Subject) -> bool:
     """Or its creation, whichever can be; perhaps a doubt of an earlier life is settled on the way."""
     replica = await node.replica()
@@ -295,6 +313,8 @@ def all_scripts() -> list[Script]:
         Script("create", ALONE, _create),
         Script("push-small", ALONE, _push, _created),
         Script("push-large", ALONE, _push, _created, large=True),
+        Script("upload", ALONE, _upload, _created),
+        Script("fork", ALONE, _fork, _created_and_pushed, large=True),
         Script("delete", ALONE, _delete, _created_and_pushed),
         Script("join", ALONE, _join, _with_two_packs),
         Script("sweep", ALONE, _sweep, _with_a_deleted_branch),

@@ -45,6 +45,7 @@ from node.upkeep import packing, strays
 from tests.crash.values import NAME, A, B, Chain, Packed, config, keyring
 from tests.kit.hooks import MemoryMarks
 from tests.kit.insides import breakers, registry
+from tests.kit.lfs import file_of
 from tests.kit.mail import reply_to
 
 Tell = Callable[..., None]
@@ -203,6 +204,22 @@ class Subject:
             return False
         tell("pushed", ref=ref, oid=pack.tip)
         return True
+
+    async def upload(self, content: bytes) -> bool:
+        try:
+            register = (await self.replica()).register
+            outcome = await self.runtime.service.files.upload(register, file_of(content), _chunks(content), by=Credential())
+        except NodeError as error:
+            self.tell("no", reason=str(error))
+            return False
+        return _told(outcome, self.tell)
+
+    async def fork(self, name: RepositoryName) -> bool:
+        try:
+            return _told((await self.runtime.service.fork(NAME, name, by=Credential(), key=None)).outcome, self.tell)
+        except NodeError as error:
+            self.tell("no", reason=str(error))
+            return False
 
     async def request(self, message: TransportRequest) -> TransportReply:
         return await reply_to(self.runtime, B, message)

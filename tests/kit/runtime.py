@@ -34,6 +34,7 @@ from node.replica.host import ReplicaHost
 from node.runtime import Runtime
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
+from node.storage.lfs.bucket import S3Bucket
 from node.tls import ServerCertificate
 from tests.kit.hooks import KEY, FakeReceiver, FakeReceivers, MemoryMarks
 from tests.kit.insides import registry
@@ -146,6 +147,7 @@ class Box:
             lives=lives,
             hooks=HookEdges(KEY, FakeReceivers(cluster.receiver, self.node), self.marks),
             certificate=ServerCertificate.of(config),
+            bucket=S3Bucket(config) if config.lfs_store else None,
         )
         cluster.lives += 1
         cluster.network.attach(self.node, runtime.serving.on_question, runtime.serving.on_download, lives)

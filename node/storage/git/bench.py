@@ -1,11 +1,15 @@
 """A workbench: a folder of its own in which git makes or checks one pack. Nothing in a repository is changed."""
 
+import os
 import secrets
 from collections.abc import Callable, Iterable, Sequence
+from io import BufferedReader, RawIOBase
 from pathlib import Path
-from typing import TypeVar
+from subprocess import Popen
+from typing import IO, TypeVar, cast
 
 from node.ports.errors import DiskFull, DiskRefused, PackRefused
+from node.protocol.messages import InlinePack
 from node.storage.git.index_pack import name_alternate, remove
 from node.storage.git.process import Git, Spawned, git_words
 
@@ -52,8 +56,33 @@ class Bench:
         name_alternate(str(self.folder), repository)
         self._repository = repository
 
+    def take(self, pack: InlinePack | Path) -> None:
+        """From now on git sees this pack too. A path has no suffix."""
+        base = self.folder / "pack" / f"taken-{secrets.token_hex(8)}"
+        if isinstance(pack, InlinePack):
+            base.with_suffix(".pack").write_bytes(pack.pack)
+            base.with_suffix(".idx").write_bytes(pack.index)
+        else:
+            for suffix in (".pack", ".idx"):
+                os.link(f"{pack}{suffix}", base.with_suffix(suffix))
+
     def git(self, arguments: Sequence[str], lines: Iterable[str] = ()) -> str:
         """What it prints."""
+        return self.output(arguments, lines).decode("ascii", "replace").strip()
+
+    def output(self, arguments: Sequence[str], lines: Iterable[str]) -> bytes:
+        return self._run(arguments, lambda process: process.communicate("".join(f"{line}\n" for line in lines).encode())[0])
+
+    def read(self, arguments: Sequence[str], reader: Callable[[IO[bytes]], T]) -> T:
+        """For a git that takes no input, and prints too much for memory."""
+
+        def talk(process: "Popen[bytes]") -> T:
+            with BufferedReader(cast(RawIOBase, process.stdout)) as output:
+                return reader(output)
+
+        return self._run(arguments, talk)
+
+    def _run(self, arguments: Sequence[str], talk: Callable[["Popen[bytes]"], T]) -> T:
         git = self._git
         environment = git.environment(_SETTINGS, {"GIT_DIR": str(git.home), "GIT_OBJECT_DIRECTORY": str(self.folder)})
         self._spawned = spawned = git.spawn(arguments, environment, self.folder, nice=self._nice)
@@ -64,7 +93,7 @@ class Bench:
             git.memory.add(spawned)
             if self._called_off:
                 raise DiskRefused("called off")
-            output, _ = spawned.process.communicate("".join(f"{line}\n" for line in lines).encode())
+            output = talk(spawned.process)
             code, errors = spawned.wait()
         finally:
             spawned.end()
@@ -72,4 +101,4 @@ class Bench:
             raise DiskFull("disk full")
         if code:
             raise PackRefused(f"git {arguments[0]} ended with {code}: {git_words(errors)}")
-        return output.decode("ascii", "replace").strip()
+        return output

@@ -22,13 +22,8 @@ def completed(
     source: InlinePack | Path | None, repository: Path, tips: Collection[Oid], refs: RefTable, folder: str, bench: Bench
 ) -> Indexed | None:
     """Blocking. ``source`` is the pack of the push, or its path without a suffix. The result is in the new ``folder``."""
-    own = bench.folder / "pack" / "pushed"
-    if isinstance(source, InlinePack):
-        own.with_suffix(".pack").write_bytes(source.pack)
-        own.with_suffix(".idx").write_bytes(source.index)
-    elif source is not None:
-        for suffix in (".pack", ".idx"):
-            os.link(f"{source}{suffix}", own.with_suffix(suffix))
+    if source is not None:
+        bench.take(source)
     bench.borrow(repository)
     os.makedirs(f"{folder}/pack")
     lines = chain(tips, {f"^{ref.oid}" for ref in refs.values()})

@@ -16,8 +16,9 @@ from typing import TypeVar
 
 from node.ports.errors import PackRefused
 from node.protocol.change import PackRef
-from node.protocol.ids import Oid
+from node.protocol.ids import Digest, Oid
 from node.protocol.register import Register
+from node.storage.git import pointers
 from node.storage.git.bench import Bench, at_bench
 from node.storage.git.bitmap import make_bitmap
 from node.storage.git.multi_pack_index import bitmap_of, named_in_index
@@ -57,6 +58,16 @@ class DiskJoinery:
 
     async def check_swept(self, swept: PackRef, roots: Collection[Oid]) -> None:
         await self._check(swept, lambda bench, base: _surplus(bench, base, roots))
+
+    async def pointed_to(self, name: str, packs: Sequence[PackRef], staged: Sequence[PackRef]) -> set[Digest]:
+        def search(bench: Bench) -> set[Digest]:
+            bases = {pack: Path(pack_base(self._repositories.need(name), pack)) for pack in packs}
+            for pack, base in (bases | {pack: self._stage.base(pack) for pack in staged}).items():
+                bench.take(base)
+                verify_files(pack, *(Path(f"{base}{suffix}") for suffix in _SUFFIXES))
+            return set(pointers.at_hand(bench).values())
+
+        return await self._in_turn(search)
 
     async def reached_bytes(self, name: str, roots: Collection[Oid]) -> int:
         def measure(bench: Bench) -> int:

@@ -19,15 +19,17 @@ from node.counts import Load
 from node.ports.errors import Busy, DiskFull, PackRefused
 from node.ports.objects import EMPTY_PACK, Ground
 from node.protocol.change import PackRef, RefUpdate
-from node.protocol.ids import Oid, RefName, TxnId
+from node.protocol.ids import Digest, Oid, RefName, TxnId
 from node.protocol.messages import InlinePack
 from node.protocol.refs import RefTable
+from node.storage.git import pointers
 from node.storage.git.ancestry import descends, leads_to
-from node.storage.git.bench import at_bench
+from node.storage.git.bench import Bench, at_bench
 from node.storage.git.completion import completed
 from node.storage.git.hook import judge
 from node.storage.git.index_pack import OUTPUT_BYTES_MAX, Indexed, IndexPack, remove
 from node.storage.git.judge import Judge
+from node.storage.git.placed import pack_base
 from node.storage.git.plain import PlainPacks
 from node.storage.git.process import Git, GitProcess
 from node.storage.git.ref_targets import ObjectLookup
@@ -229,13 +231,40 @@ class ReceivedObjects:
         await self._on_disk()
         return await judge(self._shared.git, program, self._repository, self._folder, updates, environment, say)
 
+    @property
+    def _source(self) -> InlinePack | Path | None:
+        """The pack, or its path without a suffix."""
+        if self.inline or not self.packs:
+            return next(iter(self.inline), None)
+        return Path(self._folder, "pack", self.packs[0].name) if self._folder else self._shared.stage.base(self.packs[0])
+
+    async def pointers(self) -> Mapping[Oid, Digest]:
+        shared, source = self._shared, self._source
+        if source is None:
+            return {}
+        if isinstance(source, InlinePack) and (found := pointers.in_tiny(source.pack)) is not None:  # bounded, as in G3
+            return found
+
+        def search(bench: Bench) -> Mapping[Oid, Digest]:
+            bench.take(source)
+            return pointers.at_hand(bench)
+
+        async with shared.turn(small=isinstance(source, InlinePack)):
+            return await at_bench(shared.git, shared.quarantine, 0, search)
+
+    async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
+        def look() -> set[Oid]:
+            with ObjectLookup([], [Path(pack_base(self._repository, pack)) for pack in packs]) as objects:
+                return {oid for oid in oids if objects.kind(oid)}
+
+        await self._intake.ground.place()
+        return await self._shared.threads.run(look)
+
     async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:
         shared, before = self._shared, self._folder
         if tips and shared.spare_bytes() <= 0:
             raise DiskFull("disk full")
-        source: InlinePack | Path | None = self.inline[0] if self.inline else None
-        if self.packs and not self.inline:
-            source = Path(before, "pack", self.packs[0].name) if before else shared.stage.base(self.packs[0])
+        source = self._source
         self._folder = folder = f"{shared.quarantine}/.whole-{secrets.token_hex(8)}"
         try:
             async with shared.turn(small=not isinstance(source, Path)):

@@ -18,6 +18,7 @@ The dictionaries belong to the loop. Worker threads touch the files.
 import asyncio
 import contextlib
 import os
+import secrets
 import time
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
@@ -289,6 +290,32 @@ class DiskStage:
                     fsync(source)
                     source.replace(self.folder / f"{pack.sha256}{suffix}")
             fsync(self.folder)
+
+    async def link(self, base: str, pack: PackRef) -> bool:
+        """Stages the files at ``base`` without copying them. False: they are not whole, or have 65,000 links already."""
+        if pack.sha256 in self._dying or pack.sha256 in self._downloads:
+            return False
+        if self._condemned.get(pack.sha256, 0) < time.monotonic() + UNPROPOSED_S:
+            self.keep(pack.sha256, UNPROPOSED_S)
+        return await self._threads.finish(self._link, base, pack)
+
+    def _link(self, base: str, pack: PackRef) -> bool:
+        if self.has(pack):
+            return True
+        parts = [self.folder / f"{pack.sha256}.{secrets.token_hex(8)}{suffix}" for suffix in (".pack", ".idx")]
+        try:
+            try:
+                for part in parts:
+                    os.link(base + part.suffix, part)
+            except OSError:
+                return False
+            self._accept(pack, *parts)
+        except PackRefused:
+            return False
+        finally:
+            for part in parts:
+                part.unlink(missing_ok=True)
+        return True
 
     async def download(self, pack: PackRef, read: Read) -> None:
         """Downloads what is missing. Callers that want the same pack share one download. It ends with its last caller."""

@@ -3,6 +3,7 @@
     DATA_DIR/{owner}/{repo}.git     bare repositories that stock git reads        repositories.py, refs.py, multi_pack_index.py
     DATA_DIR/.quarantine/{txn}/     packs being received and judged by git        quarantine.py, judge.py, index_pack.py
     DATA_DIR/.stage/{sha256}.pack   large packs of changes not yet applied        stage.py
+    DATA_DIR/.lfs/                  large files of all repositories               ../lfs/disk.py
     DATA_DIR/.trash/                deleted repositories, until they are removed
     DATA_DIR/.git-home/             the empty home and git directory of index-pack
 
@@ -38,11 +39,12 @@ from node.storage.git.multi_pack_index import NEW_PACKS
 from node.storage.git.placed import HIDDEN, Sources, pack_base
 from node.storage.git.process import Git, GitLimits, version_of
 from node.storage.git.quarantine import Intake, IntakeTurns, ReceivedObjects
-from node.storage.git.repositories import HOME, QUARANTINE, STAGE, TRASH, Repositories
+from node.storage.git.repositories import HOME, QUARANTINE, RESCUED, STAGE, TRASH, Repositories
 from node.storage.git.spool import DiskSpool
 from node.storage.git.stage import DiskStage
 from node.storage.git.strays import DiskStrays
 from node.storage.git.upload_pack import export, safe_protocol, upload_pack
+from node.storage.lfs.disk import DiskFiles
 from node.storage.threads import Threads
 
 READ_BYTES = 256 * 1024
@@ -70,6 +72,7 @@ class DiskObjects:
         self._stage = DiskStage(self._data_dir / STAGE, self._threads, self._spare_bytes)
         self._shared = IntakeTurns(self._data_dir / QUARANTINE, self._git, self._stage, self._spare_bytes)
         self.joinery = DiskJoinery(self._data_dir / QUARANTINE, self._git, self._repositories, self._stage)
+        self.files = DiskFiles(self._data_dir, self._data_dir / RESCUED / "large-files", self._spare_bytes)
         self._strays = DiskStrays(self._git, self._repositories, self._stage)
         self.strays = self._strays if (version_of(f"git version {self._git.version}") or ()) >= GIT_VERSION_MIN else None
 
@@ -157,6 +160,10 @@ class DiskObjects:
     async def stage_downloaded(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
         await self._stage.download(pack, read)
 
+    async def stage_linked(self, name: str, pack: PackRef) -> bool:
+        folder = await self._threads.run(self._repositories.find, name)
+        return folder is not None and await self._stage.link(pack_base(folder, pack), pack)
+
     async def discard(self, change: Change | Needs) -> None:
         self._stage.release(change)
 
@@ -165,6 +172,9 @@ class DiskObjects:
     async def apply(self, changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]) -> None:
         named = [pack for change in changes for pack in change.packs]
         small = {inline.sha256: inline for inline in (*self.inline(named), *packs)}
+        for request in [request for change in changes for request in change.requests if request.parent]:
+            for pack in await self._threads.run(list, filter(self._stage.has, request.packs)):
+                small.pop(pack.sha256, None)  # a fork links small packs too
         sources = Sources(small, self._stage.folder)
         await self._threads.finish(self._repositories.apply, changes, after, sources)
         self._stage.release(*changes)
@@ -376,6 +386,7 @@ class DiskObjects:
         self._closed = True
         await self._stage.close()
         await self._shared.judge.close()
+        self.files.close()
         self._threads.close()
 
 

@@ -9,13 +9,14 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from node.ports.care import NamedFiles
 from node.ports.errors import JournalDamaged
 from node.protocol.change import PackRef
 from node.protocol.ids import Digest, Position, RepoId
 from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
-from node.storage.journal import aging, repair, verify
+from node.storage.journal import aging, named_files, repair, verify
 from node.storage.journal.fresh import FreshReads
 from node.storage.journal.rebuild import rebuild
 
@@ -46,6 +47,12 @@ class SqliteCare:
 
     async def marked(self, limit: int) -> Sequence[RepoId]:
         return await self._fresh.ask(lambda db: verify.marked(db, limit))
+
+    async def file_prefixes(self) -> set[str]:
+        return await self._fresh.ask(named_files.prefixes)
+
+    async def named_files(self, prefix: str) -> NamedFiles:
+        return await self._fresh.ask(lambda db: named_files.named(db, prefix))
 
     async def aside(self, cause: Cause | None = None) -> Sequence[RepoId]:
         return await self._fresh.ask(lambda db: verify.aside(db, cause))

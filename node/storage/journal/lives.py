@@ -264,6 +264,8 @@ def _forget(db: sqlite3.Connection, repository: RepoId) -> None:
         "accepted",
         "refs",
         "packs",
+        "files",
+        "locks",
         "history",
         "history_blocks",
         "history_txns",

@@ -27,7 +27,19 @@ from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, open_database, s
 from node.storage.journal.whole import abandon
 from node.storage.journal.whole import check as check_whole
 
-_TABLES = ("registers", "accepted", "refs", "packs", "history", "history_blocks", "history_txns", "history_keys", "pack_uses")
+_TABLES = (
+    "registers",
+    "accepted",
+    "refs",
+    "packs",
+    "files",
+    "locks",
+    "history",
+    "history_blocks",
+    "history_txns",
+    "history_keys",
+    "pack_uses",
+)
 
 log = structlog.get_logger()
 

@@ -15,6 +15,7 @@ from typing import TypeVar
 from node.ports.errors import DamagedPart, DiskRefused, HistorySkipped, JournalDamaged, StorageError
 from node.ports.journal import Changed, Committed, Loaded, TransactionRecord
 from node.protocol.ids import ORIGIN, Digest, Position, RefName, RepoId, TxnId
+from node.protocol.lfs import NO_FILES, NO_LOCKS, FileTable, Lock
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
 from node.protocol.quorum import VoterSet
 from node.protocol.refs import EMPTY, RefTable
@@ -34,7 +35,7 @@ from node.storage.journal.rows import (
 )
 from node.storage.journal.schema import connect_reader
 from node.storage.journal.skipped import skipped
-from node.storage.journal.values import read_packs, read_refs
+from node.storage.journal.values import read_files, read_locks, read_packs, read_refs
 
 T = TypeVar("T")
 
@@ -107,7 +108,8 @@ def load(db: sqlite3.Connection, repository: RepoId, members: VoterSet) -> Loade
     record = record_of(row, accepted)
     if row is None or record.committed == ORIGIN:
         return Loaded(record, Register(repository, members), *((row.set_aside, row.synced) if row else ()))
-    return Loaded(record, register_of(row, read_refs(db, row), read_packs(db, row)), row.set_aside, row.synced)
+    register = register_of(row, read_refs(db, row), read_packs(db, row), read_files(db, row), read_locks(db, row))
+    return Loaded(record, register, row.set_aside, row.synced)
 
 
 def unsynced(db: sqlite3.Connection) -> list[tuple[RepoId, int]]:
@@ -217,7 +219,13 @@ def transaction(db: sqlite3.Connection, txn: TxnId) -> TransactionRecord | None:
     return read_transaction(row[2])
 
 
-def register_of(row: RegisterRow, refs: RefTable = EMPTY, packs: Table[str, Listed] = NO_PACKS) -> Register:
+def register_of(
+    row: RegisterRow,
+    refs: RefTable = EMPTY,
+    packs: Table[str, Listed] = NO_PACKS,
+    files: FileTable = NO_FILES,
+    locks: Table[str, Lock] = NO_LOCKS,
+) -> Register:
     """The register of a repository that was created at least once, so it has voters of its own."""
     position = Position(row.version, Digest(row.digest))
     assert row.voters is not None
@@ -232,6 +240,9 @@ def register_of(row: RegisterRow, refs: RefTable = EMPTY, packs: Table[str, List
         row.floor,
         packs,
         row.marked,
+        files,
+        row.dropped,
+        locks,
     )
 
 

@@ -148,7 +148,7 @@ def drop_pack(db: sqlite3.Connection, sha256: str) -> None:
 
 def drop_strays(db: sqlite3.Connection) -> None:
     """Drops rows under unknown keys. The repository that they belonged to lacks them, and they are made again there."""
-    for table in ("accepted", "refs", "packs", "history", "history_blocks"):
+    for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
         db.execute(f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)")
 
 

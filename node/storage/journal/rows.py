@@ -3,7 +3,7 @@
 A disk may return other bytes than were written, and SQLite does not notice as long as its pages still make sense: a flipped bit
 in ``promised`` is a forgotten promise. So every row carries 64 bits of BLAKE2b over its table's name and its columns, keys
 included (a row cannot stand for another one). A repository's row also covers its rows in other tables: ``accepted_sum`` is the
-sum of its accepted row (0: there is none), ``refs_sum`` and ``packs_sum`` those of all its refs and packs, combined by XOR.
+sum of its accepted row (0: there is none), ``refs_sum`` that of all its refs, combined by XOR, and likewise for the others.
 So missing rows are noticed too.
 
 The row of ``registers`` has two sums: ``sum`` over the acceptor record, whose loss is amnesia (R4), and ``value_sum`` over what
@@ -50,6 +50,9 @@ class RegisterRow(NamedTuple):
     marked: int = 0
     refs_sum: int = 0
     packs_sum: int = 0
+    files_sum: int = 0
+    locks_sum: int = 0
+    dropped: int = 0
     skipped_start: int = 0
     skipped_stop: int = 0
     synced: int = 0

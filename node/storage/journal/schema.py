@@ -24,7 +24,7 @@ from node.storage.journal.rows import row_sum
 
 FOLDER_NAME = ".journal"
 FILE_NAME = "journal.sqlite"
-SCHEMA = 9
+SCHEMA = 10
 BUSY_TIMEOUT_S = 5.0
 
 TABLES = """
@@ -48,6 +48,7 @@ CREATE TABLE registers (
     voters TEXT, floor INTEGER NOT NULL DEFAULT 0, marked INTEGER NOT NULL DEFAULT 0,
     refs_sum INTEGER NOT NULL,             -- of all its refs, by XOR
     packs_sum INTEGER NOT NULL,            -- likewise
+    files_sum INTEGER NOT NULL, locks_sum INTEGER NOT NULL, dropped INTEGER NOT NULL,
     skipped_start INTEGER NOT NULL, skipped_stop INTEGER NOT NULL,  -- versions that history may lack, see skipped.py
     synced INTEGER NOT NULL DEFAULT 0,
     aside TEXT NOT NULL DEFAULT '', aside_detail TEXT NOT NULL DEFAULT '',  -- why it is set aside: Cause, and words
@@ -73,6 +74,17 @@ CREATE TABLE packs (
     repository TEXT NOT NULL, name TEXT NOT NULL, sha256 TEXT NOT NULL, size_bytes INTEGER NOT NULL,
     index_sha256 TEXT NOT NULL, index_size_bytes INTEGER NOT NULL, version INTEGER NOT NULL, sum INTEGER NOT NULL,
     PRIMARY KEY (repository, name)
+) STRICT, WITHOUT ROWID;
+
+-- L3: large files, by their SHA-256; upload is empty unless the file is in the bucket
+CREATE TABLE files (
+    repository TEXT NOT NULL, name TEXT NOT NULL, size_bytes INTEGER NOT NULL, upload TEXT NOT NULL, version INTEGER NOT NULL,
+    sum INTEGER NOT NULL, PRIMARY KEY (repository, name)
+) STRICT, WITHOUT ROWID;
+CREATE INDEX files_by_name ON files (name);
+CREATE TABLE locks (
+    repository TEXT NOT NULL, name TEXT NOT NULL, id TEXT NOT NULL, holder TEXT NOT NULL, at_ms INTEGER NOT NULL,
+    sum INTEGER NOT NULL, PRIMARY KEY (repository, name)
 ) STRICT, WITHOUT ROWID;
 
 CREATE TABLE history (

@@ -1,4 +1,4 @@
-"""The register's value as rows: its columns in ``registers``, and the tables ``refs`` and ``packs``.
+"""The register's value as rows: its columns in ``registers``, and the tables ``refs``, ``packs``, ``files`` and ``locks``.
 
 Writes touch only the rows that change. They return the register's row with its new sums, and the caller stores it.
 """
@@ -8,8 +8,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from node.ports.errors import DamagedPart, JournalDamaged
-from node.protocol.change import Change, ChangeKind, PackRef
+from node.protocol.change import LFS, Change, ChangeKind, PackRef
 from node.protocol.ids import ORIGIN, Digest, RepoId
+from node.protocol.lfs import NO_FILES, NO_LOCKS, FileTable, LargeFile, ListedFile, Lock
 from node.protocol.refs import Ref, RefTable
 from node.protocol.register import DEFAULT_HEAD, Listed, Register
 from node.protocol.table import Table
@@ -21,7 +22,7 @@ Columns = tuple[Any, ...]
 
 
 class _Rows:
-    """One of the two tables. The sum of a repository's rows is the XOR of theirs."""
+    """One of the tables. The sum of a repository's rows is the XOR of theirs."""
 
     def __init__(self, table: str, columns: str) -> None:
         self._table = table
@@ -63,6 +64,8 @@ class _Rows:
 
 _REFS = _Rows("refs", "oid, peeled")
 _PACKS = _Rows("packs", "sha256, size_bytes, index_sha256, index_size_bytes, version")
+_FILES = _Rows("files", "size_bytes, upload, version")
+_LOCKS = _Rows("locks", "id, holder, at_ms")
 
 
 def read_refs(db: sqlite3.Connection, row: RegisterRow) -> RefTable:
@@ -76,6 +79,19 @@ def read_packs(db: sqlite3.Connection, row: RegisterRow) -> Table[str, Listed]:
     return Table({name: Listed(PackRef(name, *columns), version) for name, (*columns, version) in rows.items()})
 
 
+def read_files(db: sqlite3.Connection, row: RegisterRow) -> FileTable:
+    """Raises ``JournalDamaged``."""
+    rows = _FILES.read(db, row.repository, row.files_sum)
+    files = {name: ListedFile(LargeFile(name, size, upload), version) for name, (size, upload, version) in rows.items()}
+    return FileTable(files) if files else NO_FILES
+
+
+def read_locks(db: sqlite3.Connection, row: RegisterRow) -> Table[str, Lock]:
+    """Raises ``JournalDamaged``."""
+    rows = _LOCKS.read(db, row.repository, row.locks_sum)
+    return Table({path: Lock(number, path, *rest) for path, (number, *rest) in rows.items()}) if rows else NO_LOCKS
+
+
 def unsynced_uses(db: sqlite3.Connection, repository: RepoId, synced: int) -> list[tuple[Digest, int]]:
     """(sha256, version) of the packs that came after version ``synced``. Not verified."""
     return db.execute("SELECT sha256, version FROM packs WHERE repository = ? AND version > ?", (repository, synced)).fetchall()
@@ -85,14 +101,17 @@ def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, seque
     """As ``Register.applied`` (a test compares). ``row`` is at the position that ``change`` leads to."""
     repository = row.repository
     if change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
-        sums = _REFS.replace(db, repository, {}), _PACKS.replace(db, repository, {})
-        row = row._replace(sequence=sequence, refs_sum=sums[0], packs_sum=sums[1])
+        for table in (_REFS, _PACKS, _FILES, _LOCKS):
+            table.replace(db, repository, {})
+        row = row._replace(sequence=sequence, refs_sum=0, packs_sum=0, files_sum=0, locks_sum=0, dropped=0)
         if change.voters is None:
             return row._replace(present=0, floor=row.version, marked=0)
         created = change.requests[0].head or DEFAULT_HEAD
         return row._replace(present=1, name=change.name, head=created, voters=to_text(change.voters))
     if change.kind is ChangeKind.MARK:
         return row._replace(sequence=sequence, marked=row.version)
+    if change.kind in LFS:
+        return _store_lfs(db, row._replace(sequence=sequence), change)
     head = row.head
     refs: dict[str, Columns | None] = {}
     packs: dict[str, Columns | None] = {}
@@ -108,6 +127,18 @@ def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, seque
     return row._replace(sequence=sequence, head=head, refs_sum=sums[0], packs_sum=sums[1])
 
 
+def _store_lfs(db: sqlite3.Connection, row: RegisterRow, change: Change) -> RegisterRow:
+    for update in (request.lfs for request in change.requests if request.lfs):
+        files = {name: _file_columns(new) if new else None for name, new in update.files_after(row.version).items()}
+        locks = {path: _lock_columns(new) if new else None for path, new in update.locks_after().items()}
+        row = row._replace(
+            files_sum=_FILES.change(db, row.repository, row.files_sum, files),
+            locks_sum=_LOCKS.change(db, row.repository, row.locks_sum, locks),
+            dropped=row.version if update.drops else row.dropped,
+        )
+    return row
+
+
 def store_value(db: sqlite3.Connection, row: RegisterRow, value: Register) -> RegisterRow:
     """The whole value, whatever is there."""
     created = value.position != ORIGIN
@@ -120,8 +151,19 @@ def store_value(db: sqlite3.Connection, row: RegisterRow, value: Register) -> Re
         marked=value.marked,
         refs_sum=_REFS.replace(db, row.repository, {name: (ref.oid, ref.peeled) for name, ref in value.refs.items()}),
         packs_sum=_PACKS.replace(db, row.repository, {name: _columns(it.pack, it.version) for name, it in value.packs.items()}),
+        files_sum=_FILES.replace(db, row.repository, {name: _file_columns(each) for name, each in value.files.items()}),
+        locks_sum=_LOCKS.replace(db, row.repository, {path: _lock_columns(lock) for path, lock in value.locks.items()}),
+        dropped=value.dropped,
     )
 
 
 def _columns(pack: PackRef, version: int) -> Columns:
     return pack.sha256, pack.size_bytes, pack.index_sha256, pack.index_size_bytes, version
+
+
+def _file_columns(listed: ListedFile) -> Columns:
+    return listed.file.size_bytes, listed.file.upload, listed.version
+
+
+def _lock_columns(lock: Lock) -> Columns:
+    return lock.id, lock.holder, lock.at_ms

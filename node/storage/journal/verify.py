@@ -17,7 +17,7 @@ from node.storage.journal import versions
 from node.storage.journal.codec import read_accepted, read_certificate, read_change, read_voters
 from node.storage.journal.errors import DAMAGE, NO_TEXT, primary_code, storage_error
 from node.storage.journal.rows import HistoryRow, RegisterRow, certificate_sum, pack_sum, read_record_row, use_sum
-from node.storage.journal.values import read_packs, read_refs, unsynced_uses
+from node.storage.journal.values import read_files, read_locks, read_packs, read_refs, unsynced_uses
 
 HISTORY_STEP = 200
 """Versions per question, so that no snapshot is kept open for long."""
@@ -91,7 +91,7 @@ def verify_database(db: sqlite3.Connection, rest_s: float) -> str:
 
 def _strays(db: sqlite3.Connection) -> str:
     """A row under an unknown key is missing from another repository."""
-    for table in ("accepted", "refs", "packs", "history", "history_blocks"):
+    for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
         query = f"SELECT repository FROM {table} WHERE repository NOT IN (SELECT repository FROM registers) LIMIT 1"
         if (row := db.execute(query).fetchone()) is not None:
             return f"a row of {table} belongs to {row[0]!r}, which is unknown"
@@ -109,6 +109,8 @@ def _value(db: sqlite3.Connection, row: RegisterRow, value_sum: int) -> Iterator
         read_voters(row.voters or "")
         read_refs(db, row)
         read_packs(db, row)
+        read_files(db, row)
+        read_locks(db, row)
     except JournalDamaged as error:
         yield error
     except JournalRefused:

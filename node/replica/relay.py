@@ -1,0 +1,147 @@
+"""L2: brings an upload to a quorum while it arrives, before its change exists.
+
+The peers download from this node, so this node sees how far each has come. The client waits for them all along, and so never
+for long at the end.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from contextlib import closing, suppress
+
+from node.ports.errors import NodeError, TransportError
+from node.ports.large_files import SYNC_BYTES, Arriving
+from node.protocol.ids import NodeId, RepoId, TxnId
+from node.protocol.lfs import LargeFile
+from node.protocol.messages import DownloadFile, StageFile
+from node.replica.context import Context
+from node.replica.distribute import CHECKED_BYTES_PER_S, STRAGGLERS_S
+from node.replica.file_copies import gathered
+from node.tasks import Tasks
+
+UPLOAD_S_MAX = 7 * 86_400.0
+"""The client's pace and the peers' progress end a transfer long before."""
+
+
+class NoQuorum(NodeError):
+    """Too few nodes have taken the file."""
+
+
+class _Relay:
+    """One upload."""
+
+    def __init__(self, file: LargeFile, arriving: Arriving, peers: list[NodeId]) -> None:
+        self.file = file
+        self.arriving = arriving
+        self.sent = dict.fromkeys(peers, 0)
+        """Bytes, by each peer that has not failed."""
+        self.staged: set[NodeId] = set()
+        self.problems: list[str] = []
+        self.broken = False
+        self._moved = asyncio.Event()
+
+    def move(self) -> None:
+        moved, self._moved = self._moved, asyncio.Event()
+        moved.set()
+
+    async def until(self, claim: Callable[[], bool], stall_s: float | None = None) -> None:
+        """Raises ``TimeoutError`` if nothing moves for ``stall_s``."""
+        while not claim():
+            async with asyncio.timeout(stall_s):
+                await self._moved.wait()
+
+
+class Relays:
+    """The uploads that arrive at one node."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._needed = context.config.write_quorum - 1
+        self._relays: dict[str, _Relay] = {}
+
+    def obstacle(self) -> str:
+        """Why no quorum can take a file now, or empty."""
+        peers = self._context.peers
+        if (alive := len(peers.others - peers.suspected)) >= self._needed:
+            return ""
+        gone = ", ".join(f"{node} unreachable" for node in sorted(peers.suspected))
+        return f"quorum not reachable ({1 + alive}/{self._needed + 1}): {gone}; nothing was sent"
+
+    async def on_quorum(self, repository: RepoId, file: LargeFile, upload: TxnId, pieces: AsyncIterator[bytes]) -> None:
+        """Returns when the file is durable here and on enough peers.
+
+        Raises:
+            NoQuorum, FileRefused, StorageError. An exception of ``pieces`` is passed on.
+        """
+        context, asking = self._context, Tasks()
+        if obstacle := self.obstacle():
+            raise NoQuorum(obstacle)
+        with closing(await context.store.files.begin(file)) as arriving:
+            relay = self._relays[upload] = _Relay(file, arriving, sorted(context.peers.others - context.peers.suspected))
+            try:
+                for peer in relay.sent:
+                    asking.spawn(self._ask(relay, peer, StageFile(repository, file, upload)))
+                await self._take(relay, pieces)
+            except BaseException:
+                relay.broken = True
+                relay.move()
+                raise
+            finally:
+                del self._relays[upload]
+                context.files.came.set()
+                await asking.end()
+
+    async def _take(self, relay: _Relay, pieces: AsyncIterator[bytes]) -> None:
+        arriving = relay.arriving
+        async for piece in gathered(pieces):
+            await arriving.append(piece)
+            relay.move()
+            await self._enough(relay, lambda peer: relay.sent[peer] >= arriving.size_bytes - SYNC_BYTES)
+        await arriving.finish()
+        await self._enough(relay, relay.staged.__contains__)
+        with suppress(TimeoutError):  # so the others can vote too
+            async with asyncio.timeout(STRAGGLERS_S):
+                await relay.until(lambda: len(relay.staged) == len(relay.sent))
+
+    async def _enough(self, relay: _Relay, holds: Callable[[NodeId], bool]) -> None:
+        """Waits until it holds for enough peers. Raises ``NoQuorum``."""
+        stall_s = self._context.config.stage_stall_timeout_s + SYNC_BYTES / CHECKED_BYTES_PER_S
+        try:
+            await relay.until(lambda: not sum(map(holds, relay.sent)) < self._needed <= len(relay.sent), stall_s)
+        except TimeoutError:
+            relay.problems += (f"{peer} took nothing for {stall_s:.0f} s" for peer in relay.sent if not holds(peer))
+        if (count := sum(map(holds, relay.sent))) < self._needed:
+            raise NoQuorum(f"quorum not reached ({1 + count}/{self._needed + 1}): {', '.join(relay.problems)}")
+
+    async def _ask(self, relay: _Relay, peer: NodeId, message: StageFile) -> None:
+        try:
+            reply = await self._context.peers.ask(peer, message, timeout_s=UPLOAD_S_MAX)
+            problem = "" if reply.ok else f"{peer} could not store it: {reply.reason}"
+        except TransportError as error:
+            problem = f"{peer} {error}"
+        if problem:
+            del relay.sent[peer]
+            relay.problems.append(problem)
+        else:
+            relay.sent[peer] = relay.file.size_bytes
+            relay.staged.add(peer)
+        relay.move()
+
+    async def serve(self, peer: NodeId, question: DownloadFile) -> AsyncGenerator[bytes, None] | None:
+        """For a peer: the bytes of an upload as they come, else those of this node's copy. ``None``: there is neither."""
+        relay = self._relays.get(question.upload)
+        if relay is None or relay.file != question.file:
+            return await self._context.files.own(question.file, question.offset)
+        return _following(relay, peer, question.offset)
+
+
+async def _following(relay: _Relay, peer: NodeId, at: int) -> AsyncGenerator[bytes, None]:
+    """It ends early if the upload does: the peer knows the size."""
+    while at < relay.file.size_bytes:
+        await relay.until(lambda: relay.broken or relay.arriving.size_bytes > at)  # noqa: B023
+        if relay.broken or not (piece := await relay.arriving.read(at)):
+            return
+        yield piece
+        at += len(piece)
+        if peer in relay.sent:
+            relay.sent[peer] = max(at, relay.sent[peer])
+            relay.move()

@@ -1,0 +1,30 @@
+"""Which large files the journal names, over all repositories. The node keeps these, and removes the others."""
+
+import sqlite3
+
+from node.ports.care import NamedFiles
+from node.ports.errors import DamagedPart, JournalDamaged
+from node.protocol.lfs import LargeFile
+from node.storage.journal.codec import read_accepted
+from node.storage.journal.rows import row_sum
+
+
+def prefixes(db: sqlite3.Connection) -> set[str]:
+    return {prefix for (prefix,) in db.execute("SELECT DISTINCT substr(name, 1, 2) FROM files")}
+
+
+def named(db: sqlite3.Connection, prefix: str) -> NamedFiles:
+    """One snapshot of both tables: a file whose change is being committed is in one of them."""
+    listed = set()
+    for *row, kept_sum in db.execute("SELECT * FROM files WHERE name >= ? AND name < ?", (prefix, f"{prefix}g")):
+        if row_sum("files", *row) != kept_sum:
+            raise JournalDamaged(row[0], DamagedPart.REFS, "the files are not what was written")
+        listed.add(LargeFile(*row[1:4]))
+    changes = (read_accepted(text).change for (text,) in db.execute(_UPLOADS_IN_DOUBT))
+    requests = (request for change in changes if change for request in change.requests)
+    accepted = {file for each in requests if each.lfs for file in each.lfs.adds if file.sha256.startswith(prefix)}
+    return NamedFiles(listed, accepted)
+
+
+_UPLOADS_IN_DOUBT = """
+    SELECT accepted FROM registers CROSS JOIN accepted USING (repository) WHERE in_doubt = 1 AND instr(accepted, '"adds"')"""

@@ -1,0 +1,1 @@
+"""The bytes of large files: on this node's disk, or in a bucket."""

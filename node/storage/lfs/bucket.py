@@ -1,0 +1,166 @@
+"""``ports.Bucket`` over S3's HTTP API. botocore signs the requests, and aiohttp streams them.
+
+A file's key is ``PREFIX/SHA256/UPLOAD``. Each upload has a key of its own, so no upload overwrites a file, and no deletion
+meets a later upload of the same bytes.
+"""
+
+import re
+from base64 import b64encode
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from datetime import datetime
+from hashlib import sha256
+from urllib.parse import quote, urlencode
+from xml.etree import ElementTree
+
+import aiohttp
+from botocore.auth import SigV4Auth  # type: ignore[import-untyped]
+from botocore.awsrequest import AWSRequest  # type: ignore[import-untyped]
+from botocore.credentials import Credentials  # type: ignore[import-untyped]
+from yarl import URL
+
+from node.config import Config
+from node.ports.errors import BucketFailed
+from node.protocol.ids import Digest
+from node.protocol.lfs import LargeFile
+from node.storage.lfs.arriving import PIECE_BYTES
+
+CONNECT_S = 5.0
+SILENCE_S = 25.0
+"""git-lfs gives up after 30 s."""
+ANSWER_BYTES_MAX = 4 * 1024**2
+
+_NOTHING = sha256().hexdigest()
+_PROBE = LargeFile(Digest(sha256(b"0").hexdigest()), 1, "probe")
+_KEY = re.compile(r"([0-9a-f]{64})/([0-9a-z]+-[0-9a-f-]{1,64})")
+"""Whatever else is in the bucket is never listed, and so never deleted."""
+
+
+class S3Bucket:
+    """Ended by ``close``. It connects when it is first used."""
+
+    def __init__(self, config: Config) -> None:
+        assert config.lfs_store is not None
+        self.problem = "it is not checked yet"
+        name, _, prefix = config.lfs_store.removeprefix("s3://").partition("/")
+        self._url = f"{config.lfs_endpoint or f'https://s3.{config.lfs_region}.amazonaws.com'}/{name}"
+        self._prefix = f"{prefix}/" if prefix else ""
+        self._signer = SigV4Auth(Credentials(config.lfs_access_key, config.lfs_secret_key), "s3", config.lfs_region)
+        self._session: aiohttp.ClientSession | None = None
+
+    async def check(self) -> None:
+        if not self.problem:
+            return
+        try:
+            async with self._request("PUT", self._key(_PROBE), _PROBE, b"1", expected=(200, 400)) as answer:
+                if answer.status == 200:
+                    raise BucketFailed("the bucket takes bytes with a wrong checksum: use another S3 server")
+            async with self._request("PUT", self._key(_PROBE), _PROBE, b"0"):
+                self.problem = ""
+        except BucketFailed as error:
+            self.problem = str(error)
+            raise
+
+    async def put(self, file: LargeFile, pieces: AsyncIterator[bytes]) -> None:
+        await self.check()
+        failures: list[Exception] = []
+
+        async def watched() -> AsyncIterator[bytes]:
+            try:
+                async for piece in pieces:
+                    yield piece
+            except Exception as error:  # aiohttp would make an error of the connection of it
+                failures.append(error)
+                raise
+
+        try:
+            async with self._request("PUT", self._key(file), file, watched()):
+                pass
+        except BucketFailed:
+            if failures:
+                raise failures[0] from None
+            raise
+
+    async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
+        left = file.size_bytes - offset
+        if not left:
+            return
+        async with self._request("GET", self._key(file), more={"Range": f"bytes={offset}-"}, expected=(206,)) as answer:
+            if answer.content_length != left:
+                raise BucketFailed("the bucket has a file of another size")
+            async for piece in answer.content.iter_chunked(PIECE_BYTES):
+                yield piece
+
+    async def has(self, file: LargeFile) -> bool:
+        async with self._request("HEAD", self._key(file), expected=(200, 404)) as answer:
+            return answer.status == 200 and answer.content_length == file.size_bytes
+
+    async def older(self, prefix: str, before_ms: int) -> AsyncGenerator[LargeFile, None]:
+        query: dict[str, str] | None = {"list-type": "2", "prefix": self._prefix + prefix}
+        while query:
+            async with self._request("GET", f"{self._url}?{urlencode(sorted(query.items()), quote_via=quote)}") as answer:
+                listing = await _text(answer)
+            try:
+                files, following = self._page(listing, before_ms)
+            except (ElementTree.ParseError, ValueError) as error:
+                raise BucketFailed(f"the bucket's list cannot be read: {error}") from error
+            for file in files:
+                yield file
+            query = {**query, "continuation-token": following} if following else None
+
+    def _page(self, listing: bytes, before_ms: int) -> tuple[list[LargeFile], str]:
+        page, files = ElementTree.fromstring(listing), []
+        for entry in page.iterfind("{*}Contents"):
+            key = _KEY.fullmatch(entry.findtext("{*}Key", "").removeprefix(self._prefix))
+            if key and datetime.fromisoformat(entry.findtext("{*}LastModified", "")).timestamp() * 1000 < before_ms:
+                files.append(LargeFile(Digest(key[1]), int(entry.findtext("{*}Size", "")), key[2]))
+        return files, page.findtext("{*}NextContinuationToken", "")
+
+    async def delete(self, file: LargeFile) -> None:
+        async with self._request("DELETE", self._key(file), expected=(200, 204)):
+            pass
+
+    async def close(self) -> None:
+        if self._session is not None:
+            await self._session.close()
+
+    def _key(self, file: LargeFile) -> str:
+        return f"{self._url}/{self._prefix}{file.sha256}/{file.upload}"
+
+    @asynccontextmanager
+    async def _request(
+        self,
+        method: str,
+        url: str,
+        file: LargeFile | None = None,
+        body: bytes | AsyncIterator[bytes] | None = None,
+        more: Mapping[str, str] | None = None,
+        expected: tuple[int, ...] = (200,),
+    ) -> AsyncIterator[aiohttp.ClientResponse]:
+        """``body`` is said to be ``file``."""
+        headers = {"X-Amz-Content-SHA256": file.sha256 if file else _NOTHING, **(more or {})}
+        if file:
+            headers["X-Amz-Checksum-SHA256"] = b64encode(bytes.fromhex(file.sha256)).decode()
+        self._signer.add_auth(request := AWSRequest(method, url, headers))
+        sent = {**request.headers, "Accept-Encoding": "identity", **({"Content-Length": str(file.size_bytes)} if file else {})}
+        if self._session is None:  # aiohttp must be built inside the loop that it works on
+            timeout = aiohttp.ClientTimeout(connect=SILENCE_S, sock_connect=CONNECT_S, sock_read=SILENCE_S)
+            connector = aiohttp.TCPConnector(limit=0)  # one for each client, at its pace: ``connections_max`` bounds them
+            self._session = aiohttp.ClientSession(connector=connector, timeout=timeout, cookie_jar=aiohttp.DummyCookieJar())
+        try:
+            async with self._session.request(
+                method, URL(url, encoded=True), data=body, headers=sent, allow_redirects=False
+            ) as answer:
+                if answer.status not in expected:
+                    code = re.search(rb"<Code>(\w{1,64})</Code>", await _text(answer))
+                    raise BucketFailed(f"the bucket answers {answer.status} {code[1].decode() if code else answer.reason}")
+                yield answer
+        except (TimeoutError, aiohttp.ClientError) as error:
+            raise BucketFailed(f"the bucket does not answer: {type(error).__name__}") from error
+
+
+async def _text(answer: aiohttp.ClientResponse) -> bytes:
+    text = bytearray()
+    while len(text) < ANSWER_BYTES_MAX and (piece := await answer.content.read(PIECE_BYTES)):
+        text += piece
+    return bytes(text)

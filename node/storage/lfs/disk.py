@@ -1,0 +1,200 @@
+"""``ports.FileStore``: large files on this node's disk.
+
+    DATA_DIR/.lfs/ab/SHA256           whole, checked and synced before it gets this name
+    DATA_DIR/.lfs/ab/SHA256.damaged   found damaged; it stays until a good copy is here
+    DATA_DIR/.lfs/arriving/           being written
+    DATA_DIR/.lfs/journal             the journal that says which of them are needed
+
+Only the journal knows which repository has which file. The sets belong to the loop; worker threads touch the files.
+"""
+
+import errno
+import os
+import re
+import secrets
+import stat
+import time
+from collections import Counter
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from hashlib import sha256
+from itertools import count
+from pathlib import Path
+from typing import IO
+
+from node.ports.errors import DiskFull, FileRefused
+from node.protocol.lfs import LargeFile
+from node.storage.files import fsync
+from node.storage.lfs.arriving import PIECE_BYTES, ArrivingFile
+from node.storage.threads import Threads
+
+FOLDER = ".lfs"
+DAMAGED = ".damaged"
+THREADS = 16
+"""Of their own: no push waits for a large file."""
+
+_NAME = re.compile(rf"[0-9a-f]{{64}}(?:\{DAMAGED})?")
+
+
+class DiskFiles:
+    """Ended by ``close``. The folder is made for the first file."""
+
+    def __init__(self, data_dir: Path, rescued: Path, spare_bytes: Callable[[], int]) -> None:
+        self._folder = data_dir / FOLDER
+        self._rescued = rescued
+        self._spare_bytes = spare_bytes
+        self._threads = Threads(THREADS)
+        self._run, self._numbers = secrets.token_hex(4), count()
+        self._kept: Counter[str] = Counter()
+        self._spared: set[str] | None = None
+        """During a removal: what was kept since before it asked the journal."""
+        self._unnamed_at: dict[str, dict[str, float]] = {}
+        """By prefix and name: when the file was first found unnamed."""
+        self._dying: Collection[str] = ()
+        """Being removed now. They count as absent, whatever the disk says."""
+
+    def _path(self, name: str) -> Path:
+        return self._folder / name[:2] / name
+
+    async def lacking(self, files: Collection[LargeFile], *, durably: bool = False) -> Sequence[LargeFile]:
+        return await self._threads.run(self._lacking, files, self._dying, durably) if files else ()
+
+    def _lacking(self, files: Collection[LargeFile], dying: Collection[str], durably: bool) -> list[LargeFile]:
+        lacking = [file for file in files if file.sha256 in dying or _size(self._path(file.sha256)) != file.size_bytes]
+        if durably and not lacking:  # a process may have died between the rename and its sync
+            for folder in {folder for file in files for folder in self._path(file.sha256).parents[:3]}:
+                fsync(folder)
+        return lacking
+
+    @contextmanager
+    def kept(self, files: Collection[LargeFile]) -> Iterator[None]:
+        names = Counter(file.sha256 for file in files)
+        self._kept += names
+        if self._spared is not None:
+            self._spared.update(names)
+        try:
+            yield
+        finally:
+            self._kept -= names
+
+    async def begin(self, file: LargeFile) -> ArrivingFile:
+        if file.size_bytes > self._spare_bytes():
+            raise DiskFull("disk full")
+        part = self._folder / "arriving" / f"{self._run}-{next(self._numbers)}"
+        return ArrivingFile(file, part, self._path(file.sha256), self._threads, self._spare_bytes)
+
+    async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
+        reading = _Reading(self._path(file.sha256), file, offset)
+        try:
+            while reading.left:
+                yield await self._threads.finish(reading.piece)
+        finally:
+            reading.close()
+
+    # ------------------------------------------------------------ removing
+
+    async def prefixes(self) -> set[str]:
+        return await self._threads.run(self._prefixes)
+
+    def _prefixes(self) -> set[str]:
+        for name in _names(self._folder / "arriving"):
+            if not name.startswith(self._run):
+                (self._folder / "arriving" / name).unlink(missing_ok=True)
+        return {name for name in _names(self._folder) if re.fullmatch("[0-9a-f]{2}", name)}
+
+    async def remove_others(
+        self, prefix: str, named: Callable[[], Awaitable[Collection[str]]], older_s: float, *, rescue: bool
+    ) -> tuple[int, int]:
+        self._spared = spared = set(self._kept)
+        try:
+            others, now = await self._threads.run(self._others, prefix, await named()), time.monotonic()
+            before = self._unnamed_at.get(prefix, {})
+            since = self._unnamed_at[prefix] = {name: before.get(name, now) for name in others - spared}
+            self._dying = doomed = {name for name, at in since.items() if now - at >= older_s}
+            if doomed:
+                await self._threads.finish(self._remove, doomed, rescue)
+        finally:
+            self._spared, self._dying = None, ()
+        return len(doomed), len(others) - len(doomed)
+
+    def _others(self, prefix: str, named: Collection[str]) -> set[str]:
+        names = {name for name in _names(self._folder / prefix) if _NAME.fullmatch(name) and name.startswith(prefix)}
+        mended = {name for name in names if name.endswith(DAMAGED) and name.removesuffix(DAMAGED) in names}
+        return mended.union(name for name in names if name.removesuffix(DAMAGED) not in named)
+
+    def _remove(self, names: Collection[str], rescue: bool) -> None:
+        for name in names:
+            with suppress(FileNotFoundError):
+                if rescue:
+                    for folder in (self._rescued.parent, self._rescued):
+                        folder.mkdir(exist_ok=True)
+                    self._path(name).replace(self._rescued / name)
+                else:
+                    self._path(name).unlink()
+
+    async def owner(self) -> str:
+        def read() -> str:
+            with suppress(FileNotFoundError, NotADirectoryError):
+                return (self._folder / "journal").read_text(errors="replace")
+            return ""
+
+        return await self._threads.run(read)
+
+    async def own(self, journal: str) -> None:
+        def write() -> None:
+            with suppress(FileNotFoundError):  # no file has arrived yet
+                (self._folder / "journal").write_text(journal)  # a torn one only makes the next start more careful
+
+        await self._threads.finish(write)
+
+    def close(self) -> None:
+        self._threads.close()
+
+
+class _Reading:
+    """``piece`` runs in a worker thread."""
+
+    def __init__(self, path: Path, file: LargeFile, offset: int) -> None:
+        self.left = file.size_bytes - offset
+        self._path = path
+        self._file = file
+        self._hash = None if offset else sha256()
+        self._opened: IO[bytes] | None = None
+
+    def piece(self) -> bytes:
+        if self._opened is None:
+            self._opened = self._path.open("rb", buffering=0)
+            self._opened.seek(self._file.size_bytes - self.left)
+        try:
+            piece = self._opened.read(min(PIECE_BYTES, self.left))
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+            piece = b""  # a file that cannot be read is as damaged as one with wrong content
+        self.left -= len(piece)
+        if self._hash is not None:
+            self._hash.update(piece)
+        if piece and (self.left or self._hash is None or self._hash.hexdigest() == self._file.sha256):
+            return piece
+        if os.path.samestat(os.fstat(self._opened.fileno()), self._path.stat()):  # else a good copy has just come
+            self._path.replace(f"{self._path}{DAMAGED}")
+        raise FileRefused("this node's copy is damaged")
+
+    def close(self) -> None:
+        if self._opened is not None:
+            self._opened.close()
+
+
+def _size(path: Path) -> int:
+    try:
+        found = path.lstat()
+    except (FileNotFoundError, NotADirectoryError):
+        return -1
+    return found.st_size if stat.S_ISREG(found.st_mode) and found.st_mode & stat.S_IRUSR else -1
+
+
+def _names(folder: Path) -> list[str]:
+    try:
+        return os.listdir(folder)
+    except (FileNotFoundError, NotADirectoryError):
+        return []

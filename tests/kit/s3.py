@@ -1,0 +1,113 @@
+"""As much of S3 as a node uses, in a thread, with faults. It looks at no signature."""
+
+import threading
+from base64 import b64encode
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from hashlib import sha256
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any
+from urllib.parse import parse_qs, urlsplit
+
+PAGE = 2
+
+
+class Bucket(ThreadingHTTPServer):
+    """``fault``: killed, slow, full, damages (on the way in), rots (on the way out), or careless (it takes any bytes)."""
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), _Handler)
+        self.objects: dict[str, bytes] = {}
+        self.put_at = "2001-01-01T00:00:00.000Z"
+        self.fault = ""
+        self.fired: Counter[str] = Counter()
+        self.ended = threading.Event()
+        self.slow_s = 2.0
+
+    @property
+    def settings(self) -> dict[str, Any]:
+        keys = {"lfs_access_key": "key", "lfs_secret_key": "secret"}
+        return {"lfs_store": "s3://files/team", "lfs_endpoint": f"http://127.0.0.1:{self.server_port}", **keys}
+
+    def strikes(self, fault: str) -> bool:
+        self.fired[fault] += self.fault == fault
+        return self.fault == fault
+
+
+@contextmanager
+def bucket() -> Iterator[Bucket]:
+    with Bucket() as server:
+        (thread := threading.Thread(target=server.serve_forever, args=(0.02,))).start()
+        try:
+            yield server
+        finally:
+            server.ended.set()
+            server.shutdown()
+            thread.join()
+
+
+class _Handler(BaseHTTPRequestHandler):
+    server: Bucket
+
+    def handle(self) -> None:
+        with suppress(ConnectionError):
+            super().handle()
+
+    def do_PUT(self) -> None:
+        server, size = self.server, int(self.headers["Content-Length"])
+        if server.strikes("slow"):
+            server.ended.wait(server.slow_s)
+        content = self.rfile.read(size // 2 if (killed := server.strikes("killed")) else size)
+        if killed or len(content) < size:
+            return
+        content = _flipped(content) if server.strikes("damages") else content
+        if server.strikes("full"):
+            self._answer(507, b"<Error><Code>XMinioStorageFull</Code></Error>")
+        elif b64encode(sha256(content).digest()).decode() != self.headers["X-Amz-Checksum-SHA256"] and not server.strikes(
+            "careless"
+        ):
+            self._answer(400, b"<Error><Code>BadDigest</Code></Error>")
+        else:
+            server.objects[self.path] = content
+            self._answer(200)
+
+    def do_GET(self) -> None:
+        server, (_, _, path, query, _) = self.server, urlsplit(self.path)
+        if query:
+            asked = {name: values[0] for name, values in parse_qs(query).items()}
+            keys = sorted(key.removeprefix(f"{path}/") for key in server.objects)
+            keys = [key for key in keys if key.startswith(asked["prefix"]) and key > asked.get("continuation-token", "")]
+            entry = f"<Contents><Key>%s</Key><Size>%d</Size><LastModified>{server.put_at}</LastModified></Contents>"
+            page = "".join(entry % (key, len(server.objects[f"{path}/{key}"])) for key in keys[:PAGE])
+            page += f"<NextContinuationToken>{keys[PAGE - 1]}</NextContinuationToken>" if len(keys) > PAGE else ""
+            self._answer(
+                200, f'<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/">{page}</ListBucketResult>'.encode()
+            )
+        elif path not in server.objects:
+            self._answer(404, b"<Error><Code>NoSuchKey</Code></Error>")
+        else:
+            content = server.objects[path][int(self.headers["Range"][6:-1]) :]
+            self._answer(206, _flipped(content) if server.strikes("rots") else content)
+
+    def do_HEAD(self) -> None:
+        self.send_response(200 if self.path in self.server.objects else 404)
+        self.send_header("Content-Length", str(len(self.server.objects.get(self.path, b""))))
+        self.end_headers()
+
+    def do_DELETE(self) -> None:
+        self.server.objects.pop(self.path, None)
+        self._answer(204)
+
+    def _answer(self, status: int, body: bytes = b"") -> None:
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *_: object) -> None:
+        return None
+
+
+def _flipped(content: bytes) -> bytes:
+    return bytes([content[0] ^ 1]) + content[1:]

@@ -1,0 +1,92 @@
+"""Large files in a bucket that is killed, slow, full, or damages bytes."""
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+
+import pytest
+
+from node.access.rules import Credential
+from node.ports.errors import BucketFailed, FileRefused, ReadUnavailable
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import OutcomeKind
+from node.storage.lfs import bucket as s3
+from tests.kit.lfs import download, file_of, upload
+from tests.kit.runtime import NAME, A, B, C, Cluster, stream, until
+from tests.kit.s3 import Bucket, bucket
+
+LOGO = os.urandom(3_000_000)
+
+
+@pytest.fixture
+def server() -> Iterator[Bucket]:
+    with bucket() as made:
+        yield made
+
+
+@pytest.fixture
+async def cluster(server: Bucket, tmp_path: Path) -> AsyncIterator[Cluster]:
+    async with Cluster(disks=tmp_path, **server.settings) as made:
+        await made.create()
+        await until(lambda: not any(box.service.state().problem for box in made.boxes.values()))
+        yield made
+
+
+async def test_every_node_serves_a_file_that_no_node_has(cluster: Cluster, tmp_path: Path) -> None:
+    assert (await upload(cluster, A, LOGO)).kind is OutcomeKind.COMMITTED
+    assert [await download(cluster, node, LOGO, offset=at) for node, at in ((B, 0), (C, 9))] == [LOGO, LOGO[9:]]
+    assert not list(tmp_path.glob("*/.lfs"))
+
+
+@pytest.mark.parametrize("fault", ["killed", "slow", "full", "damages"])
+async def test_an_upload_that_the_bucket_has_not_taken_is_refused(
+    cluster: Cluster, server: Bucket, monkeypatch: pytest.MonkeyPatch, fault: str
+) -> None:
+    monkeypatch.setattr(s3, "SILENCE_S", 0.5)
+    await (bucket := cluster[A].runtime._bucket).close()
+    bucket._session, server.fault = None, fault
+    with pytest.raises(BucketFailed):
+        await upload(cluster, A, LOGO)
+    assert (server.fired[fault], len((await cluster.read(A)).files)) == (1, 0)
+
+
+async def test_wrong_bytes_go_neither_in_nor_out(cluster: Cluster, server: Bucket) -> None:
+    server.fault = "careless"
+    with pytest.raises(FileRefused):
+        await upload(cluster, A, LOGO, pieces=stream(LOGO[::-1]))
+    assert [key.rpartition("/")[2] for key in server.objects] == ["probe"]
+    await upload(cluster, A, LOGO)
+    server.fault = "rots"
+    with pytest.raises(BucketFailed, match="damaged"):
+        await download(cluster, B, LOGO)
+    assert not await cluster[C].service.files.offer(await cluster.read(C), [file_of(LOGO)])
+    server.objects.clear()
+    assert await cluster[C].service.files.offer(await cluster.read(C), [file_of(LOGO)]), "it may be sent again"
+
+
+async def test_a_bucket_that_takes_a_wrong_checksum_is_not_used(server: Bucket, tmp_path: Path) -> None:
+    server.fault = "careless"
+    async with Cluster((A,), disks=tmp_path, **server.settings) as cluster:
+        await cluster.create()
+        with pytest.raises(BucketFailed, match="wrong checksum"):
+            await upload(cluster, A, LOGO)
+        assert "wrong checksum" in cluster[A].service.state().problem
+
+
+async def test_only_old_files_that_no_node_names_are_pruned(cluster: Cluster, server: Bucket) -> None:
+    prefix, files = file_of(b"logo").sha256[:2], cluster[B].service.files
+    for _ in range(3):  # each has a key of its own
+        await upload(cluster, A, b"logo")
+    await cluster[A].service.fork(NAME, fork := RepositoryName("ada", "fork"), by=Credential(), key=None)
+    await cluster.delete()
+    await asyncio.sleep(0.5)
+    server.put_at, before = "2999-01-01T00:00:00.000Z", server.put_at
+    assert await files.unneeded(prefix, delete=True) == []
+    server.put_at = before
+    cluster.network.down.add(C)
+    with pytest.raises(ReadUnavailable, match="node-3"):
+        await files.unneeded(prefix, delete=True)
+    cluster.network.down.clear()
+    assert [len(await files.unneeded(prefix, delete=delete)) for delete in (False, True, True)] == [2, 2, 0]
+    assert await download(cluster, A, b"logo", fork) == b"logo"
