@@ -58,7 +58,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/-/ssh"): EVERYBODY,
     ("GET", "/whoami"): EVERYBODY,
     ("GET", "/repos"): EVERYBODY,  # that they may read
-    ("POST", "/repos"): ANYBODY,  # the body names the owner
+    ("POST", "/repos"): ANYBODY,  # the body names the owner, and the parent of a fork
     ("GET", _ONE): Needs(Right.FETCH, On.REPOSITORY),
     ("GET", f"{_ONE}/refs"): Needs(Right.FETCH, On.REPOSITORY),
     ("GET", f"{_ONE}/history"): Needs(Right.READ, On.REPOSITORY),
@@ -82,6 +82,9 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/snapshots/{owner}/{repo}"): ADMIN,
     ("GET", "/snapshots/{owner}/{repo}/changes"): ADMIN,
     ("GET", "/snapshots/{owner}/{repo}/packs/{pack}"): ADMIN,
+    ("GET", "/snapshots/{owner}/{repo}/files/{sha256}"): ADMIN,
+    ("GET", "/-/bucket/unneeded/{prefix}"): ADMIN,
+    ("DELETE", "/-/bucket/unneeded/{prefix}"): ADMIN,
     ("GET", "/scrub"): ADMIN,
     ("POST", "/scrub"): ADMIN,
     ("POST", "/scrub/{owner}/{repo}"): ADMIN,

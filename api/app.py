@@ -17,11 +17,14 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from api.access import Door
 from api.ceiling import Ceiling
+from api.lfs.app import PATH as LFS_PATH
+from api.lfs.app import Lfs
 from api.problems import Problem, problem
 from api.replicate import PATH as REPLICATE_PATH
 from api.replicate import Replicate
 from api.rest import openapi
 from api.rest.access import AccessRoutes
+from api.rest.bucket import BucketRoutes
 from api.rest.drills import DrillRoutes
 from api.rest.health import HealthRoutes
 from api.rest.hooks import HookRoutes
@@ -72,7 +75,8 @@ def create_app(
         finally:
             await sampler.stop()
 
-    app = _Application(lifespan, visits, web, smart_http, None if direct is None else Replicate(direct, config))
+    lfs = None if smart_http is None else Lfs(service, config)
+    app = _Application(lifespan, visits, web, smart_http, None if direct is None else Replicate(direct, config), lfs)
     routers = [
         HealthRoutes(service, sampler).router,
         SshRoutes(service, config).router,
@@ -81,6 +85,7 @@ def create_app(
         AccessRoutes(service, config).router,
         HookRoutes(service, config).router,
         SnapshotRoutes(service, config).router,
+        BucketRoutes(service).router,
     ]
     if care is not None:
         routers.append(RepairRoutes(care).router)
@@ -102,10 +107,17 @@ class _Application(FastAPI):
     beside it: FastAPI's work per request costs more than everything that is done for a peer's question."""
 
     def __init__(
-        self, lifespan: Any, visits: Visits, web: Web | None, smart_http: ASGIApp | None, replicate: ASGIApp | None
+        self,
+        lifespan: Any,
+        visits: Visits,
+        web: Web | None,
+        smart_http: ASGIApp | None,
+        replicate: ASGIApp | None,
+        lfs: Lfs | None,
     ) -> None:
         self._web = None if web is None else (web.takes, Edge(web, visits, "page"))
         self._smart_http = None if smart_http is None else Edge(smart_http, visits, "refs")
+        self._lfs = None if lfs is None else Edge(lfs, visits, "lfs")
         self._replicate = None if replicate is None else Edge(replicate, visits, "peer")
         super().__init__(
             title="gitquorum",
@@ -126,6 +138,8 @@ class _Application(FastAPI):
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http":
             if self._smart_http is not None and _SMART_PATH.fullmatch(scope["path"]):
+                if self._lfs is not None and "/info/lfs/" in scope["path"] and LFS_PATH.fullmatch(scope["path"]):
+                    return await self._lfs(scope, receive, send)
                 return await self._smart_http(scope, receive, send)
             if self._replicate is not None and scope["path"].startswith(REPLICATE_PATH):
                 return await self._replicate(scope, receive, send)

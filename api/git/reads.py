@@ -3,7 +3,7 @@
 import asyncio
 from contextlib import suppress
 
-from api.freshness import Freshness
+from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, Freshness, freshness_of
 from api.git.exchange import GitExchange
 from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReached
 from node.ports.service import Consistency, Service
@@ -12,6 +12,8 @@ from node.protocol.register import Register
 
 READ_TO_PUSH_S = 0.3
 """How long a push waits to be compared with the newest refs: silent peers must not be paid for twice within its deadline."""
+
+_FRESHNESS = (CONSISTENCY_HEADER.lower().encode(), MIN_VERSION_HEADER.lower().encode())
 
 
 async def read(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
@@ -54,3 +56,13 @@ async def find(service: Service, exchange: GitExchange, name: RepositoryName) ->
     except RepositoryAbsent:
         register = await service.read(name, Consistency.LINEARIZABLE, client=exchange.client)
     exchange.position = register.position
+
+
+def freshness(exchange: GitExchange) -> Freshness:
+    """``GitExchange`` has joined headers that were given twice by a comma, which neither value may hold."""
+    consistency, min_version = exchange.headers.get(_FRESHNESS[0]), exchange.headers.get(_FRESHNESS[1])
+    return freshness_of(
+        [] if consistency is None else [consistency.decode("latin-1")],
+        [] if min_version is None else [min_version.decode("latin-1")],
+        exchange.config,
+    )

@@ -120,6 +120,7 @@ async def _push(
             by=by,
             atomic=request.atomic,
             shallow=request.shallow,
+            options=request.options,
             progress=band.progress,
             say=band.say,
         )

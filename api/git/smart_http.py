@@ -18,7 +18,6 @@ from starlette.types import Receive, Scope, Send
 
 from api.access import GIT, admitted, client_of, note, secret_of
 from api.ceiling import Ceiling
-from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, Freshness, freshness_of
 from api.git import advertise, reads
 from api.git.body import ClientGone
 from api.git.budget import Budget
@@ -42,7 +41,6 @@ from node.protocol.register import Register
 QUERY_FIELDS_MAX = 16
 
 _PATH = re.compile(r"/([^/]+)/([^/]+)\.git/(.+)", re.DOTALL)
-_FRESHNESS = (CONSISTENCY_HEADER.lower().encode(), MIN_VERSION_HEADER.lower().encode())
 
 
 class SmartHttp:
@@ -114,7 +112,7 @@ class SmartHttp:
         return await self._service.access.credential(secret_of(given, basic=True))
 
     async def _advertise(self, exchange: GitExchange, name: RepositoryName, service: str) -> None:
-        fresh, head = _freshness(exchange, self._config), pkt(f"# service={service}\n".encode()) + FLUSH_PKT
+        fresh, head = reads.freshness(exchange), pkt(f"# service={service}\n".encode()) + FLUSH_PKT
         if service == "git-receive-pack":
             self._service.check_push(name)
             pieces = advertise.receive_pack(await reads.to_push(self._service, exchange, name, fresh), head)
@@ -126,7 +124,7 @@ class SmartHttp:
         await send_pieces(exchange, f"application/x-{service}-advertisement".encode(), pieces)
 
     async def _serve(self, exchange: GitExchange, scope: Scope, name: RepositoryName, what: str, by: Credential) -> None:
-        fresh = _freshness(exchange, self._config)
+        fresh = reads.freshness(exchange)
         if what == "git-upload-pack":
             version = _protocol_version(exchange)
 
@@ -172,13 +170,3 @@ def _protocol_version(exchange: GitExchange) -> int:
     """Of ``Git-Protocol``, a list of words between colons; 1 only adds a line that says so, and is answered as 0."""
     words = exchange.headers.get(b"git-protocol", b"").split(b":")
     return 2 if b"version=2" in words else 0
-
-
-def _freshness(exchange: GitExchange, config: Config) -> Freshness:
-    """``GitExchange`` has joined headers that were given twice by a comma, which neither value may hold."""
-    consistency, min_version = exchange.headers.get(_FRESHNESS[0]), exchange.headers.get(_FRESHNESS[1])
-    return freshness_of(
-        [] if consistency is None else [consistency.decode("latin-1")],
-        [] if min_version is None else [min_version.decode("latin-1")],
-        config,
-    )

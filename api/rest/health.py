@@ -102,6 +102,8 @@ class HealthRoutes:
             hook_key=state.hook_key,
             hook_targets=list(state.hook_targets),
             ssh=state.ssh,
+            lfs_missing=state.lfs_missing,
+            lfs_store=state.lfs_store,
         )
         return answer(shown)
 

@@ -122,6 +122,13 @@ def create_body() -> dict[str, Any]:
                 "anyOf": [{"type": "string", "pattern": "^refs/heads/.", "maxLength": 1024}, {"type": "null"}],
                 "description": "The branch HEAD shall name; refs/heads/main if it is not given.",
             },
+            "from": {
+                "anyOf": [
+                    {"type": "string", "pattern": REPO_ID_PATTERN, "not": REPO_ID_NOT, "maxLength": 129},
+                    {"type": "null"},
+                ],
+                "description": "The repository to fork; not together with head. It takes write on that one.",
+            },
         },
         "example": {"repo_id": "alice/project"},
     }

@@ -34,7 +34,7 @@ from api.rest.parameters import (
     write_cursor,
 )
 from api.rest.schemas.history import HistoryAnswer
-from api.rest.schemas.outcomes import Created, Deleted, Edited, Marked, Unsettled
+from api.rest.schemas.outcomes import Created, Deleted, Edited, Marked, Parent, Unsettled
 from api.rest.schemas.repositories import (
     CreateRepository,
     EditRepository,
@@ -51,6 +51,7 @@ from api.rest.schemas.repositories import (
 from api.rest.tagged import TaggedRoute
 from node.access.rules import Right, Who, right_of
 from node.config import Config
+from node.ports.lfs import Forked
 from node.ports.service import Consistency, Service
 from node.protocol.change import ChangeKind
 from node.protocol.ids import RefName
@@ -114,7 +115,7 @@ class RepositoryRoutes:
             openapi_extra=create_body(),
             responses=documented(
                 {201: Created, 202: Unsettled},
-                ("bad-name", "repository-exists", *BODY_PROBLEMS, *WRITE_PROBLEMS),
+                ("bad-name", "repository-exists", "repository-absent", "read-unavailable", *BODY_PROBLEMS, *WRITE_PROBLEMS),
                 headers={202: ("Location",), 201: (VERSION_HEADER, DIGEST_HEADER)},
             ),
         )
@@ -185,7 +186,7 @@ class RepositoryRoutes:
     # ------------------------------------------------------------ writes
 
     async def create(self, request: Request, idempotency_key: KeyHeader = None) -> Response:
-        """Create a repository. Answered when a quorum of nodes has it on disk."""
+        """Create a repository, or with ``from`` a fork. Answered when a quorum of nodes has it on disk."""
         key = key_of(request)
         check_media_type(request)
         body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
@@ -194,12 +195,23 @@ class RepositoryRoutes:
         head = None if asked.head is None else _branch(asked.head)
         content = Content(ChangeKind.CREATE, name.key, head)
         self._keys.check(_of(request, key), content)
-        outcome = await self._service.create(name, by=by(request), head=head, key=key)
+        forked = None
+        if asked.parent is None:
+            outcome = await self._service.create(name, by=by(request), head=head, key=key)
+        elif head is None:
+            forked = await self._service.fork(RepositoryName.parse(asked.parent), name, by=by(request), key=key)
+            outcome = forked.outcome
+        else:
+            raise problem("invalid-request", "A fork has the default branch of its parent: leave head out.")
         note(request, outcome)
-        check_outcome(key, content, outcome)
+        check_outcome(None if forked else key, content, outcome)
         match outcome.kind:
             case OutcomeKind.COMMITTED:
-                return answer(Created(**self._committed(name, outcome)), 201, _version(outcome))
+                return answer(
+                    Created(**self._committed(name, outcome), parent=_parent(forked) if forked else None),
+                    201,
+                    _version(outcome),
+                )
             case OutcomeKind.UNKNOWN:
                 return unsettled(name, outcome)
             case OutcomeKind.ABORTED:
@@ -322,6 +334,8 @@ class RepositoryRoutes:
             version=register.position.version,
             digest=register.position.digest,
             size=size,
+            large_files=len(register.files),
+            large_files_size=register.files.size_bytes,
             about=self._service.access.snapshot.repository(name.key).about,
         )
         return answer(shown, headers=read_headers(register, fresh.consistency))
@@ -414,6 +428,19 @@ def _branch(text: str) -> RefName:
     if not head.startswith("refs/heads/"):
         raise problem("invalid-request", "head must name a branch: refs/heads/…")
     return head
+
+
+def _parent(forked: Forked) -> Parent:
+    parent = forked.parent
+    branches, tags = (sum(ref.startswith(kind) for ref in parent.refs) for kind in ("refs/heads/", "refs/tags/"))
+    return Parent(
+        repo_id=parent.name,
+        version=parent.position.version,
+        branches=branches,
+        tags=tags,
+        large_files=len(parent.files),
+        copied_bytes=forked.copied_bytes,
+    )
 
 
 def _version(outcome: Outcome) -> dict[str, str]:

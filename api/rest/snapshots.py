@@ -13,9 +13,10 @@ from api.problems import problem
 from api.rest.parameters import HistoryLimit, Name, Since, only
 from api.streams import ByteStream
 from node.config import Config
+from node.ports.large_files import as_far_as_it_goes
 from node.ports.service import Service
 from node.ports.snapshots import Signers
-from node.protocol.ids import NodeId
+from node.protocol.ids import Digest, NodeId
 from node.protocol.snapshot import Snapshot
 
 NO_STORE = {"Cache-Control": "no-store"}
@@ -36,6 +37,7 @@ class SnapshotRoutes:
             (one, self.snapshot, ("unless",)),
             (f"{one}/changes", self.changes, ("since", "limit")),
             (f"{one}/packs/{{pack}}", self.pack, ()),
+            (f"{one}/files/{{sha256}}", self.file, ()),
         ):
             self.router.add_api_route(path, endpoint, methods=["GET"], dependencies=[Depends(only(*parameters))])
 
@@ -69,6 +71,13 @@ class SnapshotRoutes:
         if chunks is None:
             raise problem("no-such-path", "The repository has no such pack any more: take a newer snapshot.")
         return _stream(chunks, "application/octet-stream")
+
+    async def file(self, name: Name, sha256: str) -> Response:
+        """A large file. It ends early if it cannot be had: the reader knows the size."""
+        listed = (await self._service.snapshots.present(name.key)).files.get(Digest(sha256))
+        if listed is None:
+            raise problem("no-such-path", "The repository has no such file any more: take a newer snapshot.")
+        return _stream(as_far_as_it_goes(self._service.files.download(listed.file, 0)), "application/octet-stream")
 
 
 async def _pages(snapshot: Snapshot) -> AsyncIterator[bytes]:

@@ -2,6 +2,10 @@
 
 import re
 
+import msgspec
+
+from api.git import reads
+from api.lfs.links import RIGHTS, action
 from api.ssh.archive import archive
 from api.ssh.call import Call, Failed, House, not_found
 from api.ssh.channel import Channel
@@ -16,12 +20,16 @@ NOT_AVAILABLE = 127
 """As a shell says it."""
 
 _GIT = re.compile(r"""git[- ](upload-pack|receive-pack|upload-archive) (['"]?)/?([^'"]*?)(?:\.git)?/?\2""")
+_LFS = re.compile(r"""git-lfs-authenticate (['"]?)/?([^'" ]*?)(?:\.git)?/?\1 (download|upload)(?: [0-9a-f]{64})? ?""")
 
 
 async def run(house: House, command: Command, by: Credential, channel: Channel) -> None:
     try:
         if found := _GIT.fullmatch(command.line):
             await _git(house, channel, by, f"git-{found[1]}", _name(found[3]), command.protocol)
+            channel.exit(0)
+        elif found := _LFS.fullmatch(command.line):
+            await _ticket(Call(house, channel, by, "git-lfs-authenticate", RIGHTS[found[3]], _name(found[2])), found[3])
             channel.exit(0)
         elif not command.line:
             channel.exit(0, await _greeting(house, by))
@@ -40,6 +48,15 @@ async def _git(house: House, channel: Channel, by: Credential, program: str, nam
     else:
         fetch = fetch_v2 if "version=2" in protocol.split(":") else fetch_v0
         await fetch(Call(house, channel, by, program, Right.FETCH, name))
+
+
+async def _ticket(call: Call, direction: str) -> None:
+    """Large files travel over HTTP."""
+    house = call.house
+    async with call.request("lfs", shows=False) as exchange:
+        await reads.find(house.service, exchange, call.name)
+        link = action(house.service.access, call.by, call.name, direction, house.config.client_url)
+        await call.channel.write([msgspec.json.encode(link)])
 
 
 def _name(path: str) -> RepositoryName:

@@ -22,6 +22,8 @@ from api.web.places import guess, place_of, rev_of
 from node.pages.jobs import BEYOND_GIT, IMAGES, Made
 from node.ports.errors import Busy, FetchBroke, NodeError, TooSlow
 from node.ports.objects import Export
+from node.protocol.ids import Digest
+from node.protocol.lfs import LargeFile
 
 TEXT = "text/plain; charset=utf-8"
 POLICY = "default-src 'none'; style-src 'unsafe-inline'; sandbox; frame-ancestors 'none'"
@@ -37,10 +39,10 @@ async def raw(look: Look) -> Page | ASGIApp:
     if not made.oid:
         return _absent(made)
     file = PurePosixPath(path or made.oid)
-    media_type = IMAGES.get(file.suffix.lower()) or ("" if made.binary else TEXT)
-    return await _download(
-        look, Export("blob", made.oid), media_type or "application/octet-stream", "" if media_type else file.name
-    )
+    large = look.register.files.get(Digest(made.large_file))  # L3
+    media_type = IMAGES.get(file.suffix.lower()) or ("" if made.binary or large else TEXT)
+    wanted = large.file if large else Export("blob", made.oid)
+    return await _download(look, wanted, media_type or "application/octet-stream", "" if media_type else file.name)
 
 
 async def patch(look: Look) -> Page | ASGIApp:
@@ -62,9 +64,10 @@ def _absent(made: Made) -> Page:
     return Page(made.title, made.html, made.status)
 
 
-async def _download(look: Look, export: Export, media_type: str, save_as: str = "") -> ASGIApp:
+async def _download(look: Look, wanted: Export | LargeFile, media_type: str, save_as: str = "") -> ASGIApp:
     """An id names its content, so it is the ``ETag``."""
-    headers = {**GUARDS, "content-security-policy": POLICY, "etag": f'W/"{export.oid}"'}
+    name = wanted.oid if isinstance(wanted, Export) else wanted.sha256
+    headers = {**GUARDS, "content-security-policy": POLICY, "etag": f'W/"{name}"'}
     if is_kept(look.request, headers["etag"]):
         return Response(None, 304, headers)
     if save_as:
@@ -94,7 +97,12 @@ async def _download(look: Look, export: Export, media_type: str, save_as: str = 
             exchange.visit.tell("refused" if beyond else "failed", f"the answer was cut short: {error}")
 
     async def pour(exchange: GitExchange) -> None:
-        pieces = look.service.contents.export(look.register, export, client=look.client)
+        service = look.service
+        pieces = (
+            service.contents.export(look.register, wanted, client=look.client)
+            if isinstance(wanted, Export)
+            else service.files.download(wanted, 0)
+        )
         async with aclosing(pieces):
             try:
                 async with asyncio.timeout(BEGIN_S):

@@ -14,6 +14,7 @@ from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.ports.journal import TransactionRecord
 from node.ports.overview import Push
 from node.ports.service import Consistency
+from node.protocol.change import ChangeKind
 from node.protocol.messages import HistoryEntry
 from node.protocol.names import BadIdentifier, RepositoryName, check_txn_id
 from node.protocol.outcome import Base
@@ -30,10 +31,14 @@ async def of_repository(look: Look) -> Page:
     newest, floor = register.position.version, 0 if admin else register.deleted_at_version
     until = look.number("until", 0, newest) or newest
     pushes: list[Push] = []
+    older = 0
     for entry in reversed(await _entries(look, until, admin)):
         if len(pushes) < ROWS_MAX:
-            pushes += (Push.of(register.name, entry.change, request) for request in reversed(entry.change.requests))
-    older = (pushes[-1].version or 0) - 1 if pushes else 0
+            change, older = entry.change, entry.change.base.version
+            if change.kind is not ChangeKind.UPLOAD:
+                pushes += (Push.of(register.name, change, request) for request in reversed(change.requests))
+            elif not pushes or pushes[-1].kind is not ChangeKind.UPLOAD:  # one line for all that a push has uploaded
+                pushes.append(Push.of(register.name, change, change.requests[-1]))
     copies = await look.service.replicas(look.name)
     values: dict[str, Any] = {
         "pushes": pushes,

@@ -6,7 +6,7 @@ refs, and some changes of records.
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import date
 from enum import Enum, IntEnum
 from shlex import quote
@@ -115,7 +115,9 @@ class Credential:
     maker: str = ""
     """No client can show this: a webhook reads in its maker's name."""
     key: str = ""
-    """The fingerprint of an SSH key whose signature was verified (S1). Nothing that comes over HTTP leads to one."""
+    """The fingerprint of an SSH key whose signature was verified (S1). Over HTTP only a ticket leads to one."""
+    only: tuple[RepoId, Right] | None = None
+    """A ticket allows no more than this (``tickets.py``)."""
 
     @classmethod
     def of(cls, secret: str) -> "Credential":
@@ -144,6 +146,11 @@ def client_of(name: str) -> str:
     repository is one of its own. Empty for an anonymous caller."""
     holder = name.rpartition("/")[0]
     return name if "/" in holder or holder == "operator" else holder
+
+
+def holder_of_locks(who: Who) -> str:
+    """An account has its locks with any token or key."""
+    return client_of(who.name) or who.name
 
 
 ANONYMOUS = Who("anonymous", Right.FETCH)
@@ -249,6 +256,8 @@ def decide(access: Snapshot, credential: Credential, today: date, right: Right, 
     To create a repository takes ``ADMIN`` on its owner, not on its name: an account may still have a grant on an earlier one.
     """
     who = identify(access, credential, today, on)
+    if credential.only and who.may > (most := credential.only[1] if credential.only[0] == on else Right.NONE):
+        who = replace(who, may=most, noun="ticket of")
     has, closed = _highest(access, who.holder, on), _closed(access, who.holder, right, on)
     if min(has, who.may) >= right and not closed:
         return Decision(Ruling.ALLOWED, who)

@@ -3,13 +3,15 @@
 from node.pages.files import SNIFF_BYTES, is_binary
 from node.pages.git import Absent, Git
 from node.pages.jobs import Job, Made
+from node.protocol.pointers import file_named_by
 
 
 def blob(git: Git, job: Job) -> Made:
     _, entry = git.place(job)
     if not entry.is_file:
         raise Absent("This is no file.")
-    return Made(oid=entry.oid, binary=is_binary(git.blob(entry.oid, SNIFF_BYTES)))
+    head = git.blob(entry.oid, SNIFF_BYTES)
+    return Made(oid=entry.oid, binary=is_binary(head), large_file=file_named_by(head) or "")
 
 
 def patch(git: Git, job: Job) -> Made:

@@ -150,7 +150,10 @@ def _without_lines(git: Git, job: Job, entry: Entry, content: bytes) -> Shown | 
         return Shown(instead=f"This is a symbolic link to {visible(text_of(content[:1000]))}")
     if large := _LFS.fullmatch(content):
         git.advise("lfs", "pull", f"--include={job.path}")
-        return Shown(instead=f"This file of {size(int(large[1]))} is stored by Git LFS. In a clone, type:", command=git.advice)
+        return Shown(
+            instead=f"This file of {size(int(large[1]))} is stored by Git LFS. Raw has it; in a clone, type:",
+            command=git.advice,
+        )
     if PurePosixPath(entry.name).suffix.lower() in IMAGES and not job.source:
         return Shown(image=True)
     if not content:

@@ -61,6 +61,8 @@ class Made(msgspec.Struct):
     """The whole id of the commit that is shown."""
     oid: str = ""
     """Of what is to be downloaded."""
+    large_file: str = ""
+    """What that points to, if it is a pointer of Git LFS."""
     binary: bool = False
     is_file: bool = False
     facts: str = ""

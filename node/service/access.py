@@ -17,11 +17,12 @@ from datetime import UTC, date, datetime
 import structlog
 
 from node.access import logins, operators, rules, sessions
+from node.access import tickets as lfs_tickets
 from node.access.records import REGISTER, Name
 from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who
 from node.access.snapshot import Snapshot
 from node.ports.errors import AccessRefused, NodeError
-from node.protocol.ids import RefName
+from node.protocol.ids import RefName, RepoId
 from node.protocol.refs import Ref
 from node.protocol.register import Register
 from node.replica.context import Context
@@ -80,16 +81,23 @@ class Access:
 
     # ------------------------------------------------------------ decisions
 
-    async def credential(self, secret: str) -> Credential:
-        """What a client has shown: a token, an operator's secret, a company login, or nothing."""
+    async def credential(self, secret: str, *, tickets: bool = False) -> Credential:
+        """See ``ports.AccessControl``."""
         if not secret:
             return Credential()
+        if tickets and secret.startswith(lfs_tickets.PREFIX):
+            context = self._context
+            return lfs_tickets.credential(secret, context.config.cluster, self._wall_ms // 1000, context.signer.verify)
         if secret.startswith(operators.PREFIX):
             config, signer = self._context.config, self._context.signer
             return operators.credential(secret, config.cluster, config.me, self._wall_ms // 1000, signer.verify)
         if logins.is_jwt(secret):
             return await self._issuers.credential(secret, self._wall_ms // 1000)
         return Credential.of(secret)
+
+    def ticket(self, credential: Credential, repository: RepoId, right: Right) -> str:
+        config, now_s = self._context.config, self._wall_ms // 1000
+        return lfs_tickets.issue(credential, repository, right, config.cluster, config.me, now_s, self._context.signer.sign)
 
     def signing_in(self, secret: str) -> Credential:
         """What the page's form was given: a token, or the word of ``gitquorum open``."""

@@ -114,10 +114,12 @@ class AccessEdits:
         assert outcome is not None, "a new secret is always a change"
         return NewToken(secret, f"{holder}/{wish.name}", made[0], outcome)
 
-    async def create(self, name: RepositoryName, *, by: Credential, head: RefName | None, key: str | None) -> Outcome:
+    async def create(
+        self, name: RepositoryName, *, by: Credential, head: RefName | None, key: str | None, parent: str = ""
+    ) -> Outcome:
         """See ``ports.Service``. A new repository inherits nothing from an earlier one of its name."""
         await self._access.require(by, Right.ADMIN, name.owner_id)
-        create = partial(self._writes.create, name, by=by, head=head, key=key)
+        create = partial(self._writes.create, name, by=by, head=head, key=key, parent=parent)
         if self._access.open:
             return await create()
         if not await self._writes.deleted_at(name):  # most names are new, and the coordinator checks that: no need to ask first

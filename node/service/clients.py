@@ -8,6 +8,7 @@ from contextlib import aclosing, suppress
 from node.counts import Load
 from node.hooks.sender import Sender
 from node.ports.errors import FetchBroke, ReadUnavailable, RepositoryAbsent, TransportError
+from node.ports.large_files import Bucket
 from node.ports.objects import Stored
 from node.ports.service import ReplicaView, Waiting, Wanted
 from node.protocol.ids import NodeId, RepoId
@@ -18,12 +19,16 @@ from node.replica.context import Context
 from node.replica.distribute import Distributor
 from node.replica.records import Records
 from node.replica.registry import Registry
+from node.replica.relay import Relays
 from node.service.access import Access
 from node.service.access_edits import AccessEdits
 from node.service.access_log import AccessLogReader
 from node.service.contents import RepositoryContents
 from node.service.disk import Disk
+from node.service.fork import Forks
 from node.service.hooks import HookService
+from node.service.lfs.files import LargeFileService
+from node.service.lfs.locks import LockService
 from node.service.outcomes import Outcomes
 from node.service.overview import NodeOverview
 from node.service.push import Pushes
@@ -53,6 +58,8 @@ class ClientService:
         status: NodeStatus,
         sender: Sender,
         overview: NodeOverview,
+        relays: Relays,
+        bucket: Bucket | None,
     ) -> None:
         config, store = context.config, context.store
         self._context = context
@@ -75,12 +82,20 @@ class ClientService:
         self.transaction, self.outcome_at = outcomes.transaction, outcomes.at
         self.create, self.delete = edits.create, edits.delete
         self.edit_access, self.create_token = edits.edit, edits.create_token
+        self.files = LargeFileService(context, relays, bucket, disk, writes, access)
+        self.locks = LockService(context, reads, writes, access)
+        self.fork = Forks(context, registry, distributor, reads, writes, access, edits).fork
         self.hooks = HookService(context, access, edits, sender)
         self.access_log = AccessLogReader(context, registry, reads).page
 
     @property
     def loads(self) -> Mapping[str, Load]:
-        return {"writes": self.writes.gate.load, "reads": self.reads.gate.load, "fetches": self._fetches.load}
+        return {
+            "writes": self.writes.gate.load,
+            "reads": self.reads.gate.load,
+            "fetches": self._fetches.load,
+            "lfs": self.files.gate.load,
+        }
 
     async def close(self) -> None:
         """When the front end has ended: nobody holds a fetch any more."""

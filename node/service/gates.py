@@ -9,7 +9,7 @@ alone, but another client's request does not queue behind the whole farm. A clie
 (``access.rules.client_of``). Unknown clients share the empty string, and may fill the whole queue.
 
 No turn is held during client I/O: packs are received before it (``storage/git/quarantine.py`` has its own turns for that), and
-answers are sent after it.
+answers are sent after it. Uploads of large files are the exception, and have a gate of their own.
 """
 
 import asyncio
@@ -37,9 +37,12 @@ class _Waiter:
 class Gate:
     """One kind of work; ``what`` names it in refusals: "pushes", "reads"."""
 
-    def __init__(self, what: str, *, at_once: int, at_once_each: int, waiting: int, wait_s: float) -> None:
+    def __init__(
+        self, what: str, *, at_once: int, at_once_each: int, waiting: int, wait_s: float, each: str = "repository"
+    ) -> None:
         """``at_once_each`` and half of ``waiting`` are one repository's share. One client may fill half of the node's queue,
-        and half of each repository's."""
+        and half of each repository's. ``each`` is what a key stands for, if it is no repository."""
+        self._each = each
         self._what = what
         self._at_once = at_once
         self._at_once_each = min(at_once, at_once_each)
@@ -66,7 +69,7 @@ class Gate:
         if self._free(key):
             return
         if self._waiting_by_key[key] >= self._waiting_each:
-            self._refuse(f"{self._at_once_each} {self._what} of this repository are under way and {self._waiting_each} wait")
+            self._refuse(f"{self._at_once_each} {self._what} of this {self._each} are under way and {self._waiting_each} wait")
         if client and self._waits_too_often(key, client):
             self._refuse(f"too many {self._what} of {client} wait on this node")
         if len(self._waiters) >= self._waiting_max:

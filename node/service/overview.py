@@ -13,7 +13,7 @@ from node.access.records import REGISTER
 from node.latest import Latest
 from node.ports.journal import Committed, TransactionRecord
 from node.ports.overview import Activity, Push
-from node.protocol.change import UPKEEP, ChangeKind
+from node.protocol.change import LFS, UPKEEP, ChangeKind
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.messages import HistoryEntry
 from node.protocol.outcome import OutcomeKind
@@ -106,7 +106,7 @@ class NodeOverview:
             Push.of(row.name, each.change, request)
             for each in entries
             for request in each.change.requests
-            if each.change.kind not in UPKEEP
+            if each.change.kind not in UPKEEP | LFS
         ]
         return pushes
 

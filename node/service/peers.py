@@ -11,15 +11,19 @@ from node.hooks.sender import Sender
 from node.host_keys import HostKeys
 from node.membership.membership import Membership
 from node.ports.errors import NodeError, StorageError
-from node.protocol.ids import NodeId
+from node.ports.large_files import as_far_as_it_goes
+from node.protocol.ids import NodeId, RepoId
 from node.protocol.incarnations import newest
+from node.protocol.joining import size_of
 from node.protocol.messages import (
     SUMMARY_PAGE,
     AcceptorPage,
     AcceptorRecords,
+    AnyDownload,
     DirectReply,
     DirectRequest,
     Download,
+    DownloadFile,
     Enrol,
     Enrolment,
     HeldRecord,
@@ -32,6 +36,7 @@ from node.protocol.messages import (
     SnapshotWanted,
     Stage,
     Staged,
+    StageFile,
     Summaries,
     SummaryPage,
     Transaction,
@@ -39,13 +44,17 @@ from node.protocol.messages import (
     TransportReply,
     TransportRequest,
     TreeHashes,
+    UploadPage,
+    Uploads,
 )
 from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.distribute import Distributor
 from node.replica.records import Records
 from node.replica.registry import Registry
+from node.replica.relay import Relays
 from node.service.disk import Disk
+from node.service.lfs import in_bucket
 from node.service.peer_history import PeerHistory
 from node.system import VERSION
 from node.tasks import Tasks
@@ -67,6 +76,7 @@ class PeerService:
         registry: Registry,
         records: Records,
         distributor: Distributor,
+        relays: Relays,
         packing: Packing,
         membership: Membership,
         anti_entropy: AntiEntropy,
@@ -86,6 +96,8 @@ class PeerService:
         self._records = records
         self._history = PeerHistory(context, registry)
         self._distributor = distributor
+        self._relays = relays
+        self._context = context
         self._packing = packing
         self._membership = membership
         self._anti_entropy = anti_entropy
@@ -137,11 +149,14 @@ class PeerService:
             case TreeHashes(prefixes):
                 self._registry.check()
                 return await self._anti_entropy.page(prefixes)
-            case Stage(repository, packs, holders):
-                problem = await (await self._registry.get(repository)).packs.stage(packs, (*holders, sender))
-                if message.replaces and not problem:
-                    problem = await self._packing.check(sender, message)
+            case Stage():
+                return await self._stage(sender, message)
+            case StageFile(repository):
+                self._registry.check()
+                problem = self._disk.failed or await self._context.files.follow(sender, message)
                 return Staged(repository, not problem, problem)
+            case Uploads(prefix):
+                return UploadPage(await in_bucket.named(self._context, prefix))
             case Transaction(txn):
                 self._registry.check()
                 return TransactionReport(txn, await self._records.report(txn))
@@ -151,9 +166,19 @@ class PeerService:
                 return await self._records_page(sender, message)
             case HookMarks():
                 return self._hooks.page(message)
-            case Download():
+            case Download() | DownloadFile():
                 raise TypeError("a download is answered by on_download")
         assert_never(message)
+
+    async def _stage(self, sender: NodeId, message: Stage) -> Staged:
+        packs, wanted = (await self._registry.get(message.repository)).packs, message.packs
+        if message.parent:
+            await (await self._registry.get(RepoId(message.parent))).place()
+            wanted = await packs.link(wanted, RepoId(message.parent))
+        problem = await packs.stage(wanted, (*message.holders, sender))
+        if message.replaces and not problem:
+            problem = await self._packing.check(sender, message)
+        return Staged(message.repository, not problem, problem, sum(map(size_of, wanted)) if message.parent else 0)
 
     async def _pong(self, sender: NodeId, message: Ping) -> Pong:
         """The node answers a heartbeat in any state. The answer reports that state."""
@@ -205,8 +230,11 @@ class PeerService:
         replica = self._registry.peek(record.repository)
         return replace(record, set_aside=True) if replica is not None and replica.aside else record
 
-    async def on_download(self, sender: NodeId, message: Download) -> AsyncIterator[bytes] | None:
-        """Bytes of a pack, from memory, journal, stage or repository."""
+    async def on_download(self, sender: NodeId, message: AnyDownload) -> AsyncIterator[bytes] | None:
+        """Bytes of a large file; or of a pack, from memory, journal, stage or repository."""
+        if isinstance(message, DownloadFile):
+            pieces = await self._relays.serve(sender, message)
+            return pieces and as_far_as_it_goes(pieces)
         replica = await self._registry.get(message.repository)
         inline = next(iter(self._store.inline([message.pack])), None) or await self._journal.inline_pack(message.pack)
         if inline is not None:

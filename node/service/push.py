@@ -5,6 +5,7 @@
     examine    each new value exists, and its ref may point at it           ``storage/git/ref_targets.py``
     protect    the repository's rules and the operator's program allow it   ``protection.py``
     complete   during a sweep: it brings all that no ref reaches (K3)        ``storage/git/completion.py``
+    point      the repository has the large files that it points to (L4)     ``lfs/pointers.py``
     submit     copy large packs to a quorum (O3), let the coordinator decide
 
 A step that refuses a command takes it out, and the others go on; an atomic push ends there. Until ``submit`` nothing is visible
@@ -38,6 +39,7 @@ from node.replica.times import Stopwatch
 from node.service.access import Access
 from node.service.bad_refs import select
 from node.service.disk import Disk
+from node.service.lfs.pointers import OPTION, lacking_files
 from node.service.protection import Judgement, Protector, Refusals
 from node.service.read import Reads
 from node.service.second_look import SecondLook
@@ -83,6 +85,7 @@ class Pushes:
         by: Credential,
         atomic: bool = False,
         shallow: Sequence[Oid] = (),
+        options: Sequence[bytes] = (),
         progress: Callable[[str], None] = lambda line: None,
         say: Callable[[str], None] = lambda text: None,
     ) -> Outcome:
@@ -112,6 +115,7 @@ class Pushes:
             protect=protect,
             atomic=atomic,
             shallow=shallow,
+            missing_files=OPTION in options,
             progress=progress,
         )
 
@@ -126,6 +130,7 @@ class Pushes:
         protect: Protect | None = None,
         atomic: bool = False,
         shallow: Sequence[Oid] = (),
+        missing_files: bool = False,
         progress: Callable[[str], None] = lambda line: None,
     ) -> Outcome:
         """A push of somebody who may. Without ``protect`` no ref is protected."""
@@ -157,8 +162,16 @@ class Pushes:
             for _ in range(MARKS_MAX):
                 if look.unswept:
                     await self._complete(name, quarantine, updates, look)
+                if (
+                    look.has_files
+                    and not missing_files
+                    and (lacks := await lacking_files(self._registry, name, quarantine, look))
+                ):
+                    return _rejected(txn, refusals | {update.ref: lacks for update in updates})
                 me, at_ms = self._context.config.me, self._context.clock.wall_ms()
-                request = Request(txn, actor, me, at_ms, tuple(updates), packs=quarantine.packs, marked=look.marked)
+                request = Request(
+                    txn, actor, me, at_ms, tuple(updates), packs=quarantine.packs, marked=look.marked, dropped=look.dropped
+                )
                 outcome = await self._submit(name, request, quarantine, atomic, admit, head, look.judged_after, progress, watch)
                 if outcome.kind is not OutcomeKind.REJECTED or outcome.reason != MARKED_MEANWHILE:
                     break
@@ -197,7 +210,7 @@ class Pushes:
             await quarantine.complete({update.new for update in updates if not update.deletes}, register.refs)
         except PackRefused as error:
             raise PackRefused(f"{error} (the repository is being swept: fetch, and push again)") from error
-        look.marked = register.marked
+        look.marked, look.dropped, look.has_files = register.marked, register.dropped, bool(register.files or register.dropped)
 
     async def _receive(
         self,
@@ -212,7 +225,9 @@ class Pushes:
 
         async def receive(rest: AsyncIterator[bytes] | None) -> Quarantine:
             replica = await self._registry.get(name.key)
-            look.judged_after, look.marked = replica.register.deleted_at_version, replica.register.marked
+            register = replica.register
+            look.judged_after, look.marked, look.dropped = register.deleted_at_version, register.marked, register.dropped
+            look.has_files = register.files.count + register.dropped > 0
             ground = Ground(replica.recent_packs, partial(self._place, name, look))
             return await self._context.store.receive(name, txn, head, rest, shallow, urgent=name == REGISTER, ground=ground)
 

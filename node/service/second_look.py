@@ -34,6 +34,10 @@ class SecondLook:
         """The repository's last deletion when the pack was judged. What the pack links to is gone after another one."""
         self.marked = 0
         """K3: its last mark at that time."""
+        self.dropped = 0
+        """L5: its last drop of large files at that time."""
+        self.has_files = False
+        """L4: whether it had ever had one."""
         self.unswept = False
         """git may have seen objects that a sweep takes away."""
         self._reads = reads

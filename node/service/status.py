@@ -2,12 +2,14 @@
 
 from node.host_keys import HostKeys
 from node.membership.membership import Membership
+from node.ports.large_files import Bucket
 from node.ports.service import NodeState, SshState
 from node.replica.context import Context
 from node.service.access import Access
 from node.service.disk import Disk
 from node.tasks import Lasting
 from node.tls import ServerCertificate
+from node.upkeep.file_keeper import FileKeeper
 from node.upkeep.scrub import Scrub
 
 
@@ -25,6 +27,8 @@ class NodeStatus:
         certificate: ServerCertificate | None,
         hook_key: str,
         host_keys: HostKeys | None,
+        keeper: FileKeeper,
+        bucket: Bucket | None,
     ) -> None:
         """``hook_key`` is a fingerprint."""
         self.started = False
@@ -32,6 +36,8 @@ class NodeStatus:
         """The door says so."""
         self._host_keys = host_keys
         self._hook_key = hook_key
+        self._keeper = keeper
+        self._bucket = bucket
         self._context = context
         self._membership = membership
         self._disk = disk
@@ -82,6 +88,8 @@ class NodeStatus:
             hook_targets=config.hook_targets,
             ssh=self.ssh.word,
             host_keys=self._host_keys.public if self._host_keys else (),
+            lfs_missing=self._keeper.missing,
+            lfs_store=config.lfs_store or "",
         )
 
     def _problem(self, write_ready: bool) -> str:
@@ -101,4 +109,5 @@ class NodeStatus:
         if not write_ready:
             return f"a write needs {context.config.write_quorum} nodes, {self._in_reach} are in reach"
         certificate = self._certificate.problem if self._certificate else ""
-        return context.alarms.last or self._access.problem or self.ssh.problem or certificate
+        bucket = f"lfs_store is not used: {self._bucket.problem}" if self._bucket and self._bucket.problem else ""
+        return context.alarms.last or self._access.problem or self.ssh.problem or certificate or bucket

@@ -66,7 +66,14 @@ class Writes:
         )
 
     async def create(
-        self, name: RepositoryName, *, by: Credential, head: RefName | None, key: str | None, after: int | None = None
+        self,
+        name: RepositoryName,
+        *,
+        by: Credential,
+        head: RefName | None,
+        key: str | None,
+        after: int | None = None,
+        parent: str = "",
     ) -> Outcome:
         """See ``ports.Service``, and ``Submitted`` for ``after``."""
 
@@ -74,7 +81,7 @@ class Writes:
             await self._access.require(by, Right.ADMIN, name.owner_id)
             return await self._access.require(by, Right.ADMIN, name.key)
 
-        return await self._alone(ChangeKind.CREATE, name, (await admit()).name, admit, key, head, after)
+        return await self._alone(ChangeKind.CREATE, name, (await admit()).name, admit, key, head, after, parent)
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
         """See ``ports.Service``."""
@@ -123,13 +130,16 @@ class Writes:
         key: str | None = None,
         head: RefName | None = None,
         after: int | None = None,
+        parent: str = "",
     ) -> Outcome:
         txn = self._context.entropy.txn_id()
         try:
             self._registry.check()
             if key is not None and (done := await self._done_before(kind, name, key)) is not None:
                 return done
-            request = Request(txn, actor, self._context.config.me, self._context.clock.wall_ms(), head=head, key=key)
+            request = Request(
+                txn, actor, self._context.config.me, self._context.clock.wall_ms(), head=head, key=key, parent=parent
+            )
             outcome = await self.submit(kind, name, request, admit, after=after)
             if key is not None and outcome.kind is OutcomeKind.REJECTED:
                 return await self._done_before(kind, name, key) or outcome

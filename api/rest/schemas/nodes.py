@@ -62,6 +62,8 @@ class Health(BaseModel):
             "hook_key": "5b8e01c7d2a4f963",
             "hook_targets": ["https://ci.example.org"],
             "ssh": "open",
+            "lfs_missing": 0,
+            "lfs_store": "",
         }
     )
     status: Literal["ok", "degraded", "starting"] = Field(description="degraded: a peer, the broker or the quorum is missing.")
@@ -97,6 +99,8 @@ class Health(BaseModel):
     hook_key: str = Field(default="", description="Fingerprint of the key of webhooks; empty without hook_targets.")
     hook_targets: list[str] = Field(default=[], description="Where webhooks may send.")
     ssh: Literal["off", "open", "closed"] = Field(default="off", description="The state of ssh_port.")
+    lfs_missing: int | None = Field(default=0, description="Large files that are not on this disk yet. null: not counted yet.")
+    lfs_store: str = Field(default="", description="The bucket for new large files; empty without one.")
 
 
 class Ssh(BaseModel):

@@ -31,11 +31,26 @@ COMMITTED = {
 }
 
 
+class Parent(BaseModel):
+    """What a fork has got."""
+
+    model_config = example(
+        {"repo_id": "acme/web", "version": 42, "branches": 3, "tags": 9, "large_files": 1, "copied_bytes": 0}
+    )
+    repo_id: str
+    version: int
+    branches: int
+    tags: int
+    large_files: int
+    copied_bytes: int = Field(description="Of packs that could not be linked, on the nodes that have answered.")
+
+
 class Created(CommittedChange):
     """A repository was created."""
 
     model_config = example({**COMMITTED, "created": True})
     created: Literal[True] = True
+    parent: Parent | None = Field(default=None, exclude_if=lambda parent: parent is None, description="Only of a fork.")
 
 
 class Edited(CommittedChange):

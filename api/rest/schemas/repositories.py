@@ -37,6 +37,8 @@ class Repository(BaseModel):
             "version": 42,
             "digest": DIGEST,
             "size": 123456,
+            "large_files": 1,
+            "large_files_size": 48000000,
             "about": "The shop",
         }
     )
@@ -45,7 +47,9 @@ class Repository(BaseModel):
     head: str
     version: int = Field(description="Number of committed changes.")
     digest: str = Field(description="Chained over all of them; equal digests, equal repositories.")
-    size: int = Field(description="Bytes on this node's disk.")
+    size: int = Field(description="Bytes on this node's disk, without large files.")
+    large_files: int = Field(description="Files of Git LFS.")
+    large_files_size: int = Field(description="Their bytes together.")
     about: str = Field(description="Its description, or empty.")
 
 
@@ -121,6 +125,7 @@ class CreateRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
 
     repo_id: str
     head: str | None = None
+    parent: str | None = msgspec.field(default=None, name="from")
 
 
 class EditRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):

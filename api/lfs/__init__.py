@@ -1,0 +1,1 @@
+"""Git LFS over HTTP: large files and locks."""

@@ -1,0 +1,76 @@
+"""Git LFS as an ASGI application: ``/{owner}/{repo}.git/info/lfs/…``. Each handler asks for its right first."""
+
+import re
+from collections.abc import Awaitable, Callable, Mapping
+from http import HTTPStatus
+
+import msgspec
+from starlette.types import Receive, Scope, Send
+
+from api.access import secret_of
+from api.ceiling import Ceiling
+from api.git.body import ClientGone
+from api.git.exchange import NO_CACHE, ClientStalled, GitExchange
+from api.hosts import check_host
+from api.lfs import locks, transfer
+from api.lfs.batch import batch
+from api.lfs.call import MEDIA_TYPE, Call, shown
+from api.lfs.problems import FAILURES, problem_of
+from api.problems import Problem, problem
+from node.config import Config
+from node.ports.service import Service
+from node.protocol.names import RepositoryName
+
+PATH = re.compile(r"/([^/]+)/([^/]+)\.git/info/lfs/(.*)", re.DOTALL)
+
+ROUTES: Mapping[str, Mapping[str, Callable[..., Awaitable[None]]]] = {
+    "objects/batch": {"POST": batch},
+    "objects/([0-9a-f]{64})": {"GET": transfer.download, "HEAD": transfer.download, "PUT": transfer.upload},
+    "locks": {"GET": locks.index, "POST": locks.lock},
+    "locks/verify": {"POST": locks.verify},
+    "locks/([^/]+)/unlock": {"POST": locks.unlock},
+}
+
+
+class Lfs:
+    """The application."""
+
+    def __init__(self, service: Service, config: Config) -> None:
+        self._service = service
+        self._config = config
+        self._ceiling = Ceiling(config)
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        exchange = GitExchange(scope, receive, send, self._config)
+        try:
+            try:
+                await self._dispatch(exchange, scope)
+            except ClientGone as gone:
+                exchange.visit.tell("left", str(gone))
+            except FAILURES as error:
+                exchange.visit.refuse(what := problem_of(error))
+                if not exchange.started:  # else it is cut short, so that the client knows
+                    await _refuse(exchange, what)
+        except ClientStalled as stalled:
+            exchange.visit.tell("left", str(stalled))
+
+    async def _dispatch(self, exchange: GitExchange, scope: Scope) -> None:
+        check_host(scope, self._config)
+        path = PATH.fullmatch(scope["path"])
+        assert path is not None, "the application has chosen by it"
+        name = RepositoryName.parse(f"{path[1]}/{path[2]}")
+        for pattern, handlers in ROUTES.items():
+            if found := re.fullmatch(pattern, path[3]):
+                if exchange.method not in handlers:
+                    raise problem("method-not-allowed", headers={"Allow": ", ".join(handlers)})
+                by = await self._service.access.credential(secret_of(shown(scope), basic=True), tickets=True)
+                call = Call(self._service, self._config, self._ceiling, scope, exchange, name, by)
+                return await handlers[exchange.method](call, *found.groups())
+        raise problem("no-such-path", "Git LFS has no such path")
+
+
+async def _refuse(exchange: GitExchange, what: Problem) -> None:
+    headers = {**what.headers, **({"Retry-After": str(what.kind.retry_after_s)} if what.kind.retry_after_s else {})}
+    said = msgspec.json.encode({"message": what.detail or what.kind.advice, "request_id": exchange.visit.request_id})
+    sent = [*NO_CACHE, *((name.lower().encode(), value.encode()) for name, value in headers.items())]
+    await exchange.answer(HTTPStatus(what.kind.status), MEDIA_TYPE, said, sent)

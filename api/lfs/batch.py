@@ -1,0 +1,70 @@
+"""``POST objects/batch``: git-lfs names files, and hears where to send or fetch each.
+
+Reference: https://github.com/git-lfs/git-lfs/blob/main/docs/api/batch.md
+"""
+
+from typing import Annotated, Any, Literal
+
+import msgspec
+
+from api.lfs.call import Call, shown
+from api.lfs.links import RIGHTS, action
+from api.lfs.problems import problem_of
+from api.problems import problem
+from node.access.rules import Right
+from node.protocol.ids import Digest
+from node.protocol.lfs import LargeFile
+from node.protocol.register import Register
+
+FILES_MAX = 1000
+"""git-lfs names 100."""
+
+
+class _Named(msgspec.Struct, frozen=True):
+    oid: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
+    size: Annotated[int, msgspec.Meta(ge=0, le=2**53)]
+
+
+class _Batch(msgspec.Struct, frozen=True):
+    operation: Literal["download", "upload"]
+    objects: Annotated[list[_Named], msgspec.Meta(max_length=FILES_MAX)]
+    transfers: list[str] | None = None
+    hash_algo: Literal["sha256", ""] = "sha256"
+
+
+async def batch(call: Call) -> None:
+    await call.admit(Right.FETCH)
+    asked = await call.json(_Batch)
+    await call.admit(RIGHTS[asked.operation], asked.operation)
+    if asked.transfers and "basic" not in asked.transfers:
+        raise problem("invalid-request", "the only transfer here is basic")
+    register, files = await call.register(), [LargeFile(Digest(each.oid), each.size) for each in asked.objects]
+    link = action(call.service.access, call.by, call.name, asked.operation, _url(call), *shown(call.scope))
+    refusals = await _uploads(call, register, files) if asked.operation == "upload" else _downloads(register, files)
+    answers = []
+    for file in files:
+        answer: dict[str, Any] = {"oid": file.sha256, "size": file.size_bytes}
+        if refusal := refusals.get(file):
+            answer["error"] = {"code": refusal[0], "message": refusal[1]}
+        elif file in refusals:
+            actions = {asked.operation: {**link, "href": f"{link['href']}/objects/{file.sha256}"}}
+            answer |= {"authenticated": True, "actions": actions}
+        answers.append(answer)
+    await call.answer({"transfer": "basic", "objects": answers, "hash_algo": "sha256"})
+
+
+async def _uploads(call: Call, register: Register, files: list[LargeFile]) -> dict[LargeFile, tuple[int, str] | None]:
+    """Without those that are here already."""
+    problems = {file: error and problem_of(error) for file, error in (await call.service.files.offer(register, files)).items()}
+    return {file: (what.kind.status, what.detail) if what else None for file, what in problems.items()}
+
+
+def _downloads(register: Register, files: list[LargeFile]) -> dict[LargeFile, tuple[int, str] | None]:
+    absent = 404, f"{register.name} does not have this large file: whoever has it can run git lfs push --all"
+    return {file: None if file.sha256 in register.files else absent for file in files}
+
+
+def _url(call: Call) -> str:
+    """L7. ``hosts.py`` has checked the name."""
+    host = call.exchange.headers.get(b"host", b"").decode("latin-1")
+    return call.config.public_url or (f"{call.scope['scheme']}://{host}" if host else call.config.client_url)

@@ -1,0 +1,86 @@
+"""One request of git-lfs: who asks for which repository, its JSON, and its answer."""
+
+from dataclasses import dataclass
+from http import HTTPStatus
+from typing import TypeVar
+
+import msgspec
+from starlette.types import Scope
+
+from api.access import admitted, client_of, note
+from api.ceiling import Ceiling
+from api.git import reads
+from api.git.exchange import GitExchange
+from api.lfs.problems import lfs_problem
+from api.problems import problem
+from node.access.rules import Credential, Right, Who
+from node.config import Config
+from node.ports.errors import RepositoryAbsent
+from node.ports.service import Service
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.register import Register
+
+MEDIA_TYPE = b"application/vnd.git-lfs+json"
+JSON_BYTES_MAX = 256 * 1024
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    service: Service
+    config: Config
+    ceiling: Ceiling
+    scope: Scope
+    exchange: GitExchange
+    name: RepositoryName
+    by: Credential
+
+    async def admit(self, right: Right, what: str = "") -> Who:
+        """Before a body is read, or the repository is looked up. ``what`` is for the log of reads."""
+        access = self.service.access
+        who = await admitted(access, self.by, right, self.name.key, self.scope, self.ceiling)
+        self.exchange.client = client_of(access, who, self.scope)
+        self.ceiling.count(self.exchange.client)
+        if what:
+            note(access, who, f"lfs {what}", self.name.key, self.scope, reads=right < Right.WRITE)
+        return who
+
+    async def register(self) -> Register:
+        return await reads.read(self.service, self.exchange, self.name, reads.freshness(self.exchange))
+
+    async def json(self, shape: type[T]) -> T:
+        """No form of a web page can send this type, so a password that a browser has stored is of no use to a page."""
+        if self.exchange.headers.get(b"content-type", b"").partition(b";")[0].strip().lower() != MEDIA_TYPE:
+            raise problem("unsupported-media-type", f"send {MEDIA_TYPE.decode()}")
+        body = b"".join([piece async for piece in self.exchange.body.pieces(JSON_BYTES_MAX, "the request")])
+        try:
+            return msgspec.json.decode(body, type=shape)
+        except msgspec.ValidationError as error:
+            raise problem("invalid-request", str(error)) from error
+        except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+            raise problem("malformed-json") from error
+
+    async def answer(self, document: object, status: HTTPStatus = HTTPStatus.OK) -> None:
+        await self.exchange.answer(status, MEDIA_TYPE, msgspec.json.encode(document))
+
+    def committed(self, outcome: Outcome) -> None:
+        """Raises unless it is. git-lfs knows no outcome ``unknown``: it hears 503, and asks again."""
+        self.exchange.visit.transaction = outcome.txn
+        self.exchange.position = outcome.position or self.exchange.position
+        match outcome.kind:
+            case OutcomeKind.REJECTED if "does not exist" in outcome.reason:
+                raise RepositoryAbsent(f"repository {self.name} does not exist")
+            case OutcomeKind.REJECTED:
+                raise lfs_problem("not-taken", outcome.reason)
+            case OutcomeKind.ABORTED:
+                raise problem("quorum-not-reached", f"{outcome.reason}; try again")
+            case OutcomeKind.UNKNOWN:
+                self.exchange.visit.tell("unknown", outcome.reason)
+                raise problem("quorum-not-reached", f"outcome unknown: {outcome.reason}; try again")
+
+
+def shown(scope: Scope) -> list[str]:
+    """The first ``Authorization`` header. git-lfs sends two if git has one in ``http.extraHeader``, as in most CI jobs."""
+    return [value.decode("latin-1") for header, value in scope["headers"] if header == b"authorization"][:1]

@@ -1,0 +1,97 @@
+"""``locks``: who is editing which path.
+
+Reference: https://github.com/git-lfs/git-lfs/blob/main/docs/api/locking.md
+"""
+
+import heapq
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from http import HTTPStatus
+from operator import attrgetter
+from typing import Any
+from urllib.parse import parse_qsl
+
+import msgspec
+
+from api.lfs.call import Call
+from api.lfs.problems import lfs_problem
+from api.problems import problem
+from node.access.rules import Right, holder_of_locks
+from node.protocol.lfs import Lock
+from node.protocol.outcome import OutcomeKind
+
+PAGE = 1000
+
+
+class _Wish(msgspec.Struct, frozen=True):
+    path: str
+
+
+class _Unlock(msgspec.Struct, frozen=True):
+    force: bool = False
+
+
+class _Page(msgspec.Struct, frozen=True):
+    cursor: str = ""
+    limit: int = 0
+    path: str = ""
+    id: str = ""
+
+
+async def lock(call: Call) -> None:
+    await call.admit(Right.WRITE)
+    path = (await call.json(_Wish)).path
+    await call.register()
+    outcome, found = await call.service.locks.lock(call.name, path, by=call.by)
+    if outcome.kind is OutcomeKind.REJECTED and found is not None:
+        await call.answer({"lock": _shown(found), "message": f"{found.holder} has locked it"}, HTTPStatus.CONFLICT)
+        return
+    call.committed(outcome)
+    await call.answer({"lock": found and _shown(found)}, HTTPStatus.CREATED)
+
+
+async def unlock(call: Call, number: str) -> None:
+    await call.admit(Right.WRITE)
+    force = (await call.json(_Unlock)).force
+    found = next((each for each in (await call.register()).locks.values() if each.id == number), None)
+    if found is None:
+        raise lfs_problem("lock-absent")
+    outcome = await call.service.locks.unlock(call.name, found, by=call.by, force=force)
+    if outcome.kind is OutcomeKind.REJECTED:
+        raise lfs_problem("lock-absent")
+    call.committed(outcome)
+    await call.answer({"lock": _shown(found)})
+
+
+async def index(call: Call) -> None:
+    """Locks name people, so a stranger does not see those of a public repository."""
+    await call.admit(Right.READ, "locks")
+    try:
+        asked = msgspec.convert(dict(parse_qsl(call.scope["query_string"].decode(), max_num_fields=16)), _Page, strict=False)
+    except (ValueError, msgspec.ValidationError) as error:
+        raise problem("invalid-request", "the query cannot be read") from error
+    locks, following = _page((await call.register()).locks.values(), asked)
+    await call.answer({"locks": list(map(_shown, locks)), **following})
+
+
+async def verify(call: Call) -> None:
+    """Before a push. After a 404 or 501 git-lfs would turn its check off in that clone for good."""
+    me = holder_of_locks(await call.admit(Right.WRITE))
+    asked = await call.json(_Page)
+    locks, following = _page((await call.register()).locks.values(), asked)
+    ours, theirs = ([_shown(each) for each in locks if (each.holder == me) is own] for own in (True, False))
+    await call.answer({"ours": ours, "theirs": theirs, **following})
+
+
+def _page(locks: Iterable[Lock], asked: _Page) -> tuple[list[Lock], dict[str, str]]:
+    limit = asked.limit if 0 < asked.limit < PAGE else PAGE
+    fitting = (
+        each for each in locks if each.path > asked.cursor and asked.path in ("", each.path) and asked.id in ("", each.id)
+    )
+    found = heapq.nsmallest(limit + 1, fitting, key=attrgetter("path"))
+    return found[:limit], {"next_cursor": found[limit - 1].path} if len(found) > limit else {}
+
+
+def _shown(lock: Lock) -> dict[str, Any]:
+    at = datetime.fromtimestamp(lock.at_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    return {"id": lock.id, "path": lock.path, "locked_at": at, "owner": {"name": lock.holder}}

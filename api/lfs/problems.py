@@ -1,0 +1,43 @@
+"""Which refusal git-lfs gets for which error. It prints ``message``."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from api.git import problems as git
+from api.problems import Problem, ProblemType, problem
+from node.ports.errors import DiskFull, FileRefused, FileTooLarge
+from node.protocol.names import BadIdentifier
+
+FAILURES = (*git.FAILURES, FileRefused, BadIdentifier)
+
+LFS_KINDS = {
+    kind.slug: kind
+    for kind in (
+        # Never 422: after that git-lfs says that all is well, and the push goes on without the file.
+        ProblemType("not-taken", 400, "Not taken", "nothing was changed"),
+        ProblemType("file-absent", 404, "Large file does not exist", "the repository does not have this large file"),
+        ProblemType("lock-absent", 404, "Lock does not exist", "there is no such lock: see git lfs locks"),
+        ProblemType("length-required", 411, "Length required", "send the file with its Content-Length, and not encoded"),
+        ProblemType("bad-range", 416, "Range not satisfiable", "the range begins after the end of the file"),
+        ProblemType("no-room", 507, "No room", "this node has no room for the file; tell an admin"),
+    )
+}
+
+
+def lfs_problem(slug: str, detail: str = "", headers: Mapping[str, str] | None = None) -> Problem:
+    return Problem(LFS_KINDS[slug], detail, headers=headers or {})
+
+
+def problem_of(error: Exception) -> Problem:
+    """For one of ``FAILURES``. ``LFS-Authenticate`` makes no browser ask for a password."""
+    match error:
+        case FileTooLarge():
+            return problem("body-too-large", str(error))
+        case FileRefused():
+            return lfs_problem("not-taken", str(error))
+        case BadIdentifier():
+            return problem("invalid-request", str(error))
+        case DiskFull():
+            return lfs_problem("no-room", str(error))
+    what = git.problem_of(error)
+    return replace(what, headers={"LFS-Authenticate": 'Basic realm="gitquorum"'}) if what.kind.status == 401 else what

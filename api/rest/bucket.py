@@ -1,0 +1,35 @@
+"""``/-/bucket/unneeded``: for ``gitquorum lfs prune``. Not part of the public API, so not in its document."""
+
+import re
+
+import msgspec
+from fastapi import APIRouter, Depends, Request, Response
+
+from api.problems import problem
+from api.rest.parameters import only
+from node.ports.errors import BucketFailed, FileRefused
+from node.ports.service import Service
+
+
+class BucketRoutes:
+    """The routes; ``router`` is what the application includes."""
+
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self.router = APIRouter(include_in_schema=False)
+        for method in ("GET", "DELETE"):
+            self.router.add_api_route(
+                "/-/bucket/unneeded/{prefix}", self.unneeded, methods=[method], dependencies=[Depends(only())]
+            )
+
+    async def unneeded(self, request: Request, prefix: str) -> Response:
+        """The files in the bucket that no repository has, of those whose names begin with these two digits."""
+        if not re.fullmatch("[0-9a-f]{2}", prefix):
+            raise problem("no-such-path")
+        try:
+            files = await self._service.files.unneeded(prefix, delete=request.method == "DELETE")
+        except (FileRefused, BucketFailed) as error:
+            raise problem("invalid-request" if isinstance(error, FileRefused) else "storage-failed", str(error)) from error
+        return Response(
+            msgspec.json.encode({"files": files}), headers={"Cache-Control": "no-store"}, media_type="application/json"
+        )

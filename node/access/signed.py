@@ -1,0 +1,40 @@
+"""Some words and an end, signed by one node. Every node can check them, and none stores them: cookies, and tickets."""
+
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from node.protocol.ids import NodeId
+from node.protocol.names import check_node_id
+
+LENGTH_MAX = 1024
+
+Sign = Callable[[bytes], bytes]
+Verify = Callable[[NodeId, bytes, bytes], bool]
+
+
+@dataclass(frozen=True, slots=True)
+class Form:
+    """One use of them. The signature covers ``name``, so no use takes another's."""
+
+    name: str
+    words: int
+
+    def seal(self, words: Sequence[str], cluster: str, node: NodeId, ends_s: int, sign: Sign) -> str:
+        """``sign`` is the key of ``node``. No word has a space."""
+        said = " ".join((node, str(ends_s), *words)).encode()
+        return urlsafe_b64encode(b"%b %b" % (said, sign(self._statement(cluster, said)))).decode().rstrip("=")
+
+    def open(self, text: str, cluster: str, now_s: int, verify: Verify) -> list[str] | None:
+        """The words. ``None``: it is forged, or has ended."""
+        try:
+            *said, signature = urlsafe_b64decode(text[:LENGTH_MAX] + "==").split(b" ", 2 + self.words)
+            node, ends_s, *words = (word.decode("ascii") for word in said)
+            if len(words) != self.words or now_s > int(ends_s):
+                return None
+            return words if verify(check_node_id(node), self._statement(cluster, b" ".join(said)), signature) else None
+        except ValueError:
+            return None
+
+    def _statement(self, cluster: str, said: bytes) -> bytes:
+        return b"gitquorum-%b-v1\n%b\n%b" % (self.name.encode(), cluster.encode(), said)

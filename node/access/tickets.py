@@ -1,0 +1,26 @@
+"""A ticket lets git-lfs read, or read and write, one repository for an hour. It names a credential, which is looked up at
+each request like any other. Only the paths of Git LFS take one."""
+
+from node.access.rules import Credential, Right
+from node.access.signed import Form, Sign, Verify
+from node.protocol.ids import NodeId, RepoId
+
+PREFIX = "gqs_"
+LIFETIME_S = 3600
+
+_FORM = Form("ticket", 5)
+
+
+def issue(by: Credential, repository: RepoId, right: Right, cluster: str, node: NodeId, now_s: int, sign: Sign) -> str:
+    """Empty unless ``by`` is a token, an SSH key or an operator: a ticket must not outlast a login, or another ticket."""
+    if by.only or not (by.sha256 or by.key or by.operator):
+        return ""
+    words = by.sha256, by.key, by.operator or "", repository, right.name
+    return PREFIX + _FORM.seal(words, cluster, node, now_s + LIFETIME_S, sign)
+
+
+def credential(ticket: str, cluster: str, now_s: int, verify: Verify) -> Credential:
+    if (words := _FORM.open(ticket.removeprefix(PREFIX), cluster, now_s, verify)) is None:
+        return Credential(flaw="this ticket has ended, or is not from this cluster: run the command again")
+    sha256, key, operator, repository, right = words
+    return Credential(sha256, NodeId(operator) if operator else None, key=key, only=(RepoId(repository), Right[right]))

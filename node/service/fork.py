@@ -1,0 +1,206 @@
+"""A fork: a new repository, and then ordinary changes whose packs and large files are on the disks already.
+
+    create   its first change names the parent, so that a second try knows it as its own
+    files    by name only
+    packs    each node links them; all come with the first refs, because they link to each other
+    refs     the default branch last: until then the fork is unfinished
+
+It takes ``WRITE`` on the parent: packs also hold commits that no ref reaches any more, and a fork's owner could name them.
+"""
+
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import replace
+from typing import Any
+
+from node.access.rules import Credential, Right, Who, client_of
+from node.ports.errors import ReadUnavailable, RepositoryAbsent
+from node.ports.lfs import Forked
+from node.ports.service import Consistency
+from node.protocol.batch import CHANGE_BYTES_MAX, UPDATE_BYTES
+from node.protocol.change import PACKS_PER_REQUEST_MAX, UPKEEP, ChangeKind, PackRef, RefUpdate, Request
+from node.protocol.ids import ZERO_OID, RefName
+from node.protocol.joining import size_of
+from node.protocol.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
+from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.register import Register
+from node.replica.context import Context
+from node.replica.distribute import Distributor
+from node.replica.registry import Registry
+from node.service.access import Access
+from node.service.access_edits import AccessEdits
+from node.service.gates import Gate
+from node.service.read import Reads
+from node.service.write import Writes
+
+TRIES = 3
+"""The parent may replace a pack meanwhile (K4)."""
+REFS_AT_ONCE = 20_000
+FORKS_MAX, FORKS_WAITING_MAX, FORK_WAIT_S = 4, 64, 30.0
+
+_ALONE = INLINE_TOTAL_BYTES_MAX + 1
+"""No other request shares a change with so many small packs."""
+
+
+class _NotCommitted(Exception):
+    def __init__(self, outcome: Outcome) -> None:
+        self.outcome = outcome
+
+
+class Forks:
+    """Of one node."""
+
+    def __init__(
+        self,
+        context: Context,
+        registry: Registry,
+        distributor: Distributor,
+        reads: Reads,
+        writes: Writes,
+        access: Access,
+        edits: AccessEdits,
+    ) -> None:
+        self.context, self.registry, self.distributor, self.reads, self.writes = context, registry, distributor, reads, writes
+        self._access = access
+        self._edits = edits
+        self._gate = Gate("forks", at_once=FORKS_MAX, at_once_each=1, waiting=FORKS_WAITING_MAX, wait_s=FORK_WAIT_S)
+
+    async def fork(self, source: RepositoryName, name: RepositoryName, *, by: Credential, key: str | None) -> Forked:
+        """See ``ports.Service``."""
+
+        async def admit() -> Who:
+            archived = self._access.snapshot.repository(source.key).archived  # then nobody has WRITE
+            await self._access.require(by, Right.ADMIN if archived else Right.WRITE, source.key)
+            return await self._access.require(by, Right.ADMIN, name.key)
+
+        async with self._gate.turn(name.key, client_of((await admit()).name)):
+            parent = await self.reads.read(source, Consistency.LINEARIZABLE)
+            if len(parent.packs) > PACKS_PER_REQUEST_MAX:
+                raise ReadUnavailable(f"{source} has too many packs for a fork; try again when they are joined")
+            if await self.context.store.files.lacking([each.file for each in parent.files.values() if not each.file.upload]):
+                raise ReadUnavailable(f"this node lacks large files of {source}; ask another node, or see: gitquorum doctor")
+            created = await self._edits.create(name, by=by, head=parent.head, key=key, parent=source.key)
+            if created.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
+                return Forked(created, parent)
+            for _ in range(TRIES):
+                fork, finished = await self._unfinished(name, parent)
+                if finished:  # a repeated Idempotency-Key gets its first answer; else it exists
+                    return Forked(created, parent)
+                if fork is None:
+                    reason = "it exists, and others have written to it before it was a whole fork"
+                    taken = replace(created, kind=OutcomeKind.REJECTED, reason=reason)
+                    return Forked(taken if created.kind is OutcomeKind.COMMITTED else created, parent)
+                filling = _Filling(self, parent, fork, admit)
+                try:
+                    return Forked(await filling.run() or created, parent, filling.copied_bytes)
+                except _NotCommitted as error:
+                    failed = error.outcome
+                if failed.kind is OutcomeKind.UNKNOWN:
+                    break
+                parent = await self.reads.read(source, Consistency.LINEARIZABLE)
+        reason = f"{failed.reason}; {name} exists and is unfinished: the same request goes on from there"
+        kind = OutcomeKind.ABORTED if failed.kind is OutcomeKind.REJECTED else failed.kind
+        return Forked(replace(failed, kind=kind, reason=reason), parent)
+
+    async def _unfinished(self, name: RepositoryName, parent: Register) -> tuple[Register | None, bool]:
+        """(the fork, if nothing but forking has changed it; whether it has got the default branch that it was created for)"""
+        try:
+            fork = await self.reads.read(name, Consistency.LINEARIZABLE)
+        except RepositoryAbsent:  # it has other capitals
+            return None, False
+        since, head, finished = fork.deleted_at_version, None, False
+        while since < fork.position.version and (page := await self.context.journal.history(name.key, since, 16)):
+            for request in (each for entry in page if entry.change.kind not in UPKEEP for each in entry.change.requests):
+                if request.parent != parent.repository:
+                    return None, finished
+                head = head or request.head
+                finished |= any(update.ref == head for update in request.updates)
+            since += len(page)
+        return fork, finished
+
+
+class _Filling:
+    """One try to give ``fork`` what it lacks of ``parent``. It never moves a ref."""
+
+    def __init__(self, forks: Forks, parent: Register, fork: Register, admit: Callable[[], Awaitable[Who]]) -> None:
+        self.copied_bytes = 0
+        self._forks = forks
+        self._context = forks.context
+        self._parent = parent
+        self._fork = fork
+        self._name = RepositoryName.parse(fork.name)
+        self._admit = admit
+
+    async def run(self) -> Outcome | None:
+        """The outcome of the last change; ``None`` if there was nothing to do. Raises ``_NotCommitted``."""
+        parent, fork, last = self._parent, self._fork, None
+        files = [each.file for name, each in parent.files.items() if name not in fork.files]
+        for first in range(0, len(files), FILES_PER_REQUEST_MAX):
+            last = await self._submit(
+                ChangeKind.UPLOAD, lfs=LfsUpdate(adds=tuple(files[first : first + FILES_PER_REQUEST_MAX]))
+            )
+        if any(each.file.upload for each in parent.files.values()):
+            await self._check_bucket()
+        refs = sorted((ref for ref in parent.refs if ref not in fork.refs), key=lambda ref: ref == parent.head)
+        packs = parent.needs(0).packs if refs else ()
+        if packs:
+            await self._stage(packs)
+        for portion in _portions(refs):
+            updates = tuple(RefUpdate(ref, ZERO_OID, parent.refs[ref].oid, parent.refs[ref].peeled) for ref in portion)
+            head = parent.head if portion[-1] == parent.head else None
+            last, packs = await self._submit(ChangeKind.UPDATE, updates=updates, head=head, packs=packs), ()
+        return last
+
+    async def _check_bucket(self) -> None:
+        """No vote keeps a file in the bucket. It is still there if the parent has named it until the fork did."""
+        now = await self._forks.reads.read(RepositoryName.parse(self._parent.name), Consistency.LINEARIZABLE)
+        if any(name not in now.files or now.files[name].file != each.file for name, each in self._parent.files.items()):
+            self._fail(f"large files have left {self._parent.name} meanwhile")
+
+    async def _stage(self, packs: tuple[PackRef, ...]) -> None:
+        def copied(size_bytes: int) -> None:
+            self.copied_bytes += size_bytes
+
+        replica, parent = (
+            await self._forks.registry.get(self._name.key),
+            await self._forks.registry.get(self._parent.repository),
+        )
+        await parent.place()
+        unlinked = await replica.packs.link(packs, parent.repository)
+        copied(sum(map(size_of, unlinked)))
+        problem = await replica.packs.stage(unlinked, (), source=parent.repository)
+        if problem := problem or await self._forks.distributor.on_peers(
+            self._name, packs, lambda _: None, parent=self._parent.repository, copied=copied
+        ):
+            self._fail(problem)
+
+    async def _submit(self, kind: ChangeKind, **parts: Any) -> Outcome:
+        context, fork = self._context, self._fork
+        actor, txn, at_ms = (await self._admit()).name, context.entropy.txn_id(), context.clock.wall_ms()
+        parts |= {"marked": fork.marked, "dropped": fork.dropped, "parent": self._parent.repository}
+        request = Request(txn, actor, context.config.me, at_ms, **parts)
+        outcome = await self._forks.writes.submit(
+            kind, self._name, request, self._admit, atomic=True, inline_bytes=_ALONE, after=fork.deleted_at_version
+        )
+        if outcome.kind is not OutcomeKind.COMMITTED:
+            raise _NotCommitted(outcome)
+        return outcome
+
+    def _fail(self, reason: str) -> None:
+        context = self._context
+        raise _NotCommitted(
+            Outcome(OutcomeKind.ABORTED, context.entropy.txn_id(), context.config.write_quorum, reason=reason, sent=False)
+        )
+
+
+def _portions(refs: Sequence[RefName]) -> Iterator[Sequence[RefName]]:
+    """Each fits into one change."""
+    first = size = 0
+    for number, ref in enumerate(refs):
+        size += len(ref.encode()) + UPDATE_BYTES
+        if number - first == REFS_AT_ONCE or size > CHANGE_BYTES_MAX:
+            yield refs[first:number]
+            first, size = number, len(ref.encode()) + UPDATE_BYTES
+    if refs:
+        yield refs[first:]

@@ -1,0 +1,125 @@
+"""``ports.LargeFiles``. An upload is a change, like a push: its bytes go to a quorum or a bucket, and then it is voted on."""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+
+from node.access.rules import Credential, Right
+from node.ports.errors import BucketFailed, DiskFailed, DiskFull, FileRefused, FileTooLarge, NodeError
+from node.ports.large_files import Bucket
+from node.protocol.change import ChangeKind, Request
+from node.protocol.ids import RepoId
+from node.protocol.lfs import LargeFile, LfsUpdate
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.register import Register
+from node.replica.context import Context
+from node.replica.relay import NoQuorum, Relays
+from node.service.access import Access
+from node.service.disk import Disk
+from node.service.gates import Gate
+from node.service.lfs import in_bucket
+from node.service.write import Writes
+
+UPLOADS_MAX, UPLOADS_EACH_MAX, UPLOADS_WAITING_MAX = 32, 16, 128
+UPLOAD_WAIT_S = 20.0
+"""git-lfs gives up after 30 s of silence."""
+FILES_MAX = 500_000
+"""Of one repository: their list is in memory while it is used."""
+
+
+class LargeFileService:
+    """Of one node."""
+
+    def __init__(
+        self, context: Context, relays: Relays, bucket: Bucket | None, disk: Disk, writes: Writes, access: Access
+    ) -> None:
+        self._context = context
+        self._relays = relays
+        self._bucket = bucket
+        self._disk = disk
+        self._writes = writes
+        self._access = access
+        self.gate = Gate(
+            "uploads",
+            at_once=UPLOADS_MAX,
+            at_once_each=UPLOADS_EACH_MAX,
+            waiting=UPLOADS_WAITING_MAX,
+            wait_s=UPLOAD_WAIT_S,
+            each="account",
+        )
+
+    async def offer(self, register: Register, files: Collection[LargeFile]) -> Mapping[LargeFile, NodeError | None]:
+        """L3: the answer does not depend on other repositories. A file that no node gives may be sent again."""
+        refusals: dict[LargeFile, NodeError | None] = {}
+        coming = 0
+        for file in files:
+            if file.sha256 not in register.files or await self._is_lost(register.files[file.sha256].file):
+                refusals[file] = refusal = self._refusal(register, file, coming)
+                coming += 0 if refusal else file.size_bytes
+        return refusals
+
+    async def _is_lost(self, file: LargeFile) -> bool:
+        if file.upload and self._bucket is not None:
+            return not await self._bucket.has(file)
+        return file in self._context.files.lost
+
+    def _refusal(self, register: Register, file: LargeFile, coming_bytes: int = 0) -> NodeError | None:
+        config, new = self._context.config, file.sha256 not in register.files
+        if file.size_bytes > config.lfs_file_bytes_max:
+            return FileTooLarge(f"a large file has at most {config.lfs_file_bytes_max:,} bytes here (lfs_file_bytes_max)")
+        total = register.files.size_bytes + coming_bytes + file.size_bytes
+        if new and 0 < config.lfs_repository_bytes_max < total:
+            most = f"{config.lfs_repository_bytes_max:,} bytes (lfs_repository_bytes_max)"
+            return FileTooLarge(f"the large files of a repository have at most {most}")
+        if new and len(register.files) >= FILES_MAX:
+            return FileTooLarge(f"a repository has at most {FILES_MAX:,} large files")
+        if self._disk.failed:
+            return DiskFailed(self._disk.failed)
+        needed = 0 if self._bucket else coming_bytes + file.size_bytes
+        if self._context.store.free_bytes() - needed < config.free_bytes_min:
+            return DiskFull("disk full: this node has no room for the file; tell an admin")
+        return None
+
+    async def upload(self, register: Register, file: LargeFile, pieces: AsyncIterator[bytes], *, by: Credential) -> Outcome:
+        """The right is asked again when the last byte has come."""
+        context, name = self._context, RepositoryName.parse(register.name)
+        admit = partial(self._access.require, by, Right.WRITE, name.key)
+        who, txn = await admit(), context.entropy.txn_id()
+        # A turn lasts as long as its client likes. An account can make any number of repositories and tokens.
+        account = RepoId(name.key if self._access.open else who.holder.partition("/")[0])
+        if refusal := self._refusal(register, file):
+            raise refusal
+        with context.store.files.kept([file]):
+            try:
+                async with self.gate.turn(account):
+                    if obstacle := self._relays.obstacle():
+                        raise NoQuorum(obstacle)
+                    if self._bucket is None:
+                        await self._relays.on_quorum(name.key, file, txn, pieces)
+                    else:
+                        await in_bucket.put(self._bucket, file := replace(file, upload=txn), pieces, context.config)
+            except NoQuorum as error:
+                return Outcome(OutcomeKind.ABORTED, txn, context.config.write_quorum, reason=str(error), sent=False)
+            request = Request(txn, who.name, context.config.me, context.clock.wall_ms(), lfs=LfsUpdate(adds=(file,)))
+            return await self._writes.submit(ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version)
+
+    def download(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
+        return in_bucket.read(self._bucket, file, offset) if file.upload else self._context.files.read(file, offset)
+
+    async def unneeded(self, prefix: str, *, delete: bool) -> Sequence[LargeFile]:
+        if self._bucket is None:
+            raise FileRefused("this node has no lfs_store: nodes remove large files from their disks by themselves")
+        found = await in_bucket.unneeded(self._context, self._bucket, prefix)
+        for file in found if delete else ():
+            await self._bucket.delete(file)
+        return found
+
+    async def check_bucket(self) -> None:
+        """At the start, until it works: /health says why it does not."""
+        while self._bucket is not None and self._bucket.problem:
+            try:
+                await self._bucket.check()
+            except BucketFailed:
+                await asyncio.sleep(5.0)

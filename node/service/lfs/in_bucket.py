@@ -1,0 +1,90 @@
+"""Large files in a bucket. The node streams, so clients need no way to the bucket, and it hashes all that passes."""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing
+from hashlib import sha256
+
+import structlog
+
+from node.config import Config
+from node.ports.errors import BucketFailed, FileRefused, ReadUnavailable, TransportError
+from node.ports.large_files import Bucket
+from node.protocol.ids import NodeId
+from node.protocol.lfs import LargeFile
+from node.protocol.messages import Uploads
+from node.replica.context import Context
+from node.replica.file_copies import gathered
+
+UNNAMED_MS = 86_400_000
+"""A younger file may belong to an upload whose change is still to come."""
+ASK_S = 10.0
+
+log = structlog.get_logger()
+
+
+async def put(bucket: Bucket, file: LargeFile, pieces: AsyncIterator[bytes], config: Config) -> None:
+    """Gives up if the bucket takes nothing for as long as a client may be silent."""
+    clock = asyncio.get_running_loop().time
+
+    async def paced() -> AsyncIterator[bytes]:
+        async for piece in _checked(file, pieces):
+            stall.reschedule(clock() + config.body_timeout_s)
+            yield piece
+            stall.reschedule(None)
+
+    try:
+        async with asyncio.timeout(None) as stall:
+            await bucket.put(file, paced())
+    except TimeoutError:
+        raise BucketFailed(f"the bucket took nothing for {config.body_timeout_s:g} s") from None
+
+
+async def read(bucket: Bucket | None, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
+    if bucket is None:
+        raise BucketFailed("the file is in a bucket, and this node has no lfs_store")
+    try:
+        async with aclosing(bucket.read(file, offset)) as pieces:
+            async for piece in pieces if offset else _checked(file, pieces):
+                yield piece
+    except FileRefused as error:
+        log.error("large file damaged", file=file.sha256, upload=file.upload)
+        raise BucketFailed("the bucket's copy is damaged") from error
+
+
+async def _checked(file: LargeFile, pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Raises ``FileRefused`` instead of giving the last piece of other bytes."""
+    seen, size = sha256(), 0
+    async for piece in gathered(pieces):
+        await asyncio.to_thread(seen.update, piece)
+        size += len(piece)
+        if size >= file.size_bytes and seen.hexdigest() != file.sha256:
+            break
+        yield piece
+    if (size, seen.hexdigest()) != (file.size_bytes, file.sha256):
+        raise FileRefused("the bytes do not have that SHA-256")
+
+
+async def named(context: Context, prefix: str) -> tuple[str, ...]:
+    """The uploads whose files this node's journal names. Raises ``NodeError``."""
+    found = await context.journal.care.named_files(prefix)
+    context.voice.check()
+    return tuple({file.upload for file in (*found.listed, *found.accepted) if file.upload})
+
+
+async def unneeded(context: Context, bucket: Bucket, prefix: str) -> list[LargeFile]:
+    """Every node is asked: one may have learned that a repository was deleted, and not yet that it was forked."""
+
+    async def ask(peer: NodeId) -> tuple[str, ...]:
+        try:
+            return (await context.peers.ask(peer, Uploads(prefix), timeout_s=ASK_S)).named
+        except TransportError as error:
+            raise ReadUnavailable(f"every node has to say which files it needs, and {peer} does not: {error}") from error
+
+    old = [file async for file in bucket.older(prefix, context.clock.wall_ms() - UNNAMED_MS)]
+    if not old:
+        return []
+    needed = set(await named(context, prefix))
+    for peer in sorted(context.peers.others):
+        needed.update(await ask(peer))
+    return [file for file in old if file.upload not in needed]

@@ -1,0 +1,47 @@
+"""``ports.Locks``. A lock is part of the repository's value, so of two people who ask at once, one gets it."""
+
+from functools import partial
+
+from node.access.rules import Credential, Decision, Right, Ruling, holder_of_locks
+from node.ports.errors import AccessRefused
+from node.ports.service import Consistency
+from node.protocol.change import ChangeKind, Request
+from node.protocol.lfs import LfsUpdate, Lock
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import Outcome, OutcomeKind
+from node.replica.context import Context
+from node.service.access import Access
+from node.service.read import Reads
+from node.service.write import Writes
+
+
+class LockService:
+    """Of one node."""
+
+    def __init__(self, context: Context, reads: Reads, writes: Writes, access: Access) -> None:
+        self._context = context
+        self._reads = reads
+        self._writes = writes
+        self._access = access
+
+    async def lock(self, name: RepositoryName, path: str, *, by: Credential) -> tuple[Outcome, Lock | None]:
+        context, admit = self._context, partial(self._access.require, by, Right.WRITE, name.key)
+        who, txn, at_ms = await admit(), context.entropy.txn_id(), context.clock.wall_ms()
+        lock = Lock(txn, path, holder_of_locks(who), at_ms)
+        request = Request(txn, who.name, context.config.me, at_ms, lfs=LfsUpdate(locks=lock))
+        outcome = await self._writes.submit(ChangeKind.LOCK, name, request, admit)
+        if outcome.kind is OutcomeKind.REJECTED:
+            return outcome, (await self._reads.read(name, Consistency.LINEARIZABLE)).locks.get(path)
+        return outcome, lock
+
+    async def unlock(self, name: RepositoryName, lock: Lock, *, by: Credential, force: bool) -> Outcome:
+        context, who = self._context, await self._access.require(by, Right.WRITE, name.key)
+        own = lock.holder == holder_of_locks(who)
+        if not own and not force:
+            reason = f"{lock.holder} has locked {lock.path}: ask them, or an admin can use --force"
+            raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
+        admit = partial(self._access.require, by, Right.WRITE if own else Right.ADMIN, name.key)
+        await admit()
+        txn, at_ms = context.entropy.txn_id(), context.clock.wall_ms()
+        request = Request(txn, who.name, context.config.me, at_ms, lfs=LfsUpdate(unlocks=lock))
+        return await self._writes.submit(ChangeKind.LOCK, name, request, admit)

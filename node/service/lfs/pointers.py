@@ -1,0 +1,28 @@
+"""L4: a repository that has had a large file refuses a push whose pointers name files that it lacks."""
+
+from node.ports.objects import Quarantine
+from node.protocol.names import RepositoryName
+from node.replica.registry import Registry
+from node.service.second_look import SecondLook
+
+OPTION = b"missing-files"
+"""``git push -o missing-files`` lets such a push through."""
+
+
+async def lacking_files(registry: Registry, name: RepositoryName, quarantine: Quarantine, look: SecondLook) -> str:
+    """Why the push is refused, or empty. A pointer that the repository has already is no news: git adds the sources of deltas
+    to a pack."""
+    pointers = await quarantine.pointers()
+    register = (await registry.get(name.key)).register
+    if any(file not in register.files for file in pointers.values()):
+        await look.moved()
+        register = (await registry.get(name.key)).register
+    lacking = {oid: file for oid, file in pointers.items() if file not in register.files}
+    if lacking:
+        staying = [each.pack for each in register.packs.values() if each.version > register.marked]
+        known = await quarantine.known(lacking, staying)
+        if files := {file for oid, file in lacking.items() if oid not in known}:
+            what = f"large file {min(files)[:10]} " + (f"and {len(files) - 1:,} more were" if len(files) > 1 else "was")
+            advice = f"run git lfs install, and push again; if a file is lost for good, push with -o {OPTION.decode()}"
+            return f"{what} not uploaded: {advice}{look.excuse}"
+    return ""

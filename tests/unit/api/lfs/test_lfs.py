@@ -1,0 +1,209 @@
+"""Git LFS over HTTP, and forks, with a real node behind: who may do what, and what bad requests hear."""
+
+import json
+from collections.abc import AsyncIterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from api.app import create_app
+from api.git.smart_http import SmartHttp
+from api.lfs.app import ROUTES
+from node.access import tickets
+from node.access.rules import Credential
+from node.ports.service import TokenWish
+from tests.kit.asgi import Answer, ask
+from tests.kit.git_node import git_node
+from tests.kit.lfs import file_of
+from tests.kit.runtime import A
+
+LOGO = b"0123456789"
+OID = file_of(LOGO).sha256
+OPERATOR = Credential(operator=A)
+
+
+@dataclass
+class Site:
+    """ada may write to acme/web and acme/other, bob may read acme/web, eve nothing."""
+
+    app: Any
+    service: Any
+    tokens: dict[str, str]
+
+    async def ask(self, who: str, method: str, path: str, body: Any = b"", *, on: str = "acme/web", **more: str) -> Answer:
+        headers = {"Host": "localhost:7", **({"Authorization": f"Bearer {self.tokens.get(who, who)}"} if who else {}), **more}
+        if not isinstance(body, bytes):
+            body, headers = (
+                json.dumps(body).encode(),
+                {"Content-Type": "application/vnd.git-lfs+json; charset=utf-8", **headers},
+            )
+        return await ask(self.app, method, f"/{on}.git/info/lfs/{path}", body, headers)
+
+    async def edit(self, patch: Mapping[str, object]) -> None:
+        await self.service.edit_access(OPERATOR, patch)
+        await self.service.access.ask()
+
+    async def batch(self, who: str, operation: str, on: str = "acme/web", size: int = len(LOGO)) -> Answer:
+        return await self.ask(
+            who, "POST", "objects/batch", {"operation": operation, "objects": [{"oid": OID, "size": size}]}, on=on
+        )
+
+    async def ticket(self, who: str, operation: str, on: str = "acme/web") -> str:
+        action: Mapping[str, Any] = (await self.batch(who, operation, on)).json["objects"][0]["actions"][operation]
+        return str(action["header"]["Authorization"].removeprefix("Bearer "))
+
+
+@pytest.fixture
+async def site(tmp_path: Path) -> AsyncIterator[Site]:
+    async with git_node(tmp_path, access="tokens") as node:
+        await node.edit_access(OPERATOR, {name: {"kind": "user"} for name in ("ada", "bob", "eve")})
+        for name, grants in (("acme/web", {"ada": "write", "bob": "read"}), ("acme/other", {"ada": "write"})):
+            await node.make(name)
+            await node.edit_access(OPERATOR, {name: {"grants": grants}})
+        made = {
+            who: await node.create_token(OPERATOR, TokenWish(who, "t", "all", None, False)) for who in ("ada", "bob", "eve")
+        }
+        service = node.cluster[A].service
+        app = create_app(service, node.config, smart_http=SmartHttp(service, node.config))
+        found = Site(app, service, {who: token.secret for who, token in made.items()})
+        assert (await found.ask("ada", "PUT", f"objects/{OID}", LOGO)).status == 200
+        yield found
+
+
+REQUESTS = [
+    ("POST", "objects/batch", {"operation": "download", "objects": []}, 200, 200),
+    ("POST", "objects/batch", {"operation": "upload", "objects": []}, 403, 401),
+    ("GET", f"objects/{OID}", b"", 200, 200),
+    ("HEAD", f"objects/{OID}", b"", 200, 200),
+    ("PUT", f"objects/{OID}", LOGO, 403, 401),
+    ("GET", "locks", b"", 200, 401),
+    ("POST", "locks", {"path": "a"}, 403, 401),
+    ("POST", "locks/verify", {}, 403, 401),
+    ("POST", "locks/1/unlock", {}, 403, 401),
+]
+"""With what a reader hears, and a stranger if the repository is public."""
+
+
+async def test_every_path_asks_for_its_right(site: Site) -> None:
+    assert len({request[:2] for request in REQUESTS}) == sum(map(len, ROUTES.values()))
+    for method, path, body, reader, _ in REQUESTS:
+        assert [(await site.ask(who, method, path, body)).status for who in ("", "eve", "bob")] == [401, 404, reader], path
+        hidden, absent = [await site.ask("eve", method, path, body, on=on) for on in ("acme/web", "acme/wee")]
+        assert method == "HEAD" or hidden.json["message"] == absent.json["message"].replace("wee", "web")
+    await site.edit({"acme/web": {"public": True}})
+    for method, path, body, _, stranger in REQUESTS:
+        assert (answer := await site.ask("", method, path, body)).status == stranger, path
+        assert ("lfs-authenticate" in answer.headers, "www-authenticate" in answer.headers) == (stranger == 401, False)
+
+
+async def test_the_name_of_a_file_opens_it_in_no_other_repository(site: Site) -> None:
+    """L3."""
+    assert (await site.batch("ada", "download", "acme/other")).json["objects"][0]["error"]["code"] == 404
+    assert (await site.ask("ada", "GET", f"objects/{OID}", on="acme/other")).status == 404
+    assert (await site.ask("ada", "PUT", f"objects/{OID}", LOGO[::-1], on="acme/other")).status == 400
+    assert "actions" not in (await site.batch("ada", "upload")).json["objects"][0]
+
+
+async def test_a_ticket_opens_one_repository_in_one_direction(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    down, up = await site.ticket("ada", "download"), await site.ticket("ada", "upload", "acme/other")
+    assert (await site.ask(down, "GET", f"objects/{OID}")).body == LOGO
+    assert (await site.ask(down, "PUT", f"objects/{OID}", LOGO)).status == 403
+    assert (await site.ask(up, "GET", f"objects/{OID}")).status == 403
+    assert await site.ticket(down, "download") == down, "it gets no newer one"
+    for path in ("/acme/web.git/info/refs?service=git-upload-pack", "/repos/acme/web"):
+        assert (
+            await ask(site.app, "GET", path, headers={"Host": "localhost", "Authorization": f"Bearer {down}"})
+        ).status == 401
+    assert site.service.access.session(down.removeprefix(tickets.PREFIX)) == Credential()
+    monkeypatch.setattr(tickets, "LIFETIME_S", -1)
+    for bad in (await site.ticket("ada", "download"), down[:-9] + down[-9:].swapcase()):
+        assert (await site.ask(bad, "GET", f"objects/{OID}")).status == 401
+    await site.edit({"ada": {"tokens": {"t": None}}})
+    assert (await site.ask(down, "GET", f"objects/{OID}")).status == 401
+
+
+async def test_links_lead_to_where_the_request_came_unless_public_url_is_set(site: Site, tmp_path: Path) -> None:
+    """L7."""
+    config = site.app.state.config.model_copy(update={"public_url": "https://localhost/git"})
+    behind = Site(create_app(site.service, config, smart_http=SmartHttp(site.service, config)), site.service, site.tokens)
+    for each, url in ((site, "http://localhost:7"), (behind, "https://localhost/git")):
+        action = (await each.batch("bob", "download")).json["objects"][0]["actions"]["download"]
+        assert action["href"] == f"{url}/acme/web.git/info/lfs/objects/{OID}"
+
+
+async def test_ranges_are_served(site: Site) -> None:
+    for asked, status, body in (
+        ("3-", 206, LOGO[3:]),
+        ("0-3", 206, LOGO[:4]),
+        ("8-99", 206, LOGO[8:]),
+        ("-3", 200, LOGO),
+        ("10-", 416, None),
+    ):
+        answer = await site.ask("bob", "GET", f"objects/{OID}", Range=f"bytes={asked}")
+        assert (answer.status, answer.body, answer.complete) == (status, body or answer.body, True)
+        assert int(answer.headers["content-length"]) == len(answer.body)
+
+
+async def test_bad_requests_hear_why(site: Site) -> None:
+    batch = {"operation": "upload", "objects": [{"oid": OID, "size": 1}]}
+    for method, path, body, status in (
+        ("POST", "objects/batch", {**batch, "objects": [{"oid": "../../x", "size": 1}]}, 422),
+        ("POST", "objects/batch", {**batch, "objects": [{"oid": f"{OID}\n", "size": 1}]}, 422),
+        ("POST", "objects/batch", {**batch, "objects": [{"oid": OID, "size": -1}]}, 422),
+        ("POST", "objects/batch", {**batch, "transfers": ["tus"]}, 422),
+        ("POST", "objects/batch", {**batch, "pad": "x" * 300_000}, 413),
+        ("POST", "objects/batch", json.dumps(batch).encode(), 415),
+        ("POST", "locks", {"path": "a\nb"}, 422),
+        ("POST", "locks", {"path": ""}, 422),
+        ("POST", "locks/nobody/unlock", {}, 404),
+        ("GET", "locks?limit=x", b"", 422),
+        ("DELETE", f"objects/{OID}", b"", 405),
+        ("GET", "objects/..", b"", 404),
+    ):
+        answer = await site.ask("ada", method, path, body)
+        assert (answer.status, bool(answer.json["message"])) == (status, True), (path, answer.json)
+    assert (await site.batch("ada", "upload", "acme/other", 5 * 1024**3)).json["objects"][0]["error"]["code"] == 413
+    site.service.files._context.store.free_bytes = lambda: 0
+    assert (await site.batch("ada", "upload", "acme/other")).json["objects"][0]["error"]["code"] == 507
+
+
+async def test_locks_come_in_pages_and_only_an_admin_breaks_one(site: Site) -> None:
+    await site.edit({"acme/web": {"grants": {"bob": "write", "eve": "admin"}}})
+    ids = [
+        (await site.ask(who, "POST", "locks", {"path": path})).json["lock"]["id"]
+        for who, path in zip(("ada", "ada", "bob"), "abc", strict=True)
+    ]
+    first = (await site.ask("bob", "POST", "locks/verify", {"limit": 2})).json
+    rest = (await site.ask("bob", "POST", "locks/verify", {"cursor": first["next_cursor"]})).json
+    assert [[lock["path"] for lock in page[whose]] for page in (first, rest) for whose in ("ours", "theirs")] == [
+        [],
+        ["a", "b"],
+        ["c"],
+        [],
+    ]
+    for who, force, status in (
+        ("bob", False, 403),
+        ("bob", True, 403),
+        ("eve", False, 403),
+        ("eve", True, 200),
+        ("ada", False, 404),
+    ):
+        assert (await site.ask(who, "POST", f"locks/{ids[0]}/unlock", {"force": force})).status == status
+    assert (await site.ask("ada", "POST", f"locks/{ids[1]}/unlock", {})).status == 200
+    assert [lock["id"] for lock in (await site.ask("ada", "GET", "locks?path=c")).json["locks"]] == ids[2:]
+
+
+async def test_a_fork_takes_write_on_its_parent_and_is_private(site: Site) -> None:
+    async def fork(who: str, name: str) -> Answer:
+        headers = {"Host": "localhost", "Authorization": f"Bearer {site.tokens[who]}"}
+        return await ask(site.app, "POST", "/repos", headers=headers, json_body={"repo_id": name, "from": "acme/web"})
+
+    assert [(await fork(who, f"{owner}/web")).status for who, owner in (("eve", "eve"), ("bob", "bob"), ("ada", "bob"))] == [
+        404,
+        403,
+        404,
+    ]
+    assert (await fork("ada", "ada/web")).json["parent"]["large_files"] == 1
+    assert [(await site.ask(who, "GET", f"objects/{OID}", on="ada/web")).status for who in ("ada", "bob")] == [200, 404]

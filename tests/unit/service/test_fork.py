@@ -1,0 +1,118 @@
+"""Forks on three nodes in one process, with real git."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from node.access.rules import Credential
+from node.ports.lfs import Forked
+from node.ports.service import Command
+from node.protocol.ids import ZERO_OID, NodeId, RefName
+from node.protocol.messages import Download, Prepare, Stage
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import OutcomeKind
+from node.service import fork as forks
+from tests.kit.joined import push
+from tests.kit.lfs import download, upload
+from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, simulated, stream
+from tests.kit.storage import git, history, pack_of
+
+FORK = RepositoryName("ada", "experiment")
+
+
+async def fork(cluster: Cluster, node: NodeId = B, name: RepositoryName = FORK) -> Forked:
+    forked: Forked = await cluster[node].service.fork(NAME, name, by=Credential(), key=None)
+    return forked
+
+
+async def test_forks_under_pushes_and_joins_are_whole_without_their_parent(tmp_path: Path) -> None:
+    async with Cluster(disks=tmp_path, join_packs=3, replaced_packs_keep_s=0.2) as cluster:
+        await cluster.create()
+        things, names = history(60), [RepositoryName("ada", f"fork-{number}") for number in range(6)]
+        await push(cluster, A, MAIN, None, things[:3])
+
+        async def pushes() -> None:
+            for at in range(3, len(things), 3):
+                await push(cluster, A, MAIN, things[at - 1], things[at : at + 3])
+                await asyncio.sleep(0.03)
+
+        pushing = asyncio.create_task(pushes())
+        for name in names:
+            assert (await fork(cluster, name=name)).outcome.kind is OutcomeKind.COMMITTED
+            await asyncio.sleep(0.3)
+        await pushing
+        assert cluster[A].runtime._context.report.joins
+        await cluster.delete()
+        for box in cluster.boxes.values():
+            for name in names:
+                await cluster.read(box.node, name)
+                await (await box.replica(name)).place()
+                await asyncio.to_thread(git, "-C", box.store.path(str(name)), "fsck", "--strict")
+
+
+@simulated
+async def test_a_fork_has_refs_and_files_but_no_locks_and_needs_no_parent() -> None:
+    async with Cluster() as cluster:
+        await cluster.create()
+        await cluster.push(A, 1, content=b"x" * 100_000)
+        await upload(cluster, A, b"logo")
+        await cluster[A].service.locks.lock(NAME, "logo.psd", by=Credential())
+        await cluster[C].crash()
+        await cluster.settle(3)
+        forked = await fork(cluster)
+        await cluster[C].start()
+        await cluster.settle()
+        asked = {message.repository for _, _, message in cluster.network.log if isinstance(message, Download)}
+        assert FORK.key not in asked, "also the late node links"
+        await cluster.delete()
+        await cluster.settle(100)
+        register = await cluster.read(C, FORK)
+        assert (register.refs, len(register.locks), forked.copied_bytes) == (forked.parent.refs, 0, 0)
+        assert await download(cluster, C, b"logo", FORK) == b"logo"
+
+
+@simulated
+async def test_a_fork_that_broke_off_goes_on_and_a_whole_one_exists(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(forks, "REFS_AT_ONCE", 2)
+    async with Cluster() as cluster:
+        await cluster.create()
+        commands = [Command(f"refs/heads/{branch}", ZERO_OID, "1" * 40) for branch in ("main", "x", "y", "z")]
+        await cluster[A].service.push(NAME, commands, stream(b"pack"), by=Credential())
+
+        def rule(sender: str, to: str, message: object) -> float | None:
+            last = isinstance(message, Prepare) and any(update.ref == MAIN for update in message.change.requests[0].updates)
+            return None if last else 0.001
+
+        cluster.network.rule = rule
+        assert "is unfinished" in (await fork(cluster)).outcome.reason
+        assert sorted((await cluster.read(A, FORK)).refs) == ["refs/heads/x", "refs/heads/y"]
+        cluster.network.rule = lambda *_: 0.001
+        await cluster.settle()
+        assert (await fork(cluster, C)).outcome.kind is OutcomeKind.COMMITTED
+        register = await cluster.read(A, FORK)
+        assert (len(register.refs), register.head) == (4, MAIN)
+        await cluster.push(A, 2, ref=(dev := RefName("refs/heads/dev")))
+        await cluster[A].service.set_head(NAME, dev, by=Credential())
+        assert (await fork(cluster)).outcome.kind is OutcomeKind.REJECTED
+
+
+@simulated
+async def test_an_empty_repository_of_somebody_else_is_not_filled() -> None:
+    async with Cluster() as cluster:
+        await asyncio.gather(cluster.create(), cluster.create(name=FORK))
+        await cluster.push(A, 1, content=pack_of())
+        assert (await fork(cluster)).outcome.kind is OutcomeKind.REJECTED
+        assert not (await cluster.read(A, FORK)).refs
+
+
+@simulated
+async def test_a_fork_that_a_push_has_overtaken_is_not_called_whole() -> None:
+    async with Cluster() as cluster:
+        await cluster.create()
+        await cluster.push(A, 1, content=b"first")
+        cluster.network.rule = lambda sender, to, message: 1.0 if isinstance(message, Stage) else 0.001
+        forking = asyncio.create_task(fork(cluster))
+        await cluster.settle(0.5)
+        await cluster.push(A, 2, name=FORK)
+        assert "others have written" in (await forking).outcome.reason

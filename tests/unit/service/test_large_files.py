@@ -1,0 +1,242 @@
+"""Uploads on three nodes in one process, on simulated time."""
+
+import asyncio
+from collections.abc import AsyncIterator
+
+import pytest
+
+from node.access.rules import Credential
+from node.ports.errors import DiskFull, FileRefused, FileTooLarge, ReadUnavailable
+from node.protocol.change import ChangeKind
+from node.protocol.messages import Commit, DownloadFile, Prepare, StageFile, Vote
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import OutcomeKind
+from node.replica import relay
+from tests.kit.lfs import download, file_of, upload
+from tests.kit.runtime import NAME, A, B, C, Cluster, simulated, stream
+
+LOGO = b"logo" * 1000
+OTHER = RepositoryName("alice", "other")
+MIB = 1024**2
+
+
+def holders(cluster: Cluster, content: bytes = LOGO) -> set[str]:
+    return {node for node, box in cluster.boxes.items() if file_of(content).sha256 in box.store.files.whole}
+
+
+@simulated
+async def test_an_upload_is_on_all_nodes_and_travels_to_each_once() -> None:
+    async with Cluster() as cluster:
+        await cluster.create()
+        assert (await upload(cluster, A, LOGO)).confirmed == 3
+        await cluster.settle(100)
+        assert [box.store.files.written_bytes for box in cluster.boxes.values()] == [len(LOGO)] * 3
+        assert await download(cluster, C, LOGO, offset=7) == LOGO[7:]
+
+
+@simulated
+async def test_uploads_that_end_together_share_a_change() -> None:
+    async with Cluster() as cluster:
+        await cluster.create()
+        await asyncio.gather(*(upload(cluster, A, b"%d" % n) for n in range(10)), cluster.push(A, 1))
+        register = await cluster.read(B)
+        assert (len(register.files), register.files.size_bytes, len(register.refs)) == (10, 10, 1)
+        assert register.position.version < 9
+
+
+@simulated
+async def test_voters_that_have_lost_the_file_since_it_was_staged_say_no() -> None:
+    """L1."""
+    async with Cluster() as cluster:
+        await cluster.create()
+
+        def rule(sender: str, to: str, message: object) -> float | None:
+            if isinstance(message, Prepare):
+                cluster[to].store.files.whole.clear()
+            return None if isinstance(message, DownloadFile) and not message.upload else 0.001
+
+        cluster.network.rule = rule
+        outcome = await upload(cluster, A, LOGO)
+        assert outcome.kind is OutcomeKind.ABORTED
+        assert "has not arrived" in outcome.reason
+
+
+@simulated
+async def test_a_node_that_lacks_a_file_takes_the_change_and_says_what_it_lacks() -> None:
+    """L1, L6."""
+    async with Cluster() as cluster:
+        await cluster.create()
+        cluster[C].store.files.failure = DiskFull("disk full")
+        assert (await upload(cluster, A, LOGO)).confirmed == 2
+        assert (await cluster.push(C, 1)).confirmed == 3
+        assert await download(cluster, C, LOGO) == LOGO
+        await cluster.settle()
+        assert [box.service.state().lfs_missing for box in cluster.boxes.values()] == [0, 0, 1]
+        cluster[C].store.files.failure = None
+        await cluster.settle(40)
+        assert (holders(cluster), cluster[C].service.state().lfs_missing) == ({A, B, C}, 0)
+
+
+@simulated
+async def test_a_copy_that_is_being_fetched_does_not_count() -> None:
+    """L6, on a node that has lost its disk."""
+    async with Cluster() as cluster:
+        await cluster.create()
+        await upload(cluster, A, LOGO)
+        await cluster[C].crash()
+        cluster[C].wipe()
+        cluster[C].store.files.write_s = 60.0
+        await cluster[C].start()
+        assert cluster[C].service.state().lfs_missing is None
+        await cluster.settle(30)
+        assert (cluster[C].service.state().standing, cluster[C].service.state().lfs_missing) == ("member", 1)
+        await cluster.settle(60)
+        assert (holders(cluster), cluster[C].service.state().lfs_missing) == ({A, B, C}, 0)
+
+
+@simulated
+async def test_the_client_is_never_far_ahead_of_a_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
+    """L2."""
+    monkeypatch.setattr(relay, "SYNC_BYTES", 4 * MIB)
+    content, leads = bytes(30 * MIB), []
+    async with Cluster() as cluster:
+        await cluster.create()
+        await upload(cluster, A, b"")  # the keepers look from now on
+        cluster[B].store.files.write_s, cluster[C].store.files.write_s = 1.0, 5.0
+
+        async def pieces() -> AsyncIterator[bytes]:
+            for at in range(0, len(content), MIB):
+                leads.append(at - cluster[B].store.files.written_bytes)
+                yield content[at : at + MIB]
+
+        assert (await upload(cluster, A, content, pieces=pieces())).kind is OutcomeKind.COMMITTED
+        assert 3 * MIB <= max(leads) <= 5 * MIB
+        await cluster.settle(5)
+        assert cluster[C].service.state().lfs_missing == 1
+        await cluster[A].crash()
+        await cluster.settle(200)
+        assert cluster[C].store.files.written_bytes == len(content), "the slow one has not begun again"
+
+
+@simulated
+async def test_an_upload_that_no_peer_takes_is_refused_and_names_them() -> None:
+    async with Cluster() as cluster:
+        await cluster.create()
+        cluster[B].store.files.failure = DiskFull("disk full")
+        cluster.network.rule = lambda sender, to, message: None if isinstance(message, StageFile) and to == C else 0.001
+        outcome = await upload(cluster, A, LOGO)
+        assert outcome.kind is OutcomeKind.ABORTED
+        assert outcome.reason == "quorum not reached (1/2): node-2 could not store it: disk full, node-3 took nothing for 13 s"
+        await cluster.settle(100)
+        assert not (await cluster.read(A)).files
+
+
+@simulated
+async def test_the_others_finish_the_upload_of_a_coordinator_that_dies() -> None:
+    async with Cluster() as cluster:
+        await cluster.create()
+        cluster[C].store.files.failure = DiskFull("disk full")
+        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Vote | Commit) else 0.001
+        uploading = asyncio.create_task(upload(cluster, A, LOGO))
+        await cluster.settle(1)
+        await cluster[A].crash()
+        cluster[C].store.files.failure, cluster.network.rule = None, lambda *_: 0.001
+        assert (await uploading).kind is OutcomeKind.UNKNOWN
+        await cluster.settle()
+        assert await download(cluster, C, LOGO) == LOGO
+        assert holders(cluster) == {A, B, C}
+
+
+@simulated
+async def test_a_repository_gets_a_file_only_for_its_bytes() -> None:
+    """L3."""
+    async with Cluster() as cluster:
+        await asyncio.gather(cluster.create(), cluster.create(name=OTHER))
+        await upload(cluster, A, LOGO)
+        files = cluster[B].service.files
+        assert await files.offer(await cluster.read(B), [file_of(LOGO)]) == {}
+        assert await files.offer(await cluster.read(B, OTHER), [file_of(LOGO)]) == {file_of(LOGO): None}
+        with pytest.raises(FileRefused):
+            await upload(cluster, B, LOGO, OTHER, stream(bytes(len(LOGO))))
+        assert not (await cluster.read(B, OTHER)).files
+        assert await download(cluster, B, LOGO) == LOGO
+
+
+@simulated
+async def test_limits_are_told_before_the_first_byte() -> None:
+    async with Cluster(lfs_file_bytes_max=5000, lfs_repository_bytes_max=9000) as cluster:
+        await cluster.create()
+        files = [file_of(letter * size) for letter, size in ((b"a", 5001), (b"b", 5000), (b"c", 4001), (b"d", 4000))]
+        refusals = await cluster[A].service.files.offer(await cluster.read(A), files)
+        assert [isinstance(each, FileTooLarge) for each in refusals.values()] == [True, False, True, False]
+        cluster[A].store.free = cluster.config(A).free_bytes_min + 100
+        with pytest.raises(DiskFull):
+            await upload(cluster, A, LOGO)
+
+
+@simulated
+async def test_a_file_goes_with_the_last_repository_that_has_it() -> None:
+    async with Cluster() as cluster:
+        await asyncio.gather(cluster.create(), cluster.create(name=OTHER))
+        await asyncio.gather(upload(cluster, A, LOGO), upload(cluster, B, LOGO, OTHER))
+        await cluster.delete()
+        await cluster.settle(100)
+        assert holders(cluster) == {A, B, C}
+        await cluster.delete(name=OTHER)
+        await cluster.settle(1)
+        assert not holders(cluster)
+
+
+@simulated
+async def test_the_file_of_an_upload_that_was_never_voted_on_goes() -> None:
+    async with Cluster() as cluster:
+        await cluster.create()
+        register = await cluster.read(A)
+        await cluster.delete()
+        assert (await cluster[A].service.files.upload(register, file_of(LOGO), stream(LOGO), by=Credential())).sent is False
+        await cluster.settle(700)
+        assert not holders(cluster)
+
+
+@simulated
+async def test_files_that_another_journal_has_needed_are_kept_aside() -> None:
+    async with Cluster() as cluster:
+        await cluster[A].crash()
+        cluster[A].store.files.whole[file_of(LOGO).sha256] = LOGO
+        await cluster[A].start()
+        await cluster.settle()
+        assert list(cluster[A].store.files.rescued.values()) == [LOGO]
+
+
+@simulated
+async def test_a_file_that_all_have_lost_can_be_sent_again() -> None:
+    async with Cluster() as cluster:
+        await cluster.create()
+        await upload(cluster, A, LOGO)
+        for box in cluster.boxes.values():
+            box.store.files.whole[file_of(LOGO).sha256] = bytes(len(LOGO))
+        with pytest.raises(ReadUnavailable):
+            await download(cluster, A, LOGO)
+        await cluster.settle()
+        assert file_of(LOGO) in await cluster[A].service.files.offer(await cluster.read(A), [file_of(LOGO)])
+        await upload(cluster, A, LOGO)
+        await cluster.settle(40)
+        assert [box.service.state().lfs_missing for box in cluster.boxes.values()] == [0, 0, 0]
+
+
+@simulated
+async def test_a_snapshot_brings_files_and_locks() -> None:
+    async with Cluster() as cluster:
+        await cluster.create()
+        await cluster[C].crash()
+        await cluster.settle(3)
+        await upload(cluster, A, LOGO)
+        locked, lock = await cluster[A].service.locks.lock(NAME, "logo.psd", by=Credential())
+        assert locked.change.kind is ChangeKind.LOCK
+        for number in range(1, 300):
+            await cluster.push(A, number, number - 1)
+        await cluster[C].start()
+        await cluster.settle()
+        assert any(kind == "SnapshotWanted" for _, kind in cluster.network.sent)
+        assert dict((await cluster.read(C)).locks) == {"logo.psd": lock}
+        assert holders(cluster) == {A, B, C}
