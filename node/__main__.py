@@ -14,7 +14,7 @@ from typing import Annotated, Any, Literal
 import typer
 
 from node.command import client
-from node.command.line import access, backup, broker, group, hook, key, repo, ssh, token, tx, user
+from node.command.line import access, backup, broker, group, hook, key, lfs, repo, ssh, token, tx, user
 from node.command.line.options import At, Json, NodeName, RepoName, Settings, confirm, home_of, url_of
 from node.command.local.home import FOLDER, Home
 from node.command.output import CommandError, Exit, Output
@@ -29,7 +29,7 @@ app = typer.Typer(
     pretty_exceptions_enable=False,
     rich_markup_mode="rich",
 )
-for each in (repo, user, group, token, key, ssh, access, hook, tx, broker, backup):
+for each in (repo, user, group, token, key, ssh, lfs, access, hook, tx, broker, backup):
     app.add_typer(each.app, name=each.__name__.rpartition(".")[2])
 app.command()(backup.restore)
 

@@ -91,7 +91,7 @@ class NodeAnswer:
     def reason(self) -> str:
         """The reason in a problem document, for people."""
         if isinstance(self.body, dict):
-            said = self.body.get("detail") or self.body.get("problem") or self.body.get("title")
+            said = self.body.get("detail") or self.body.get("problem") or self.body.get("title") or self.body.get("message")
             if said:
                 return str(said)
         return f"HTTP {self.status}"

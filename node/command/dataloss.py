@@ -27,7 +27,7 @@ from node.command.local.home import Home, NodePlace
 from node.command.output import CommandError, Output, table
 from node.command.repos import list_repos
 from node.ports.errors import StorageError
-from node.protocol.change import UPKEEP, Change, ChangeKind
+from node.protocol.change import LFS, UPKEEP, Change, ChangeKind
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.lives import MemberState
 from node.protocol.quorum import VoterSet, blocking
@@ -165,7 +165,7 @@ def _read(node: NodePlace) -> tuple[dict[str, Holding], str]:
 
 
 def _moved(change: Change) -> tuple[tuple[str, str | None], ...]:
-    if change.kind in UPKEEP:
+    if change.kind in UPKEEP | LFS:
         return ()
     if change.kind is not ChangeKind.UPDATE:
         return (("repository", change.name or None),)

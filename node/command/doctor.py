@@ -10,12 +10,14 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import asdict, dataclass
+from http.client import HTTPException
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
-from node.command.client import at_once
+from node.command.client import at_once, connection_to
 from node.command.local import brokers, compose, docker, processes, sockets
 from node.command.local.home import Cluster, Home, NodePlace
 from node.command.local.init import PORT
@@ -320,6 +322,43 @@ def same_hooks(said: Said) -> list[Check]:
     return [Check("webhooks", "ok", f"the same targets and key on {nodes}") for key, nodes in keys.items() if key]
 
 
+def large_files(said: Said) -> list[Check]:
+    """L6: a node that lacks files is no copy of them."""
+    checks, wait = [], "take no other node's disk away until it has them; if it stays so, see docs/lfs.md, Lost files"
+    for count, nodes in _by_answer(said, "lfs_missing").items():
+        if count is None:
+            checks.append(Check("large files", "note", f"not counted yet on {nodes}"))
+        elif count:
+            checks.append(Check("large files", "problem", f"{count:,} are not on {nodes} yet", wait))
+    stores = _by_answer(said, "lfs_store")
+    if len(stores) > 1:
+        differing = "; ".join(f"{nodes}: {store or 'none'}" for store, nodes in stores.items())
+        checks.append(Check("lfs_store", "problem", differing, "name the same in each node.toml, and restart the nodes"))
+    elif store := next(iter(stores), ""):
+        checks.append(Check("lfs_store", "note", f"new large files are as durable as {store}; no node has a copy"))
+    return checks
+
+
+def large_bodies(home: Home, cluster: Cluster) -> list[Check]:
+    """A proxy may refuse large requests by itself: nginx does from 1 MB. The node refuses this one in its own words."""
+    urls = set()
+    for node in cluster.nodes:
+        with suppress(ValueError, OSError):  # ``configurations`` reports that
+            urls.add(Config.from_file(node.config).public_url)
+    fix = "raise the proxy's limit: docs/lfs.md, Behind a proxy"
+    return [
+        Check("proxy", "problem", f"{url} refuses an upload of 2 MiB", fix) for url in sorted(filter(None, urls)) if _cuts(url)
+    ]
+
+
+def _cuts(url: str) -> bool:
+    with closing(connection_to(url, 3.0)) as connection, suppress(OSError, HTTPException):
+        with suppress(BrokenPipeError, ConnectionResetError):
+            connection.request("PUT", f"{urlsplit(url).path}/doctor/doctor.git/info/lfs/probe", bytes(2 * 1024**2))
+        return connection.getresponse().status == 413
+    return False
+
+
 def _by_answer(said: Said, field: str) -> dict[Any, str]:
     """Which nodes say the same. A node says this only to admins of the cluster."""
     found: dict[Any, list[str]] = {}
@@ -354,5 +393,6 @@ _CLUSTER: tuple[Callable[[Home, Cluster], list[Check]], ...] = (
     stale_pids,
     node_ports,
     cluster_broker,
+    large_bodies,
 )
-_NODES: tuple[Callable[[Said], list[Check]], ...] = (nodes_reachable, disks_encrypted, same_program, same_hooks)
+_NODES: tuple[Callable[[Said], list[Check]], ...] = (nodes_reachable, disks_encrypted, same_program, same_hooks, large_files)

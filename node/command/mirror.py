@@ -6,14 +6,15 @@ not show it.
 """
 
 import os
+import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
 
-from node.command.client import LOCAL, authorization
+from node.command.client import LOCAL, authorization, get, refuse
 from node.command.local.stored import environment
 from node.command.output import CommandError, Output
-from node.command.repos import clone_url, repository_name
+from node.command.repos import clone_url, path_of, repository_name
 from node.protocol.names import RepositoryName
 
 
@@ -34,6 +35,12 @@ def mirror(url: str, name: str, folder: Path | None, output: Output, *, local: b
         if not _is_mirror(target, repository):
             raise CommandError(f"{target} exists and is no mirror of {repository}: name another folder")
         _git(given, f"--git-dir={target}", "fetch", "--prune", source, "+refs/*:refs/*")
+    if not (found := get(url, path_of(repository), local=local)).ok:
+        raise refuse(found, f"{target} may lack large files")
+    if found.body.get("large_files"):
+        if not shutil.which("git-lfs"):
+            raise CommandError(f"{target} lacks the large files of {name}: install git-lfs, and run this again")
+        _git([*given, ("lfs.url", f"{source}/info/lfs")], f"--git-dir={target}", "lfs", "fetch", "--all", "origin")
     result = {"repo_id": str(repository), "folder": str(target), "new": new}
     output.result(result, f"{'mirrored' if new else 'updated'} {name}: {target}")
     return result

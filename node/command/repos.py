@@ -1,4 +1,4 @@
-"""``gitquorum repo create | list | show | delete``: the REST API from the command line."""
+"""``gitquorum repo create | fork | list | show | delete``: the REST API from the command line."""
 
 import re
 from collections.abc import Callable
@@ -12,6 +12,8 @@ from node.protocol.names import BadRepositoryName, RepositoryName
 
 PAGE = 100
 LIST_MAX = 10_000
+FORK_S = 3600.0
+"""Each node reads the packs once."""
 
 
 def create(url: str, name: str, output: Output) -> dict[str, Any]:
@@ -23,6 +25,25 @@ def create(url: str, name: str, output: Output) -> dict[str, Any]:
     body = settled(answer, f"{name} was not created")
     output.result(body, f"created {name}: {_where(body)}\nclone it with: git clone {clone_url(url, name)}")
     return body
+
+
+def fork(url: str, parent: str, name: str, output: Output) -> dict[str, Any]:
+    """``POST /repos`` with ``from``."""
+    asked = {"repo_id": str(repository_name(name)), "from": str(repository_name(parent))}
+    answer = write(url, "POST", "/repos", asked, look=f"gitquorum repo fork {parent} {name}", timeout_s=FORK_S)
+    if answer.status == 409:
+        raise CommandError(f"{name} exists already, and is left as it is: choose another name, or delete it")
+    body = settled(answer, f"{parent} was not forked")
+    got = body["parent"]
+    counts = [counted(got["branches"], "branch", "branches")]
+    counts += (counted(got[key], noun) for key, noun in (("tags", "tag"), ("large_files", "large file")) if got[key])
+    told = f"{', '.join(counts)}, {counted(got['copied_bytes'], 'byte')} copied"
+    output.result(body, f"created {name} from version {got['version']} of {parent}: {told}")
+    return body
+
+
+def counted(count: int, one: str, many: str = "") -> str:
+    return f"{count:,} {one if count == 1 else many or f'{one}s'}"
 
 
 def delete(url: str, name: str, output: Output, confirm: Callable[[str], bool]) -> dict[str, Any]:

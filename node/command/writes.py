@@ -8,18 +8,20 @@
 import secrets
 from typing import Any
 
-from node.command.client import NodeAnswer, NodeSilent, refuse, request
+from node.command.client import TIMEOUT_S, NodeAnswer, NodeSilent, refuse, request
 from node.command.output import CommandError, Exit
 from node.command.transactions import command_for
 
 
-def write(url: str, method: str, path: str, body: dict[str, Any] | None = None, *, look: str) -> NodeAnswer:
+def write(
+    url: str, method: str, path: str, body: dict[str, Any] | None = None, *, look: str, timeout_s: float = TIMEOUT_S
+) -> NodeAnswer:
     """``look``: the command that shows what became of it, if there is no answer.
 
     The key makes a repeated request harmless, in case a proxy repeats it.
     """
     try:
-        return request(url, method, path, body=body, headers={"Idempotency-Key": secrets.token_hex(16)})
+        return request(url, method, path, body=body, headers={"Idempotency-Key": secrets.token_hex(16)}, timeout_s=timeout_s)
     except NodeSilent as error:
         if not error.sent:
             raise CommandError(str(error), Exit.UNAVAILABLE) from error

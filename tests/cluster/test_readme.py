@@ -18,7 +18,7 @@ import pytest
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE
 from node.command.local.rabbitmq import server_script
 from tests.cluster.harness import UP_TIMEOUT_S, Cluster, free_port_range, run
-from tests.kit.ssh import new_key, put_ssh, ssh_command
+from tests.kit.ssh import need, new_key, put_ssh, ssh_command
 from tests.kit.transcript import Comparer, Shell, steps
 
 pytestmark = pytest.mark.cluster
@@ -49,6 +49,7 @@ def clone(tmp_path: Path) -> Iterator[Path]:
 def test_the_first_five_minutes_are_as_the_readme_tells_them(clone: Path) -> None:
     if server_script() is None:
         pytest.skip("rabbitmq-server is not installed")
+    need("ssh", "git-lfs")
     base_port = free_port_range(3)
     comparer = Comparer(
         {str(3001 + above): str(base_port + above) for above in (0, 1, 2, SSH_ABOVE, SSH_ABOVE + 1, METRICS_ABOVE)}
@@ -82,5 +83,6 @@ def _environment(folder: Path, base_port: int) -> dict[str, str]:
         "TMPDIR": str(folder / "tmp"),
         "GIT_CONFIG_NOSYSTEM": "1",
         "COLUMNS": "100",
+        "GIT_LFS_FORCE_PROGRESS": "1",  # as on a terminal
         "PORT": str(base_port),
     }

@@ -114,8 +114,18 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
         yield {**common, "what": "packs", "change": f"marked for a sweep that keeps version {request.keeps_from} and later"}
     elif change.kind is ChangeKind.SWEEP:
         yield {**common, "what": "packs", "change": f"{len(request.replaces)} swept"}
+    elif lfs := request.lfs:
+        yield from ({**common, "what": f"file {file.sha256}", "change": f"{file.size_bytes} bytes"} for file in lfs.adds)
+        yield from ({**common, "what": f"file {name}", "change": "dropped"} for name in lfs.drops)
+        if lock := lfs.locks or lfs.unlocks:
+            yield {
+                **common,
+                "what": f"lock {lock.path}",
+                "change": "locked" if lfs.locks else f"unlocked; it was {lock.holder}'s",
+            }
     elif change.kind is not ChangeKind.UPDATE:
-        yield {**common, "what": "repository", "change": "created" if change.kind is ChangeKind.CREATE else "deleted"}
+        created = f"created as a fork of {request.parent}" if request.parent else "created"
+        yield {**common, "what": "repository", "change": created if change.kind is ChangeKind.CREATE else "deleted"}
     elif request.head is not None:
         yield {**common, "what": "HEAD", "change": request.head}
     for update in request.updates:

@@ -1,4 +1,4 @@
-"""``gitquorum backup``: a snapshot of each repository, and the packs that the folder lacks.
+"""``gitquorum backup``: a snapshot of each repository, and the packs and large files that the folder lacks.
 
 Each repository is as it was at one moment of the run; no two need share a moment. The access records are read before and after.
 A repository whose record has changed in between is read again: old refs must not get the rights of a later repository.
@@ -43,14 +43,21 @@ def backup(url: str, path: Path, keep: int | None, output: Output) -> dict[str, 
         "at": made.at,
         "repositories": len(made.repositories),
         "packs_copied": run.packs,
+        "large_files_copied": run.files,
         "bytes_copied": run.size_bytes,
         "missed": made.missed,
         "removed": removed,
     }
-    told = f"back-up {number} in {path}: {made.contents}; {run.packs} new packs"
+    told = f"back-up {number} in {path}: {made.contents}; {run.packs} new packs" + f", {run.files} new large files" * bool(
+        run.files
+    )
     output.result(result, f"{told}, {megabytes(run.size_bytes)}" + (f"; {len(removed)} old back-ups removed" * bool(removed)))
     if made.missed:
         raise CommandError(f"back-up {number} has missed {len(made.missed)} repositories: run it again, with another --node")
+    if run.incomplete:
+        raise CommandError(
+            f"back-up {number} lacks large files of {', '.join(sorted(run.incomplete))}: see docs/lfs.md, Lost files"
+        )
     return result
 
 
@@ -67,7 +74,9 @@ class Run:
     """One back-up under way. It keeps one snapshot in memory at a time, and a line for each repository."""
 
     def __init__(self, source: Source, folder: Folder, before: dict[RepoId, Saved], output: Output) -> None:
-        self.packs = self.size_bytes = 0
+        self.packs = self.files = self.size_bytes = 0
+        self.incomplete: set[RepoId] = set()
+        """Saved without some large files."""
         self._source = source
         self._folder = folder
         self._output = output
@@ -128,7 +137,12 @@ class Run:
             register, content = found
             if before and register.position != before.position and register.position.version <= before.position.version:
                 raise self._other_cluster(name)
-            if not (lacking := self._copy_packs(register)):
+            pack = self._copy_packs(register)
+            lacking = pack or self._copy_files(register)
+            if not lacking or (lacking == failed and not pack):  # a lost file must not cost the commits their back-up
+                if lacking:
+                    self._output.warning(f"{name} is saved, but no node gives its large file {lacking}")
+                    self.incomplete.add(name)
                 if content:
                     self._saved[name] = Saved(register.position, self._folder.put([content], "snapshot"))
                 return
@@ -148,6 +162,18 @@ class Run:
             self.packs += 1
             self.size_bytes += pack.size_bytes + pack.index_size_bytes
         return ""
+
+    def _copy_files(self, register: Register) -> str:
+        """The same. One that is lost does not cost the others."""
+        lacking = ""
+        for file in (each.file for each in register.files.values() if not self._folder.has(each.file)):
+            self._pace.tell(f"{register.name}: {self.files} large files copied so far, {megabytes(self.size_bytes)}")
+            if self._source.copy_file(register.repository, file, self._folder):
+                self.files += 1
+                self.size_bytes += file.size_bytes
+            else:
+                lacking = lacking or file.sha256
+        return lacking
 
     def _other_cluster(self, name: RepoId) -> CommandError:
         """A cluster remembers what was deleted. So this one has lost its disks, and ``--keep`` would remove the last copy."""

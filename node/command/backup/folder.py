@@ -4,6 +4,7 @@
     backups/000007.json          one back-up: the public keys, and the snapshot of each repository
     files/3f/3f9a….snapshot      a repository's value, last change and certificate
     files/c0/c04e….pack, .idx    as git reads them
+    files/9d/9d41….lfs           a large file
     partial/                     what is being written
 
 Everything in ``files`` is named by its SHA-256, and gets that name only when it is whole and synced. A back-up gets its name
@@ -27,6 +28,8 @@ from node.command.output import CommandError, Exit
 from node.ports.snapshots import Signers
 from node.protocol.change import PackRef
 from node.protocol.ids import Position, RepoId
+from node.protocol.lfs import LargeFile
+from node.protocol.register import Register
 from node.storage.files import fsync
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
 
@@ -34,7 +37,7 @@ _JOURNAL = Path(FOLDER_NAME, FILE_NAME)
 
 MARK = "gitquorum-backups-1"
 
-_FILE = re.compile(r"files/[0-9a-f]{2}/[0-9a-f]{64}\.(pack|idx|snapshot)")
+_FILE = re.compile(r"files/[0-9a-f]{2}/[0-9a-f]{64}\.(pack|idx|snapshot|lfs)")
 
 
 class Damaged(Exception):
@@ -89,6 +92,12 @@ def files_of(pack: PackRef) -> dict[str, int]:
     return {file_of(pack.sha256, "pack"): pack.size_bytes, file_of(pack.index_sha256, "idx"): pack.index_size_bytes}
 
 
+def needed_by(register: Register) -> Iterator[str]:
+    """Its packs, their indexes, and its large files."""
+    yield from (file for each in register.packs.values() for file in files_of(each.pack))
+    yield from (file_of(name, "lfs") for name in register.files)
+
+
 def backup_file(number: int) -> str:
     return f"backups/{number:06}.json"
 
@@ -120,9 +129,10 @@ class Folder:
         found = (file for file in self.path.glob("files/*/*") if not file.parent.is_symlink())
         return filter(_FILE.fullmatch, (str(file.relative_to(self.path)) for file in found))
 
-    def has(self, pack: PackRef) -> bool:
+    def has(self, wanted: PackRef | LargeFile) -> bool:
         """By names and sizes. Only ``check`` reads the bytes."""
-        found = ((self.path / file, size) for file, size in files_of(pack).items())
+        sizes = files_of(wanted) if isinstance(wanted, PackRef) else {file_of(wanted.sha256, "lfs"): wanted.size_bytes}
+        found = ((self.path / file, size) for file, size in sizes.items())
         return all(path.is_file() and path.stat().st_size == size for path, size in found)
 
     def check(self, file: str) -> int:

@@ -1,6 +1,6 @@
 """``--keep``: removes old back-ups, and then the files that no kept one names."""
 
-from node.command.backup.folder import Damaged, Folder, backup_file, file_of, files_of
+from node.command.backup.folder import Damaged, Folder, backup_file, file_of, needed_by
 from node.command.backup.proof import saved_value
 from node.command.output import CommandError
 from node.storage.files import fsync
@@ -16,8 +16,7 @@ def prune(folder: Folder, keep: int) -> list[int]:
             for name, saved in backup.repositories.items():
                 if (file := file_of(saved.snapshot, "snapshot")) not in named:
                     named.add(file)
-                    packs = saved_value(folder, name, saved, backup.signers).packs
-                    named.update(file for each in packs.values() for file in files_of(each.pack))
+                    named.update(needed_by(saved_value(folder, name, saved, backup.signers)))
     except Damaged as error:
         said = f"back-up {numbers[-1]} is made, but no old one was removed: {error}"
         raise CommandError(f"{said}; see: gitquorum backup verify {folder.path}") from error

@@ -1,4 +1,5 @@
-"""``gitquorum restore``: creates the repositories that a cluster lacks, and pushes their refs. Rights come last.
+"""``gitquorum restore``: creates the repositories that a cluster lacks, pushes their refs, and uploads their large files.
+Rights come last. Locks are not restored.
 
 Each repository begins a new history. The ``Idempotency-Key`` of its creation names the snapshot, so a later try knows it as
 its own. That try adds the refs that no change has named since. It never moves a ref, and never brings a deleted one back.
@@ -12,7 +13,7 @@ from typing import Any
 
 from node.access.records import SYSTEM, RecordRefused
 from node.command.access.records import repository_key
-from node.command.backup.folder import Backup, Damaged, Folder, reading
+from node.command.backup.folder import Backup, Damaged, Folder, file_of, reading
 from node.command.backup.objects import objects_of
 from node.command.backup.pace import Pace
 from node.command.backup.proof import saved_value
@@ -20,7 +21,9 @@ from node.command.backup.rights import Rights
 from node.command.backup.source import Source
 from node.command.client import request
 from node.command.importing.portions import portions, written
+from node.command.lfs import upload_all
 from node.command.output import CommandError, Exit, Output
+from node.command.repos import counted
 from node.command.writes import settled
 from node.protocol.ids import RepoId
 from node.protocol.register import Register
@@ -52,6 +55,8 @@ def restore(
     output.result(result, f"restored {len(run.restored)} repositories; {len(run.existing)} were there already\n{said}")
     if run.failed:
         raise CommandError(f"{len(run.failed)} repositories are not restored, for the reasons above; it is safe to try again")
+    if run.lacking:
+        raise CommandError(f"the back-up lacks {counted(run.lacking, 'large file')}: see docs/lfs.md, Lost files")
     return result
 
 
@@ -66,6 +71,8 @@ class Run:
         self.restored: list[str] = []
         self.existing: list[str] = []
         self.failed: dict[str, str] = {}
+        self.lacking = 0
+        """Large files that are not whole in the folder."""
         self._begun: set[str] = set()
         """Created by this restore, or by an earlier try."""
         self._source = source
@@ -105,7 +112,8 @@ class Run:
             return False
         wanted = saved_value(self._folder, name, saved, self._backup.signers)
         refs = {str(ref): str(value.oid) for ref, value in wanted.refs.items() if ref not in named}
-        if found and not refs:
+        files = {sha256: file_of(sha256, "lfs") for sha256 in wanted.files if sha256 not in named}
+        if found and not refs and not files:
             return False
         if stranger:
             raise CommandError(f"{stranger} of this cluster could read it; if that is right, add --trust-names")
@@ -116,17 +124,31 @@ class Run:
             for portion in portions(refs, wanted.head):
                 for _ in written(self._source.url, wanted.name, portion, pack, self._output):
                     pack = None
+        whole = {sha256: self._folder.path / file for sha256, file in files.items() if self._is_whole(name, file)}
+        upload_all(self._source.url, wanted.name, whole, self._output)
+        return True
+
+    def _is_whole(self, name: RepoId, file: str) -> bool:
+        try:
+            self._folder.check(file)
+        except Damaged as error:
+            self._output.warning(f"{name} is restored without a large file: {error}")
+            self.lacking += 1
+            return False
         return True
 
     def _named(self, present: Register, mark: str) -> set[str] | None:
-        """The refs that were written since its creation. ``None``: no restore of this snapshot has created it."""
+        """The refs and large files written since its creation. ``None``: no restore of this snapshot has created it."""
         name, created = present.repository, present.deleted_at_version + 1
         creation = next(self._source.changes(name, created - 1, created))
         if not (creation.requests[0].key or "").startswith(mark):
             return None
         self._begun.add(name)
         changes = self._source.changes(name, created, present.position.version)
-        return {update.ref for change in changes for each in change.requests for update in each.updates}
+        named: set[str] = set()
+        for each in (each for change in changes for each in change.requests):
+            named.update((update.ref for update in each.updates), (file.sha256 for file in (each.lfs.adds if each.lfs else ())))
+        return named
 
     def _create(self, wanted: Register, mark: str) -> None:
         body, key = {"repo_id": wanted.name, "head": wanted.head}, mark + secrets.token_hex(8)

@@ -19,6 +19,7 @@ from node.ports.snapshots import Signers
 from node.protocol.catch_up import HistoryRefused
 from node.protocol.change import Change, PackRef
 from node.protocol.ids import NodeId, RepoId
+from node.protocol.lfs import LargeFile
 from node.protocol.messages import SUMMARY_PAGE, SummaryPage
 from node.protocol.register import Register
 
@@ -98,8 +99,21 @@ class Source:
             whole = all(folder.put(self._pieces(answer, size), kind, digest) == digest for size, kind, digest in parts)
             return whole and not self._all(answer)
 
+        return self._copy(f"/{repository}/packs/{pack.name}", repository, store)
+
+    def copy_file(self, repository: RepoId, file: LargeFile, folder: Folder) -> bool:
+        """The same for a large file."""
+
+        def store(answer: HTTPResponse) -> bool:
+            return folder.put(self._pieces(answer, file.size_bytes), "lfs", file.sha256) == file.sha256 and not self._all(
+                answer
+            )
+
+        return self._copy(f"/{repository}/files/{file.sha256}", repository, store)
+
+    def _copy(self, path: str, repository: RepoId, store: Callable[[HTTPResponse], bool]) -> bool:
         try:
-            return self._get(f"/{repository}/packs/{pack.name}", repository, store)
+            return self._get(path, repository, store)
         except CommandError as error:
             if error.code is Exit.NOT_FOUND:
                 return False

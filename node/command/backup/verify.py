@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from node.command.backup.folder import Backup, Damaged, Folder, files_of, reading
+from node.command.backup.folder import Backup, Damaged, Folder, needed_by, reading
 from node.command.backup.pace import Pace, megabytes
 from node.command.backup.proof import saved_value
 from node.command.output import CommandError, Output
@@ -94,8 +94,7 @@ class _Look:
             register = saved_value(self._folder, name, backup.repositories[name], backup.signers)
         except Damaged as error:
             return [self._note(error)]
-        needed = (file for each in register.packs.values() for file in files_of(each.pack))
-        return [self._note(Damaged(file, "is missing")) for file in needed if file not in self.good]
+        return [self._note(Damaged(file, "is missing")) for file in needed_by(register) if file not in self.good]
 
     def _note(self, error: Damaged) -> str:
         self.harms.setdefault(error.file, Harm(error.flaw))

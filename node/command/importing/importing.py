@@ -4,8 +4,9 @@
 2. The new repository is created, so that a name or a right that is missing shows before a long download.
 3. Stock git downloads everything into a temporary folder.
 4. One push writes all refs, or none (``push.py``). A node takes 25,000 refs at once; if there are more, branches come last.
+5. Large files follow. They come last, so that one which the source has lost does not stop the push (L4).
 
-Until then a clone is empty, and the new repository is deleted if a step fails. So nothing half-written looks whole.
+The new repository is deleted if a step fails. So nothing half-written looks whole.
 """
 
 import tempfile
@@ -14,14 +15,15 @@ from typing import Any
 
 from node.command.client import NodeSilent, get, request
 from node.command.importing.portions import portions, written
-from node.command.importing.source import NAMESPACES, default_branch, download, shown
+from node.command.importing.source import NAMESPACES, default_branch, download, large_files, shown
+from node.command.lfs import upload_all
 from node.command.output import CommandError, Exit, Output
-from node.command.repos import clone_url, path_of, repository_name
+from node.command.repos import clone_url, counted, path_of, repository_name
 from node.command.writes import settled, write
 from node.protocol.names import RepositoryName
 
 
-def import_(url: str, source: str, name: str, output: Output) -> dict[str, Any]:
+def import_(url: str, source: str, name: str, output: Output, *, missing_files: bool = False) -> dict[str, Any]:
     """Raises ``CommandError`` with what is left, if anything is."""
     repository = repository_name(name)
     head = default_branch(source)
@@ -30,12 +32,19 @@ def import_(url: str, source: str, name: str, output: Output) -> dict[str, Any]:
     if answer.status == 409:
         raise CommandError(f"{name} exists already; import into a new name, or delete it: gitquorum repo delete {name}")
     version: int = settled(answer, f"{name} was not created")["version"]
+
+    def reached(newer: int) -> None:
+        nonlocal version
+        version += newer == version + 1  # else somebody else has written too
+
     try:
         with tempfile.TemporaryDirectory(prefix="gitquorum-import-") as folder:
-            refs, pack = download(source, Path(folder) / "copy.git", output)
+            refs, pack = download(source, copy := Path(folder) / "copy.git", output)
+            files = large_files(copy, head, output, missing=missing_files) if refs else {}
             for portion in portions(refs, head):
                 for _ in written(url, name, portion, pack, output):
                     version, pack = version + 1, None
+            upload_all(url, name, files, output, reached)
     except CommandError as error:
         if error.code is Exit.UNKNOWN:
             raise
@@ -45,8 +54,9 @@ def import_(url: str, source: str, name: str, output: Output) -> dict[str, Any]:
         _remove(url, repository, version)
         raise
     counts = {what.split("/")[1]: sum(ref.startswith(what) for ref in refs) for what in NAMESPACES}
-    result = {"repo_id": str(repository), "source": shown(source), "head": head, **counts}
+    result = {"repo_id": str(repository), "source": shown(source), "head": head, **counts, "large_files": len(files)}
     told = f"imported {name}: {counts['heads']} branches, {counts['tags']} tags, {counts['notes']} notes"
+    told += f", {counted(len(files), 'large file')}" if files else ""
     output.result(result, f"{told}\nclone it with: git clone {clone_url(url, name)}")
     return result
 

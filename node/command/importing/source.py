@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -46,19 +47,38 @@ def download(source: str, copy: Path, output: Output) -> tuple[dict[str, str], P
     return dict(line.split(" ") for line in listing.splitlines()), packs[0] if packs else None
 
 
+def large_files(copy: Path, head: str | None, output: Output, *, missing: bool) -> dict[str, Path]:
+    """Downloads the files of Git LFS that any commit points to. ``missing``: those that cannot be had are left out."""
+    here, problem = f"--git-dir={copy}", ""
+    if shutil.which("git-lfs"):
+        if _run(here, "-c", "lfs.storage=lfs", "lfs", "fetch", "--all", "origin").returncode:
+            problem = "git lfs fetch failed, for the reason above"
+    elif head and not _run(here, "grep", "--quiet", "filter=lfs", head, "--", "*.gitattributes").returncode:
+        problem = "it has large files, and git-lfs is not installed (apt-get install git-lfs)"
+    if problem and not missing:
+        raise CommandError(f"{problem}; to go on without those files, add --missing-files")
+    if problem:
+        output.warning(problem)
+    return {path.name: path for path in sorted(copy.glob("lfs/objects/??/??/*"))}
+
+
 def shown(source: str) -> str:
     """Without a password that stands in the URL: logs of CI are kept."""
     return re.sub(r"(?<=://)[^/@]*@", "", source)
 
 
 def _git(*arguments: str) -> str:
-    """What it prints. Its progress and its questions go to the terminal."""
-    kept = {name: value for name, value in os.environ.items() if name not in ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE")}
-    try:
-        done = subprocess.run(["git", *arguments], env=kept, stdout=subprocess.PIPE, text=True, check=False)
-    except FileNotFoundError as error:
-        raise CommandError("git is not installed; run: apt-get install git") from error
-    if done.returncode != 0:
+    """What it prints."""
+    if (done := _run(*arguments)).returncode != 0:
         what = next(word for word in arguments if word in ("ls-remote", "clone", "for-each-ref", "repack"))
         raise CommandError(f"git {what} failed, for the reason above")
     return done.stdout
+
+
+def _run(*arguments: str) -> "subprocess.CompletedProcess[str]":
+    """Its progress and its questions go to the terminal."""
+    kept = {name: value for name, value in os.environ.items() if name not in ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE")}
+    try:
+        return subprocess.run(["git", *arguments], env=kept, stdout=subprocess.PIPE, text=True, check=False)
+    except FileNotFoundError as error:
+        raise CommandError("git is not installed; run: apt-get install git") from error

@@ -22,21 +22,41 @@ def create(context: typer.Context, name: RepoName, node: At = None, as_json: Jso
     repos.create(url_of(context, node), name, Output(as_json))
 
 
+@app.command()
+def fork(
+    context: typer.Context,
+    parent: Annotated[str, typer.Argument(help="The repository to copy. You need write on it.", metavar="OWNER/PARENT")],
+    name: RepoName,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Copy a repository within the cluster, with its large files. The copy takes no room.
+
+    It is private, and has no grants, tokens, keys, locks or hooks. If the command breaks off, run it again.
+    """
+    from node.command import repos
+
+    repos.fork(url_of(context, node), parent, name, Output(as_json))
+
+
 @app.command("import")
 def import_(
     context: typer.Context,
     source: Annotated[str, typer.Argument(help="URL or folder, as for git clone.", metavar="URL")],
     name: RepoName,
+    missing_files: Annotated[
+        bool, typer.Option("--missing-files", help="Go on without large files that cannot be had.")
+    ] = False,
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Copy a repository from another Git server: branches, tags, notes and default branch.
+    """Copy a repository from another Git server: branches, tags, notes, default branch and large files.
 
     It needs room for the whole repository in the temporary folder (TMPDIR).
     """
     from node.command.importing import importing
 
-    importing.import_(url_of(context, node), source, name, Output(as_json))
+    importing.import_(url_of(context, node), source, name, Output(as_json), missing_files=missing_files)
 
 
 @app.command()

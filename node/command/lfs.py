@@ -1,0 +1,87 @@
+"""``gitquorum lfs``, and the uploads of ``restore`` and ``repo import``."""
+
+import time
+from collections.abc import Callable, Mapping
+from contextlib import closing, suppress
+from http.client import HTTPException
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote, urlsplit
+
+from node.command.client import NodeAnswer, NodeSilent, answer_of, authorization, connection_to, get, refuse, request, silence
+from node.command.output import CommandError, Output, table
+from node.command.repos import counted, repository_name
+
+SILENCE_S = 60.0
+PRUNE_S = 600.0
+PAUSES_S = (1.0, 4.0, 0.0)
+"""After each try of an upload."""
+TELL_S = 5.0
+
+_JSON = {"Content-Type": "application/vnd.git-lfs+json"}
+
+
+def unlock(url: str, name: str, path: str, output: Output) -> dict[str, Any]:
+    locks, failed = f"/{repository_name(name)}.git/info/lfs/locks", f"{path} was not unlocked"
+    if not (found := get(url, f"{locks}?path={quote(path, errors='replace')}")).ok:
+        raise refuse(found, failed)
+    lock: dict[str, Any] | None = next((each for each in found.body["locks"] if each["path"] == path), None)
+    if lock is None:
+        raise CommandError(f"{name} has no lock on {path}; see: git lfs locks")
+    if not (answer := request(url, "POST", f"{locks}/{lock['id']}/unlock", body={"force": True}, headers=_JSON)).ok:
+        raise refuse(answer, failed)
+    output.result(lock, f"unlocked {path}; {lock['owner']['name']} had locked it at {lock['locked_at']}")
+    return lock
+
+
+def prune(url: str, output: Output, *, delete: bool) -> list[dict[str, Any]]:
+    files: list[dict[str, Any]] = []
+    with output.waiting("comparing the bucket with all nodes …"):
+        for prefix in range(256):
+            answer = request(url, "DELETE" if delete else "GET", f"/-/bucket/unneeded/{prefix:02x}", timeout_s=PRUNE_S)
+            if not answer.ok:
+                raise refuse(answer, f"stopped after {counted(len(files), 'file')}" if files else "the bucket was not pruned")
+            files += answer.body["files"]
+    what = f"{counted(len(files), 'file')}, {sum(file['size_bytes'] for file in files) / 1e6:,.1f} MB"
+    if files and not delete and not output.as_json:
+        output.result(files, table(("file", "bytes", "upload"), [tuple(file.values()) for file in files]))
+    told = f"deleted {what}" if delete else f"no repository has {what}; delete them with: gitquorum lfs prune --yes"
+    output.result(files, told if files else "the bucket has no file that is older than a day and in no repository")
+    return files
+
+
+def upload_all(
+    url: str, name: str, files: Mapping[str, Path], output: Output, reached: Callable[[int], None] = lambda version: None
+) -> None:
+    """``files`` by their SHA-256. ``reached`` hears the version after each. Raises ``CommandError`` and ``NodeSilent``."""
+    told_at = time.monotonic()
+    for done, (sha256, path) in enumerate(files.items()):
+        if time.monotonic() - told_at > TELL_S:
+            output.progress(f"{name}: {done:,} of {len(files):,} large files uploaded")
+            told_at = time.monotonic()
+        for pause_s in PAUSES_S:
+            try:
+                answer, version = _put(url, f"/{name}.git/info/lfs/objects/{sha256}", path)
+            except NodeSilent:
+                if not pause_s:
+                    raise
+            else:
+                if answer.status not in (429, 503):
+                    break
+            time.sleep(pause_s)
+        if not answer.ok:
+            raise refuse(answer, f"large file {sha256} was not uploaded")
+        reached(version)
+
+
+def _put(url: str, target: str, path: Path) -> tuple[NodeAnswer, int]:
+    with path.open("rb") as file, closing(connection_to(url, SILENCE_S)) as connection:
+        connection.blocksize = 256 * 1024
+        headers = {**authorization(url), "Content-Length": str(path.stat().st_size)}
+        try:
+            with suppress(BrokenPipeError, ConnectionResetError):  # the answer may say why
+                connection.request("PUT", urlsplit(url).path.rstrip("/") + target, file, headers)
+            response = connection.getresponse()
+            return answer_of(response), int(response.getheader("X-Gitquorum-Version", "0"))
+        except (OSError, HTTPException) as error:
+            raise silence(url, error, sent=True) from error

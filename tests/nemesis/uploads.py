@@ -1,0 +1,118 @@
+"""Uploads of large files while nodes are killed. After each 200 a quorum of disks has the file, so any one may go.
+
+    python -m tests.nemesis.uploads [--uploads 200] [--mb 50] [--kill-every 8] [--seed 1]
+
+Every third kill also takes the node's disk, once no node lacks a file (L6). In the end every node has to serve every file that
+was acknowledged. With ``GITQUORUM_LFS_STORE`` and the other settings of a bucket in the environment, the files go there.
+"""
+
+import argparse
+import json
+import os
+import random
+import shutil
+import sys
+import threading
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from hashlib import file_digest
+from http.client import HTTPException
+
+from bench.lab import Lab, lab, wait
+from node.command.client import connection_to
+from node.protocol.lfs import LargeFile
+from tests.kit.lfs import file_of
+
+NAME, NODES, CLIENTS, TRIES = "ada/films", (1, 2, 3), 3, 60
+
+
+class Run:
+    def __init__(self, cluster: Lab, seed: int, mb: float) -> None:
+        self.cluster, self.seed, self.mb = cluster, seed, mb
+        self.acknowledged: list[LargeFile] = []
+        self.counts: Counter[str] = Counter()
+        self.wrong: list[str] = []
+        self._disks = threading.Lock()
+        """Held from the last byte's answer to the look at the disks, and while one is taken away."""
+
+    def upload(self, number: int) -> None:
+        """As git-lfs does: again, until it hears 200."""
+        rng = random.Random(f"{self.seed} {number}")
+        content = rng.randbytes(1000) * int(1000 * rng.uniform(min(1, self.mb), self.mb))
+        file = file_of(content)
+        for _ in range(TRIES):
+            wipes, status = self.counts["disks lost"], 0
+            with closing(connection_to(self.cluster.node(rng.choice(NODES)).url, 40)) as to, suppress(OSError, HTTPException):
+                to.request("PUT", f"/{NAME}.git/info/lfs/objects/{file.sha256}", content)
+                status = to.getresponse().status
+            self.counts[f"answered {status or 'nothing'}"] += 1
+            if status == 200:
+                return self._check_disks(file, wipes)
+            time.sleep(0.5)
+        self.wrong.append(f"upload {number} never came through")
+
+    def _check_disks(self, file: LargeFile, wipes: int) -> None:
+        with self._disks:
+            self.acknowledged.append(file)
+            paths = (self.cluster.node(node).data / ".lfs" / file.sha256[:2] / file.sha256 for node in NODES)
+            copies = sum(path.exists() and path.stat().st_size == file.size_bytes for path in paths)
+            if copies + self.counts["disks lost"] - wipes < 2 and not os.environ.get("GITQUORUM_LFS_STORE"):
+                self.wrong.append(f"{file.sha256} was acknowledged with {copies} copies")
+
+    def kill(self, enough: threading.Event, every_s: float) -> None:
+        rng = random.Random(self.seed)
+        while not enough.wait(every_s * rng.uniform(0.5, 1.5)):
+            wipes = (self.counts["kills"] + 1) % 3 == 0
+            if wipes:
+                self.settle()
+            self.cluster.kill(node := rng.choice(NODES))
+            self.counts["kills"] += 1
+            if wipes:
+                with self._disks:
+                    shutil.rmtree(self.cluster.node(node).data)
+                    self.counts["disks lost"] += 1
+            time.sleep(rng.uniform(0, every_s / 2))
+            self.cluster.start(node)
+            self.cluster.wait_well(300)
+
+    def settle(self) -> None:
+        for node in NODES:
+            wait(lambda node=node: self.cluster.local(node, "/health").get("lfs_missing") == 0, 600, "it has all files")  # type: ignore[misc]
+
+    def download_all(self, node: int) -> None:
+        for file in self.acknowledged:
+            with closing(connection_to(self.cluster.node(node).url, 40)) as connection:
+                connection.request("GET", f"/{NAME}.git/info/lfs/objects/{file.sha256}")
+                if file_digest(answer := connection.getresponse(), "sha256").hexdigest() != file.sha256:  # type: ignore[arg-type]
+                    self.wrong.append(f"node-{node} does not serve {file.sha256}: {answer.status}")
+            self.counts["downloads"] += 1
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.nemesis.uploads", description=__doc__)
+    parser.add_argument("--uploads", type=int, default=200)
+    parser.add_argument("--mb", type=float, default=50, help="of the largest file")
+    parser.add_argument("--kill-every", type=float, default=8, metavar="SECONDS")
+    parser.add_argument("--seed", type=int, default=1)
+    options = parser.parse_args()
+    with lab() as cluster, ThreadPoolExecutor(1) as killer, ThreadPoolExecutor(CLIENTS) as clients:
+        cluster.create(NAME)
+        run, enough = Run(cluster, options.seed, options.mb), threading.Event()
+        killing = killer.submit(run.kill, enough, options.kill_every)
+        try:
+            list(clients.map(run.upload, range(options.uploads)))
+        finally:
+            enough.set()
+        killing.result()
+        list(clients.map(run.download_all, NODES))
+        run.settle()
+    run.wrong += [f"no {fault}: upload more, or kill more often" for fault in ("kills", "disks lost") if not run.counts[fault]]
+    sizes = {"acknowledged": len(run.acknowledged), "mb": sum(file.size_bytes for file in run.acknowledged) // 10**6}
+    sys.stdout.write(json.dumps({**sizes, **run.counts, "wrong": run.wrong}, indent=2) + "\n")
+    return bool(run.wrong)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
