@@ -7,6 +7,7 @@ from node.protocol.acceptor import AcceptOp, CommitOp, PromiseOp
 from node.protocol.certificate import Certificate, SignedVote
 from node.protocol.change import Change, ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.ids import ORIGIN, ZERO_OID, Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
+from node.protocol.lfs import LargeFile, LfsUpdate, Lock
 from node.protocol.messages import InlinePack
 from node.protocol.quorum import VoterSet
 
@@ -55,6 +56,27 @@ def mark(base: Change, txn: str) -> Change:
 
 def sweep(base: Change, txn: str, swept: PackRef, *replaced: PackRef) -> Change:
     return replace(join(base, txn, swept, *replaced), kind=ChangeKind.SWEEP)
+
+
+def upload(base: Change, txn: str, *numbers: int) -> Change:
+    return _lfs(base, txn, ChangeKind.UPLOAD, LfsUpdate(adds=tuple(LargeFile(Digest(f"{n:064x}"), n) for n in numbers)))
+
+
+def drop(base: Change, txn: str, *numbers: int) -> Change:
+    update = LfsUpdate(drops=tuple(Digest(f"{n:064x}") for n in numbers), searched=base.position.version)
+    return _lfs(base, txn, ChangeKind.DROP, update)
+
+
+def lock(base: Change, txn: str, number: int) -> Change:
+    return _lfs(base, txn, ChangeKind.LOCK, LfsUpdate(locks=Lock(f"l-{number}", f"path-{number}", "tester", 1)))
+
+
+def unlock(base: Change, txn: str, number: int) -> Change:
+    return _lfs(base, txn, ChangeKind.LOCK, LfsUpdate(unlocks=Lock(f"l-{number}", f"path-{number}", "tester", 1)))
+
+
+def _lfs(base: Change, txn: str, kind: ChangeKind, update: LfsUpdate) -> Change:
+    return Change(base.repository, base.position, kind, (replace(request(txn), lfs=update),))
 
 
 def point(ref: RefName = MAIN, new: int = 1, old: int = 0) -> RefUpdate:

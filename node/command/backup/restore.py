@@ -124,7 +124,7 @@ class Run:
             for portion in portions(refs, wanted.head):
                 for _ in written(self._source.url, wanted.name, portion, pack, self._output):
                     pack = None
-        whole = {sha256: self._folder.path / file for sha256, file in files.items() if self._is_whole(name, file)}
+        whole = {str(sha256): self._folder.path / file for sha256, file in files.items() if self._is_whole(name, file)}
         upload_all(self._source.url, wanted.name, whole, self._output)
         return True
 

@@ -109,6 +109,9 @@ TABLE = {
     ("GET", "/snapshots/{owner}/{repo}"): ROOTS,
     ("GET", "/snapshots/{owner}/{repo}/changes"): ROOTS,
     ("GET", "/snapshots/{owner}/{repo}/packs/{pack}"): ROOTS,
+    ("GET", "/snapshots/{owner}/{repo}/files/{sha256}"): ROOTS,
+    ("GET", "/-/bucket/unneeded/{prefix}"): ROOTS,
+    ("DELETE", "/-/bucket/unneeded/{prefix}"): ROOTS,
     ("GET", "/scrub"): ROOTS,
     ("POST", "/scrub"): ROOTS,
     ("POST", "/scrub/{owner}/{repo}"): ROOTS,
@@ -142,7 +145,7 @@ async def three_repositories() -> FakeService:
     for name in ("acme/web", "acme/open", "eve/secret"):
         await made.create(RepositoryName.parse(name), by=Credential(), head=None, key=None)
     made.access = FakeAccess(WORLD)
-    vars(made)["snapshots"] = Anything()
+    vars(made).update(snapshots=Anything(), files=Anything())
     return made
 
 

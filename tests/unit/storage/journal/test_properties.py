@@ -15,6 +15,7 @@ from node.protocol.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.ids import ORIGIN, ZERO_OID, NodeId, RefName, RepoId, TxnId
 from node.protocol.register import Register
 from node.storage.journal.journal import SqliteJournal
+from tests.kit import journal_values as values
 from tests.kit.journal_values import ME, MEMBERS, OTHERS, ballot, create, delete, join, mark, oid, pack, point, sweep, update
 
 Journal = SqliteJournal | MemoryJournal
@@ -65,6 +66,9 @@ def histories(draw: st.DrawFn) -> list[Change]:
             change = replacing(changes[-1], f"t-{number}", *(pack(draw(st.integers(1, 4)))[0] for _ in range(3)))
         elif kind is ChangeKind.UPDATE and not draw(st.integers(0, 3)):
             change = mark(changes[-1], f"t-{number}")
+        elif kind is ChangeKind.UPDATE and not draw(st.integers(0, 1)):
+            step = draw(st.sampled_from([values.upload, values.drop, values.lock, values.unlock]))
+            change = step(changes[-1], f"t-{number}", draw(st.integers(1, 2)))
         changes.append(change)
         base = change.position
     return changes
@@ -107,6 +111,9 @@ def candidates() -> list[Change]:
         changes += [join(second, f"t-{repository[-1]}-6", pack(2)[0], pack(1)[0])]
         marking = mark(second, f"t-{repository[-1]}-7")
         changes += [marking, sweep(marking, f"t-{repository[-1]}-8", pack(2)[0], pack(1)[0])]
+        uploading = values.upload(first, f"t-{repository[-1]}-9", 1, 2)
+        changes += [uploading, values.drop(uploading, f"t-{repository[-1]}-10", 1)]
+        changes += [values.lock(uploading, f"t-{repository[-1]}-11", 1)]
     return changes
 
 
