@@ -1,9 +1,10 @@
 """Uploads of large files while nodes are killed. After each 200 a quorum of disks has the file, so any one may go.
 
-    python -m tests.nemesis.uploads [--uploads 200] [--mb 50] [--kill-every 8] [--seed 1]
+    python -m tests.nemesis.uploads [--uploads 200] [--mb 50] [--kill-every 8] [--seed 1] [--bucket]
 
 Every third kill also takes the node's disk, once no node lacks a file (L6). In the end every node has to serve every file that
 was acknowledged. With ``GITQUORUM_LFS_STORE`` and the other settings of a bucket in the environment, the files go there.
+``--bucket`` starts one in memory that is killed, slow, full or damages bytes, in turn.
 """
 
 import argparse
@@ -16,16 +17,19 @@ import threading
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from hashlib import file_digest
 from http.client import HTTPException
+from itertools import cycle
 
 from bench.lab import Lab, lab, wait
 from node.command.client import connection_to
 from node.protocol.lfs import LargeFile
 from tests.kit.lfs import file_of
+from tests.kit.s3 import Bucket, bucket
 
 NAME, NODES, CLIENTS, TRIES = "ada/films", (1, 2, 3), 3, 60
+BUCKET_FAULTS = ("killed", "slow", "full", "damages")
 
 
 class Run:
@@ -77,6 +81,14 @@ class Run:
             self.cluster.start(node)
             self.cluster.wait_well(300)
 
+    def hurt(self, server: Bucket, enough: threading.Event, every_s: float) -> None:
+        for fault in cycle(("", *BUCKET_FAULTS)):
+            server.fault = fault
+            if enough.wait(every_s / 8 if fault else every_s):
+                break
+        server.fault = ""
+        self.counts.update({f"bucket {fault}": server.fired[fault] for fault in BUCKET_FAULTS})
+
     def settle(self) -> None:
         for node in NODES:
             wait(lambda node=node: self.cluster.local(node, "/health").get("lfs_missing") == 0, 600, "it has all files")  # type: ignore[misc]
@@ -96,19 +108,26 @@ def main() -> int:
     parser.add_argument("--mb", type=float, default=50, help="of the largest file")
     parser.add_argument("--kill-every", type=float, default=8, metavar="SECONDS")
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--bucket", action="store_true", help="keep the files in a bucket with faults")
     options = parser.parse_args()
-    with lab() as cluster, ThreadPoolExecutor(1) as killer, ThreadPoolExecutor(CLIENTS) as clients:
+    with ExitStack() as stack:
+        if server := stack.enter_context(bucket()) if options.bucket else None:
+            os.environ.update({f"GITQUORUM_{name.upper()}": value for name, value in server.settings.items()})
+        cluster, clients = stack.enter_context(lab()), stack.enter_context(ThreadPoolExecutor(CLIENTS + 2))
         cluster.create(NAME)
         run, enough = Run(cluster, options.seed, options.mb), threading.Event()
-        killing = killer.submit(run.kill, enough, options.kill_every)
+        faults = [clients.submit(run.kill, enough, options.kill_every)]
+        faults += [clients.submit(run.hurt, server, enough, options.kill_every)] if server else []
         try:
             list(clients.map(run.upload, range(options.uploads)))
         finally:
             enough.set()
-        killing.result()
+        for each in faults:
+            each.result()
         list(clients.map(run.download_all, NODES))
         run.settle()
-    run.wrong += [f"no {fault}: upload more, or kill more often" for fault in ("kills", "disks lost") if not run.counts[fault]]
+    wanted = ["kills", "disks lost", *(f"bucket {fault}" for fault in BUCKET_FAULTS if options.bucket)]
+    run.wrong += [f"no {fault}: upload more, or kill more often" for fault in wanted if not run.counts[fault]]
     sizes = {"acknowledged": len(run.acknowledged), "mb": sum(file.size_bytes for file in run.acknowledged) // 10**6}
     sys.stdout.write(json.dumps({**sizes, **run.counts, "wrong": run.wrong}, indent=2) + "\n")
     return bool(run.wrong)
