@@ -21,9 +21,11 @@ ROWS = {
     "envelopes, keys, broker": "broker node.keys pika nacl base64 json secrets logging",
     "journal": "node.storage.journal",
     "the push through the node": """
-        node node.pages node.ssh node.ports node.service node.replica node.peers node.membership node.upkeep node.hooks""",
+        node node.pages node.ssh node.ports node.service node.replica node.peers node.membership node.upkeep node.hooks
+        node.service.lfs""",
     "metrics and logs": "node.counts node.logs node.replica.report node.telemetry api.visits structlog",
-    "objects and refs in the folder": "node.storage node.storage.git pathlib posixpath genericpath os shutil tempfile",
+    "objects and refs in the folder": """
+        node.storage node.storage.git node.storage.lfs pathlib posixpath genericpath os shutil tempfile""",
     "loop, threads, timeouts, contexts": "asyncio threading concurrent selectors socket contextlib weakref _weakrefset",
 }
 """A folder stands for the files in it, but not for those in its folders; a file may have another row than its folder. A library

@@ -324,12 +324,12 @@ def same_hooks(said: Said) -> list[Check]:
 
 def large_files(said: Said) -> list[Check]:
     """L6: a node that lacks files is no copy of them."""
-    checks, wait = [], "take no other node's disk away until it has them; if it stays so, see docs/lfs.md, Lost files"
+    checks, wait = [], "take no disk away meanwhile; if it stays so, gitquorum verify names the files"
     for count, nodes in _by_answer(said, "lfs_missing").items():
         if count is None:
             checks.append(Check("large files", "note", f"not counted yet on {nodes}"))
         elif count:
-            checks.append(Check("large files", "problem", f"{count:,} are not on {nodes} yet", wait))
+            checks.append(Check("large files", "problem", f"{count:,} lacking on {nodes}", wait))
     stores = _by_answer(said, "lfs_store")
     if len(stores) > 1:
         differing = "; ".join(f"{nodes}: {store or 'none'}" for store, nodes in stores.items())

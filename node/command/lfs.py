@@ -9,7 +9,7 @@ from typing import Any
 from urllib.parse import quote, urlsplit
 
 from node.command.client import NodeAnswer, NodeSilent, answer_of, authorization, connection_to, get, refuse, request, silence
-from node.command.output import CommandError, Output, table
+from node.command.output import CommandError, Exit, Output, table
 from node.command.repos import counted, repository_name
 
 SILENCE_S = 60.0
@@ -27,7 +27,7 @@ def unlock(url: str, name: str, path: str, output: Output) -> dict[str, Any]:
         raise refuse(found, failed)
     lock: dict[str, Any] | None = next((each for each in found.body["locks"] if each["path"] == path), None)
     if lock is None:
-        raise CommandError(f"{name} has no lock on {path}; see: git lfs locks")
+        raise CommandError(f"{name} has no lock on {path}; see: git lfs locks", Exit.NOT_FOUND)
     if not (answer := request(url, "POST", f"{locks}/{lock['id']}/unlock", body={"force": True}, headers=_JSON)).ok:
         raise refuse(answer, failed)
     output.result(lock, f"unlocked {path}; {lock['owner']['name']} had locked it at {lock['locked_at']}")

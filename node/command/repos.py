@@ -32,7 +32,9 @@ def fork(url: str, parent: str, name: str, output: Output) -> dict[str, Any]:
     asked = {"repo_id": str(repository_name(name)), "from": str(repository_name(parent))}
     answer = write(url, "POST", "/repos", asked, look=f"gitquorum repo fork {parent} {name}", timeout_s=FORK_S)
     if answer.status == 409:
-        raise CommandError(f"{name} exists already, and is left as it is: choose another name, or delete it")
+        raise CommandError(f"{name} exists already, and is left as it is: the second name must be a new one")
+    if answer.status == 404:
+        raise CommandError(f"{parent} was not found, or {name} is not yours to make; see: gitquorum repo list", Exit.NOT_FOUND)
     body = settled(answer, f"{parent} was not forked")
     got = body["parent"]
     counts = [counted(got["branches"], "branch", "branches")]

@@ -83,7 +83,7 @@ class Examiner:
             return list(found)
         store = self._context.store
         broken = await self._broken(register, self.pace.spend)
-        if (await self._register(repository)).deleted_at_version != register.deleted_at_version:
+        if (await self.register(repository)).deleted_at_version != register.deleted_at_version:
             raise NotLooked(f"{repository} was deleted meanwhile")
         if not broken and not found:
             try:
@@ -133,7 +133,7 @@ class Examiner:
         async with self.still(repository) as register:
             return register, await self._context.store.verify_refs(register)
 
-    async def _register(self, repository: RepoId) -> Register:
+    async def register(self, repository: RepoId) -> Register:
         replica = self._registry.peek(repository)
         if replica is not None:
             return replica.placed_register
@@ -155,7 +155,7 @@ class Examiner:
             for pack in await self._not_seen_whole(register, to_read, spend):
                 if (wrong := await store.verify_pack(register.name, pack, spend)) is not None:
                     broken.append(wrong)
-        now = await self._register(register.repository) if broken else register
+        now = await self.register(register.repository) if broken else register
         if now.deleted_at_version != register.deleted_at_version:
             return broken
         return [finding for finding in broken if finding.pack is None or finding.pack.name in now.packs]  # else it was replaced

@@ -3,6 +3,7 @@
     look    compares journal and disk: wants what is lacking, removes what nothing names
     fetch   downloads what is wanted
     scrub   reads each file once in 30 days
+    verify  reads the files of one repository now, for an operator
 
 A node without large files does none of it.
 """
@@ -17,7 +18,10 @@ import structlog
 
 from node.logs import Throttle
 from node.ports.errors import NodeError, StorageError
+from node.ports.objects import Spend
+from node.ports.upkeep import RepairReport
 from node.protocol.lfs import LargeFile
+from node.protocol.register import Register
 from node.replica.context import Context
 
 LOOK_S = 60.0
@@ -25,6 +29,7 @@ REST_SHARE = 20
 """After a look the keeper rests so many times as long as that took."""
 FETCHES_AT_ONCE, FETCHES_PAGE = 4, 1000
 RETRY_S, RETRY_S_MAX = 1.0, 30.0
+NAMED_MAX = 20
 SCRUB_S = 30 * 86_400 / 256
 """The time for the files whose names begin with the same two digits. The clock says whose turn it is."""
 
@@ -32,7 +37,7 @@ log = structlog.get_logger()
 
 
 class FileKeeper:
-    """Of one node. The three methods run until they are cancelled."""
+    """Of one node. ``look``, ``fetch`` and ``scrub`` run until they are cancelled."""
 
     def __init__(self, context: Context) -> None:
         context.voice.speakers.append(self)
@@ -48,6 +53,7 @@ class FileKeeper:
         """Whether the last look found no damage. A damaged row of one file may stand among the others."""
         self._any = asyncio.Event()
         self._failures = Throttle("large file not fetched")
+        self._gaps = Throttle("large files lacking")
 
     @property
     def missing(self) -> int | None:
@@ -116,7 +122,10 @@ class FileKeeper:
         gone, young = await self._store.remove_others(prefix, named, older_s, rescue=rescue)
         if gone and rescue:
             log.warning("large files kept aside", count=gone)
-        return copies.want(await self._store.lacking(listed)), young
+        lacking = await self._store.lacking(listed)
+        if (new := [file for file in lacking if file not in copies.wanted]) and self._gaps.admits():
+            log.info("large files lacking", count=len(new), file=new[0].sha256)
+        return copies.want(lacking), young
 
     # ------------------------------------------------------------ fetching
 
@@ -167,16 +176,34 @@ class FileKeeper:
             if (turn := int(context.clock.wall_ms() / 1000 / SCRUB_S)) != done and not context.voice.refusal:
                 with suppress(NodeError):  # as in ``look``
                     for file in (await context.journal.care.named_files(f"{turn % 256:02x}")).listed:
-                        await self._read(file)
+                        await self._read(file, self._slowly)
                     done = turn
             await asyncio.sleep(LOOK_S)
 
-    async def _read(self, file: LargeFile) -> None:
+    async def verify(self, register: Register, spend: Spend) -> RepairReport | None:
+        """``None``: all its files are whole. Raises ``StorageError``."""
+        copies, found_at_ms = self._copies, self._context.clock.wall_ms()
+        files = [each.file for each in register.files.values() if not each.file.upload]
+        for file in files:
+            await self._read(file, spend)
+        if not (lacking := await self._store.lacking(files)):
+            return None
+        copies.want(lacking)
+        lost = [file for file in lacking if await copies.fetch(file)]
+        found = tuple(f"large file {file.sha256}: missing or damaged" for file in (lost or lacking)[:NAMED_MAX])
+        actions = (f"large files fetched: {len(lacking) - len(lost):,} of {len(lacking):,}",)
+        problem = "large files were not fetched; if no node has them, whoever does can run git lfs push --all" if lost else ""
+        return RepairReport(register.repository, found, actions, problem, found_at_ms, self._context.clock.wall_ms())
+
+    async def _slowly(self, size_bytes: int) -> None:
+        await asyncio.sleep(size_bytes / self._context.config.scrub_bytes_per_s)
+
+    async def _read(self, file: LargeFile, spend: Spend) -> None:
         with suppress(NodeError):  # a damaged copy is logged, and wanted
             if not file.upload and (pieces := await self._copies.own(file, 0)) is not None:
                 async with aclosing(pieces):
                     async for piece in pieces:
-                        await asyncio.sleep(len(piece) / self._context.config.scrub_bytes_per_s)
+                        await spend(len(piece))
 
 
 async def _set_or_later(event: asyncio.Event, pause_s: float | None) -> None:

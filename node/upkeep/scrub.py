@@ -5,7 +5,8 @@ also lets git check every repository, and SQLite the journal's whole file. That 
 that an operator asks for. The others ask git only where something has changed: elsewhere equal checksums are enough.
 
 Damage that is met elsewhere (a vote reads a damaged row) is handled within a second, beside a running pass. Failed repairs are
-tried again with growing pauses. An operator can start a pass, or the check of one repository, at any time.
+tried again with growing pauses. An operator can start a pass, or the check of one repository, at any time. Only those also
+read large files, which have a slower round of their own (``file_keeper.py``).
 """
 
 import asyncio
@@ -26,6 +27,7 @@ from node.protocol.set_aside import Cause
 from node.replica.context import Context
 from node.replica.registry import Registry
 from node.upkeep.audit import Examiner, NotLooked, TooMuchForGit
+from node.upkeep.file_keeper import FileKeeper
 from node.upkeep.leftovers import look_at_folders
 from node.upkeep.repair import Repair
 
@@ -50,11 +52,14 @@ log = structlog.get_logger()
 class Scrub:
     """One node's scrub; implements ``ports.Care``."""
 
-    def __init__(self, context: Context, registry: Registry, examiner: Examiner, repair: Repair) -> None:
+    def __init__(self, context: Context, registry: Registry, examiner: Examiner, repair: Repair, files: FileKeeper) -> None:
         context.voice.speakers.append(self)
         self._context = context
         self._examiner = examiner
         self._repair = repair
+        self._files = files
+        self._asked = False
+        """An operator has asked for the pass that runs."""
         self._registry = registry
         self._state = ScrubState(0, False, "", 0, 0, 0, 0, 0, 0, 0, ())
         self._reports: deque[RepairReport] = deque(maxlen=REPORTS_MAX)
@@ -149,13 +154,13 @@ class Scrub:
                 if not self._registry.open:
                     pass  # R4: a rejoining node learns its data anew
                 elif self._all_wanted or self._context.clock.now() >= due_at:
-                    self._all_wanted, due_at = False, self._context.clock.now() + interval_s
-                    await self._pass(None)
+                    asked, self._all_wanted, due_at = self._all_wanted, False, self._context.clock.now() + interval_s
+                    await self._pass(None, asked=asked)
                 elif self._nameless and not self._waits(_FILE):
                     await self._pass(None)
                 elif self._wanted:
                     wanted, self._wanted = self._wanted, set()
-                    await self._pass(wanted)
+                    await self._pass(wanted, asked=True)
             except Exception:
                 log.exception("scrub failed")  # an internal error ends this pass, not the scrub
             waiting = self._wanted or self._all_wanted or self._nameless
@@ -221,8 +226,9 @@ class Scrub:
             self._begun.set()
         return sorted(each for each in due if each not in self._locks or not self._locks[each].locked())
 
-    async def _pass(self, repositories: set[RepoId] | None) -> None:
+    async def _pass(self, repositories: set[RepoId] | None, *, asked: bool = False) -> None:
         """Checks these repositories, or all."""
+        self._asked = asked
         self._examiner.pace.bytes = 0
         self._examiner.pace.waited_for = repositories is not None
         begun_at_ms = self._context.clock.wall_ms()
@@ -284,12 +290,12 @@ class Scrub:
     async def _counted(self, repository: RepoId, *, fsck: bool = True) -> None:
         """One repository of a pass."""
         self._state = replace(self._state, repository=repository, repositories=self._state.repositories + 1)
-        if await self._guarded(repository, fsck=fsck):
+        if await self._guarded(repository, fsck=fsck, files=self._asked):
             self.looked_at_ms = self._context.clock.wall_ms()
         else:
             self._state = replace(self._state, skipped=self._state.skipped + 1)
 
-    async def _guarded(self, repository: RepoId, *, fsck: bool = True) -> bool:
+    async def _guarded(self, repository: RepoId, *, fsck: bool = True, files: bool = False) -> bool:
         """Returns whether the check was possible; if not, it is tried again later."""
         self._registry.check()
         looked = False
@@ -299,6 +305,8 @@ class Scrub:
             else:
                 async with self._looking(repository):
                     await self._one(repository, fsck=fsck or repository in self._again)
+                if files and repository not in self._again:
+                    await self._large_files(repository)
             looked = True
         except (NotLooked, StorageError) as error:
             log.warning("not scrubbed", repository=repository, reason=str(error))
@@ -335,6 +343,11 @@ class Scrub:
         self._note(repository, report)
         return report
 
+    async def _large_files(self, repository: RepoId) -> None:
+        """The keeper goes on trying by itself."""
+        if report := await self._files.verify(await self._examiner.register(repository), self._examiner.pace.spend):
+            self._count(report)
+
     def _clean(self, repository: RepoId) -> None:
         """The reported damage is gone: it was repaired, or only a page in memory was damaged."""
         self._again.pop(repository, None)
@@ -342,10 +355,13 @@ class Scrub:
             if damage.repository == repository:
                 self._context.journal.repaired(damage)
 
-    def _note(self, repository: RepoId, report: RepairReport) -> None:
+    def _count(self, report: RepairReport) -> None:
         self._reports.append(report)
         found, repaired = self._state.found + 1, self._state.repaired + (not report.problem)
         self._state = replace(self._state, found=found, repaired=repaired)
+
+    def _note(self, repository: RepoId, report: RepairReport) -> None:
+        self._count(report)
         if not report.problem:
             self._again.pop(repository, None)
             return

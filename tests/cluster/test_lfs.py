@@ -84,13 +84,33 @@ def test_a_download_that_was_cut_goes_on_and_a_rotten_copy_is_replaced(direct: C
     assert on_disk(direct, 3, logo).read_bytes() == logo
 
 
+def test_verify_replaces_a_rotten_copy_and_names_a_file_that_all_have_lost(direct: Cluster, work: Work) -> None:
+    name, logo = direct.create(), os.urandom(100_000)
+    track(work, logo=logo)
+    work.git("push", direct.url(1, name), "main")
+    direct.agree(name)
+    copies = [on_disk(direct, node, logo) for node in NODES]
+    wait(lambda: all(copy.exists() for copy in copies), PATIENCE_S, "all have it")
+    copies[1].chmod(0o644)
+    copies[1].write_bytes(bytes(len(logo)))
+    assert f"large file {file_of(logo).sha256}: missing or damaged" in direct.cli("verify", name, "--json", ok=False).out
+    assert copies[1].read_bytes() == logo
+    for copy in copies:
+        copy.unlink()
+    lost = direct.cli("verify", name, "--json", ok=False)
+    assert (lost.code, "git lfs push --all" in lost.out) == (1, True)
+    wait(lambda: direct.get(1, "/health").body["lfs_missing"] == 1, PATIENCE_S, "node-1 says so")
+    wait(lambda: work.git("lfs", "push", "--all", direct.url(1, name)) and copies[0].exists(), PATIENCE_S, "it is taken")
+    wait(lambda: not any(direct.get(node, "/health").body["lfs_missing"] for node in NODES), PATIENCE_S, "all have it again")
+
+
 def test_a_lock_stops_a_colleague_until_an_admin_removes_it(ssh: SshCluster, work: Work, tmp_path: Path) -> None:
     name, bob = ssh.create(), f"bob{os.getpid()}"
     track(work, logo=b"first")
     work.git("remote", "add", "origin", ssh.url(1, name))
     work.git("push", "origin", "main")
     work.git("lfs", "lock", "logo.psd")
-    token = re.findall(r"gqt_\w+", ssh.cli("user", "add", bob).out)[0]
+    token = re.findall(r"gqt_[\w-]+", ssh.cli("user", "add", bob).out)[0]
     ssh.cli("repo", "grant", name, bob, "write")
     his = cloned(f"{ssh.url(2).replace('//', f'//{bob}:{token}@')}/{name}.git", tmp_path / "his")
     assert "ada has locked it" in his.git("lfs", "lock", "logo.psd", ok=False).said

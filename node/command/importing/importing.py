@@ -55,7 +55,8 @@ def import_(url: str, source: str, name: str, output: Output, *, missing_files: 
         raise
     counts = {what.split("/")[1]: sum(ref.startswith(what) for ref in refs) for what in NAMESPACES}
     result = {"repo_id": str(repository), "source": shown(source), "head": head, **counts, "large_files": len(files)}
-    told = f"imported {name}: {counts['heads']} branches, {counts['tags']} tags, {counts['notes']} notes"
+    told = f"imported {name}: {counted(counts['heads'], 'branch', 'branches')}, {counted(counts['tags'], 'tag')}"
+    told += f", {counted(counts['notes'], 'note')}"
     told += f", {counted(len(files), 'large file')}" if files else ""
     output.result(result, f"{told}\nclone it with: git clone {clone_url(url, name)}")
     return result

@@ -151,6 +151,8 @@ async def test_a_repository_is_shown_with_version_digest_and_size(app: Any, serv
         "version": 1,
         "digest": service.registers[RepoId("alice/project")].position.digest,
         "size": 4096,
+        "large_files": 0,
+        "large_files_size": 0,
         "about": "",
     }
     assert answer.headers["x-gitquorum-version"] == "1"
