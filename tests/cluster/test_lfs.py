@@ -99,7 +99,8 @@ def test_verify_replaces_a_rotten_copy_and_names_a_file_that_all_have_lost(direc
         copy.unlink()
     lost = direct.cli("verify", name, "--json", ok=False)
     assert (lost.code, "git lfs push --all" in lost.out) == (1, True)
-    wait(lambda: direct.get(1, "/health").body["lfs_missing"] == 1, PATIENCE_S, "node-1 says so")
+    metrics = f"{direct.metrics_url(1)}/metrics"
+    wait(lambda: b"_lfs_missing 1.0" in urlopen(metrics, timeout=PATIENCE_S).read(), PATIENCE_S, "node-1 says so")
     wait(lambda: work.git("lfs", "push", "--all", direct.url(1, name)) and copies[0].exists(), PATIENCE_S, "it is taken")
     wait(lambda: not any(direct.get(node, "/health").body["lfs_missing"] for node in NODES), PATIENCE_S, "all have it again")
 
