@@ -332,7 +332,8 @@ async def damage_under_readers(scene: Scene) -> int:
 async def _clone(scene: Scene, number: int, name: str) -> bool:
     """Whether a client of stock git got all of it."""
     with tempfile.TemporaryDirectory(prefix="nemesis-clone-") as folder:
-        command = ("git", "clone", "--quiet", "--bare", f"{scene.field.nodes[number].url}/{name}.git", folder)
+        shown = (f"--config=http.extraHeader={header}: {value}" for header, value in scene.field.authorization.items())
+        command = ("git", "clone", "--quiet", "--bare", *shown, f"{scene.field.nodes[number].url}/{name}.git", folder)
         process = await asyncio.create_subprocess_exec(*command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         try:
             async with asyncio.timeout(CLONE_TIMEOUT_S):
