@@ -55,6 +55,15 @@ def test_its_modules_are_compiled_so_that_a_read_only_container_starts_as_fast(i
     assert compiled == []
 
 
+def test_it_signs_for_a_bucket_without_botocores_descriptions(image: str) -> None:
+    script = (
+        "from node.storage.lfs.bucket import AWSRequest, Credentials, SigV4Auth\n"
+        "SigV4Auth(Credentials('a', 'b'), 's3', 'c').add_auth(request := AWSRequest('GET', 'https://d/e'))\n"
+        "print(request.headers['Authorization'])"
+    )
+    assert "Signature=" in docker("run", "--rm", "--network", "none", "--entrypoint", "python", image, "-c", script).out
+
+
 def test_a_node_without_its_configuration_says_so_in_one_line(image: str) -> None:
     done = docker("run", "--rm", "--network", "none", image, ok=False)
     assert done.code == 1
