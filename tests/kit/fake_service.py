@@ -21,6 +21,7 @@ from node.access.tokens import Token, sha256_of
 from node.config import Config, Member
 from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReached
 from node.ports.journal import TransactionRecord
+from node.ports.lfs import Forked
 from node.ports.service import AccessControl, AccessLogPage, Consistency, NewToken, NodeState, PeerState, ReplicaView, TokenWish
 from node.protocol.certificate import Certificate, SignedVote
 from node.protocol.change import Change, ChangeKind, RefUpdate, Request
@@ -112,6 +113,10 @@ class FakeService:
                 return again
             return self._outcome(OutcomeKind.REJECTED, f"{register.name} exists")
         return self._write(register, ChangeKind.CREATE, actor="anonymous", head=head, key=key, name=str(name))
+
+    async def fork(self, source: RepositoryName, name: RepositoryName, *, by: Credential, key: str | None) -> Forked:
+        parent = await self.read(source, Consistency.LINEARIZABLE)
+        return Forked(await self.create(name, by=by, head=parent.head, key=key), parent)
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
         register = self._register(name.key)
