@@ -6,7 +6,6 @@ Everything is in a temporary folder and on free loopback ports; leaving the cont
 
 import json
 import os
-import random
 import signal
 import statistics
 import sys
@@ -23,11 +22,11 @@ from node.command.drill.push import Client, Fate, Pushed
 from node.command.drill.targets import Target
 from node.command.local import brokers, docker, processes
 from node.command.local.down import down
-from node.command.local.home import SSH_ABOVE, Cluster, Home, NodePlace
-from node.command.local.sockets import is_free
+from node.command.local.home import Cluster, Home, NodePlace
 from node.command.local.up import UpOptions, up, why_not_ready
 from node.command.output import Output
 from node.command.wallet import Wallet
+from tests.cluster.harness import free_port_range
 
 DEADLINE_S = 2.0
 """``Config.prepare_timeout_s``, which is left as it is."""
@@ -135,12 +134,9 @@ def lab(
     ``tokens``, requests meanwhile are an operator's."""
     with tempfile.TemporaryDirectory(prefix="gitquorum-lab-") as folder:
         home, output = Home(Path(folder) / "state"), Output(as_json=True)
-        first = random.randrange(20_001, 30_000, 10)  # two of these may start side by side
-        taken = [above + number for above in (0, SSH_ABOVE) for number in range(nodes)]
-        base = next(port for port in range(first, 32_000, 10) if all(is_free(port + number) for number in taken))
         try:
             with acting_with(Wallet(home)):
-                up(home, UpOptions(nodes, base, broker, image, access=access), output)
+                up(home, UpOptions(nodes, free_port_range(nodes), broker, image, access=access), output)
                 made = Lab(home, home.load())
                 made.wait_well()
                 yield made
