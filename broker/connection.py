@@ -16,11 +16,12 @@ import logging
 import random
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
 import pika
-from pika.adapters.asyncio_connection import AsyncioConnection
+from pika.adapters.asyncio_connection import AsyncioConnection, _AsyncioIOServicesAdapter
 from pika.exceptions import AMQPError, ConnectionOpenAborted, ConnectionWrongStateError
 
 CONNECT_TIMEOUT_S = 4.0
@@ -60,6 +61,16 @@ def guarded(callback: Callable[..., None], count: Callable[[], None]) -> Callabl
     return call
 
 
+class _Services(_AsyncioIOServicesAdapter):
+    """If the broker resets a connection that it has just taken, pika raises into the loop and waits for its deadline."""
+
+    def create_streaming_connection(self, *arguments: Any, **named: Any) -> Any:
+        try:
+            return super().create_streaming_connection(*arguments, **named)
+        except ValueError as error:
+            return self.call_later(0, partial(named["on_done"], error.__context__ or error))
+
+
 class Session:
     """One connection: open until ``lost`` is done."""
 
@@ -75,7 +86,7 @@ class Session:
             on_open_callback=self.guard(lambda _: _resolve(self._opened, None)),
             on_open_error_callback=self.guard(self._on_gone),
             on_close_callback=self.guard(self._on_gone),
-            custom_ioloop=loop,
+            custom_ioloop=_Services(loop),
         )
         self._connection.add_on_connection_blocked_callback(
             self.guard(lambda _, frame: on_blocked(f"blocked by the broker: {frame.method.reason}"))

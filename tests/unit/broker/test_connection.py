@@ -1,9 +1,12 @@
 """Several brokers in one URL: tried in turn, quickly within a round, slower after a round in which none was there."""
 
 import asyncio
+import errno
+import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
+import pika
 import pytest
 from pika.exceptions import ChannelWrongStateError
 
@@ -141,6 +144,23 @@ async def test_a_link_stopped_during_a_handshake_ends_and_closes_its_socket() ->
         async with asyncio.timeout(1.5):
             await link.stop()
             await ended.acquire()
+    assert not problems
+
+
+async def test_a_broker_that_resets_at_once_is_one_that_refuses(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The reset comes between ``connect`` and pika's first look at the socket. The nemesis met that."""
+
+    def reset(_: socket.socket) -> None:
+        raise OSError(errno.ENOTCONN, "Transport endpoint is not connected")
+
+    problems: list[object] = []
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: problems.append(context.get("exception")))
+    async with silent() as (url, _):
+        monkeypatch.setattr(socket.socket, "getpeername", reset)
+        session = Session(pika.URLParameters(url), lambda _: None)
+        async with asyncio.timeout(1.5):
+            assert "not connected" in await session.lost
+        await session.close()
     assert not problems
 
 
