@@ -76,6 +76,8 @@ def fork(cluster: Lab, folder: Path, mb: int) -> dict[str, float]:
     git("update-ref", "--stdin", cwd=work.path, stdin=b"".join(b"create refs/tags/v%d main\n" % n for n in range(999)))
     work.git("push", "-q", "--tags", url(cluster, "acme/web"))
     wait(lambda: all(cluster.local(node, "/repos/acme/web").get("size", 0) > mb * MB for node in NODES), 120, "all have it")
+    # A pack that is still on the stage from its push would not be read again.
+    wait(lambda: not any(any(node.data.glob(".stage/*.pack")) for node in cluster.nodes), 300, "the stages are empty", 1)
     before, body = _used(cluster), {"repo_id": "ada/web", "from": "acme/web"}
     took_s = seconds(lambda: request(cluster.node(1).url, "POST", "/repos", body=body, timeout_s=600).body["parent"])
     wait(lambda: all(cluster.local(node, "/repos/ada/web").get("size", 0) > mb * MB for node in NODES), 120, "all have it")
