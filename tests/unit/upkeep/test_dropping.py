@@ -5,6 +5,7 @@ import os
 import random
 from collections import Counter
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -13,6 +14,7 @@ from node.ports.service import Command
 from node.protocol.ids import ZERO_OID, NodeId
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.pointers import file_named_by
+from node.service.lfs.pointers import lacking_files
 from node.upkeep import packing
 from tests.kit.lfs import download, file_of, pointer, upload
 from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, stream, until
@@ -71,6 +73,20 @@ async def test_pointers_need_their_files_from_the_first_upload_on(tmp_path: Path
         assert "was not uploaded" in (await push(cluster, C, MAIN, pointing(b"film", padding))).rejections[0][1]
         assert (await push(cluster, C, MAIN, pointing(b"film", padding), b"missing-files")).kind is OutcomeKind.COMMITTED
         assert (await push(cluster, A, "refs/heads/old", pointing(b"lost", 1))).kind is OutcomeKind.COMMITTED, "no news"
+
+
+async def test_pushes_are_not_searched_for_pointers_before_the_first_upload(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    searches = AsyncMock(wraps=lacking_files)
+    monkeypatch.setattr("node.service.push.lacking_files", searches)
+    async with Cluster(disks=tmp_path) as cluster:
+        await cluster.create()
+        assert (await push(cluster, A, MAIN, pointing(b"lost"))).kind is OutcomeKind.COMMITTED
+        assert searches.await_count == 0
+        await upload(cluster, A, b"logo")
+        assert (await push(cluster, A, MAIN, pointing(b"logo"))).kind is OutcomeKind.COMMITTED
+        assert searches.await_count == 1
 
 
 async def test_a_sweep_drops_only_old_files_that_nothing_points_to(tmp_path: Path) -> None:
