@@ -40,6 +40,11 @@ async def raw(look: Look) -> Page | ASGIApp:
         return _absent(made)
     file = PurePosixPath(path or made.oid)
     large = look.register.files.get(Digest(made.large_file))  # L3
+    if made.large_file and not large:
+        said = "This file is stored by Git LFS, and was not uploaded here. Whoever has it can type:"
+        return look.page(
+            "trouble.html", "Not uploaded", status=404, said=said, sign_in=False, command="git lfs push --all origin"
+        )
     media_type = IMAGES.get(file.suffix.lower()) or ("" if made.binary or large else TEXT)
     wanted = large.file if large else Export("blob", made.oid)
     return await _download(look, wanted, media_type or "application/octet-stream", "" if media_type else file.name)

@@ -206,6 +206,7 @@ async def test_each_kind_of_file_is_shown_or_explained(here: Site, you: Visitor)
     assert "Each file has a page of its own" in await you.reads(f"/{WEB}/commit/main")
     assert "git show main" in await you.reads(f"/{WEB}/commit/main?file=5", 422)
     assert len((await you.get(f"/{WEB}/raw/main:line")).body) > 0
+    assert "was not uploaded here" in await you.reads(f"/{WEB}/raw/main:big", 404), "a pointer is not the file"
 
 
 async def test_a_raw_file_is_an_image_text_or_a_download_and_never_a_page(here: Site, you: Visitor) -> None:
