@@ -33,8 +33,10 @@ def fork(url: str, parent: str, name: str, output: Output) -> dict[str, Any]:
     answer = write(url, "POST", "/repos", asked, look=f"gitquorum repo fork {parent} {name}", timeout_s=FORK_S)
     if answer.status == 409:
         raise CommandError(f"{name} exists already, and is left as it is: the second name must be a new one")
+    if answer.status == 404 and get(url, path_of(repository_name(parent))).ok:
+        raise CommandError(f"{name} is not yours to make: begin its name with your account's, or ask an admin", Exit.NOT_FOUND)
     if answer.status == 404:
-        raise CommandError(f"{parent} was not found, or {name} is not yours to make; see: gitquorum repo list", Exit.NOT_FOUND)
+        raise CommandError(f"{parent} was not found; see: gitquorum repo list", Exit.NOT_FOUND)
     body = settled(answer, f"{parent} was not forked")
     got = body["parent"]
     counts = [counted(got["branches"], "branch", "branches")]

@@ -1,0 +1,15 @@
+"""``gitquorum repo fork`` hears 404 for a hidden parent and for a name of somebody else. It says which it was."""
+
+import pytest
+
+from node.command import repos
+from node.command.client import NodeAnswer
+from node.command.output import CommandError, Output
+
+
+@pytest.mark.parametrize(("parent", "said"), [(200, "^alice/copy is not yours to make"), (404, "^alice/web was not found")])
+def test_a_refused_fork_names_one_cause(monkeypatch: pytest.MonkeyPatch, parent: int, said: str) -> None:
+    monkeypatch.setattr(repos, "write", lambda *_, **__: NodeAnswer(404, {}))
+    monkeypatch.setattr(repos, "get", lambda *_: NodeAnswer(parent, {}))
+    with pytest.raises(CommandError, match=said):
+        repos.fork("http://127.0.0.1:1", "alice/web", "alice/copy", Output())
