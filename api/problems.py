@@ -46,7 +46,12 @@ KINDS = _catalogue(
     ProblemType("bad-header", 400, "Request header not valid", "Correct the header that is named, or leave it out."),
     ProblemType("unauthenticated", 401, "Not signed in", "Send a token that is valid: Authorization: Bearer gqt_…"),
     ProblemType("forbidden", 403, "Not allowed", "Ask an admin for the right that is named."),
-    ProblemType("no-such-path", 404, "No such path", "See /openapi.json for the paths there are."),
+    ProblemType(
+        "no-such-path",
+        404,
+        "No such path",
+        "See /openapi.json for the API's paths. Pages are for browsers (Accept: text/html).",
+    ),
     ProblemType(
         "repository-absent", 404, "Repository does not exist", "Check the name, capitals too, or create it: POST /repos."
     ),

@@ -60,7 +60,7 @@ async def _uploads(call: Call, register: Register, files: list[LargeFile]) -> di
 
 
 def _downloads(register: Register, files: list[LargeFile]) -> dict[LargeFile, tuple[int, str] | None]:
-    absent = 404, f"{register.name} does not have this large file: whoever has it can run git lfs push --all"
+    absent = 404, f"{register.name} does not have this large file: whoever has it can run git lfs push --all origin"
     return {file: None if file.sha256 in register.files else absent for file in files}
 
 

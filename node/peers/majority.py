@@ -106,7 +106,7 @@ class Majority:
     def _too_few(self, voters: VoterSet, answered: Iterable[NodeId]) -> ReadUnavailable:
         silent = ", ".join(node for node in voters.others(self._me) if node not in answered)
         needed = f"{voters.majority} of {len(voters.nodes)}"
-        return ReadUnavailable(f"a linearizable read needs {needed} voters; no answer from {silent}")
+        return ReadUnavailable(f"an up-to-date read needs {needed} voters; no answer from {silent}")
 
     def _in_turn(self, peers: list[NodeId]) -> list[NodeId]:
         """A different peer first each time, so that no peer answers all of this node's reads."""

@@ -192,7 +192,9 @@ class FileKeeper:
         lost = [file for file in lacking if await copies.fetch(file)]
         found = tuple(f"large file {file.sha256}: missing or damaged" for file in (lost or lacking)[:NAMED_MAX])
         actions = (f"large files fetched: {len(lacking) - len(lost):,} of {len(lacking):,}",)
-        problem = "large files were not fetched; if no node has them, whoever does can run git lfs push --all" if lost else ""
+        problem = (
+            "large files were not fetched; if no node has them, whoever does runs git lfs push --all origin" if lost else ""
+        )
         return RepairReport(register.repository, found, actions, problem, found_at_ms, self._context.clock.wall_ms())
 
     async def _slowly(self, size_bytes: int) -> None:

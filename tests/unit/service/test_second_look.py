@@ -198,7 +198,7 @@ async def test_without_a_majority_the_refusal_says_that_this_node_may_be_behind(
     answer = await node.push(node.seen, EMPTY_PACK)
     excuse = (
         b"(this node could not compare itself with the others: "
-        b"a linearizable read needs 2 of 3 voters; no answer from node-1, node-2; try again)"
+        b"an up-to-date read needs 2 of 3 voters; no answer from node-1, node-2; try again)"
     )
     assert b"ng refs/heads/x missing necessary objects " + excuse in answer.body
     answer = await node.push(*node.thin_pack())

@@ -326,7 +326,7 @@ def test_a_fetch_of_an_exact_id_shows_no_refs_and_is_linearizable_all_the_same(f
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_a_read_that_cannot_be_served_is_said_in_words_that_git_shows(filled: Server, protocol: str) -> None:
     """Also where only a later request of the command finds out: of that one's status git says nothing but the number."""
-    why = "a linearizable read needs 2 of 3 voters; no answer from node-2, node-3"
+    why = "an up-to-date read needs 2 of 3 voters; no answer from node-2, node-3"
     filled.service.fails["read"] = ReadUnavailable(why)
     for command in (("ls-remote", filled.url()), ("clone", filled.url(), "copy")):
         ran = filled.git("-c", f"protocol.version={protocol}", *command, ok=False)

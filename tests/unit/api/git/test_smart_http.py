@@ -253,7 +253,7 @@ async def test_a_push_to_an_unknown_repository_is_no_404_before_the_others_were_
         if consistency is Consistency.LOCAL:
             raise RepositoryAbsent(f"repository {name} does not exist")
         if lonely:
-            raise ReadUnavailable("a linearizable read needs 2 of 3 voters")
+            raise ReadUnavailable("an up-to-date read needs 2 of 3 voters")
         await asyncio.sleep(0.1)
         return await GitNode.read(service, name, consistency, at_least)
 
