@@ -212,7 +212,7 @@ async def restore(scene: Scene) -> int:
     has = await field.versions(number)
     await field.kill(number)
     await asyncio.to_thread(field.restore_copy, number)
-    if had == has:  # nothing was lost: it may come back as it is
+    if not _moved(had, has):  # perhaps nothing was lost: it may come back as it is
         await field.start(number)
         return 0
     return await _rejoined(scene, number, before)
@@ -232,11 +232,16 @@ async def vanish(scene: Scene) -> int:
     await asyncio.to_thread(field.vanish, number, part, copied=copied)
     if killed:
         await field.kill(number)
-        if copied and had == has:  # the copy may lack nothing: then the node may come back as it is
+        if copied and not _moved(had, has):  # the copy may lack nothing: then the node may come back as it is
             await field.start(number)
             return 0
         return await _rejoined(scene, number, before)
     return await _back(scene, number, before)
+
+
+def _moved(had: dict[str, int], has: dict[str, int]) -> bool:
+    """Whether a node has surely written in between. On a closed cluster one that is cut off lists nothing."""
+    return bool(had and has) and had != has
 
 
 async def _rejoined(scene: Scene, number: int, before: int) -> int:
