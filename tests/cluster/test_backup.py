@@ -200,12 +200,14 @@ def test_a_cluster_that_has_lost_all_disks_comes_back(site: Site, tmp_path: Path
         assert {name: each for name, each in site.do("GET", "/access")["records"].items() if name != "new"} == rights
         assert [site.status_for(tokens[name], "/repos/acme/Web") for name in ("bob", "eve")] == [200, 404]
 
-        git("push", site.address("acme/r0"), ":refs/heads/c9", cwd=copy)
+        head = site.do("GET", "/repos/acme/r0")["head"]  # the branch of whichever client came first: it cannot be deleted
+        deleted = max(set(expected["acme/r0"]) - {head, "HEAD"})
+        git("push", site.address("acme/r0"), f":{deleted}", cwd=copy)
         site.do("PATCH", "/access", {"acme/web": None})
         again = restore(site.url, path, output)
         assert (again["restored"], again["rights"].split()[0]) == ([], "0"), "it knows its own records"
         assert "acme/web" not in site.do("GET", "/access")["records"], "it was removed after the restore"
-        assert "refs/heads/c9" not in site.refs("acme/r0"), "it was deleted after the restore"
+        assert deleted not in site.refs("acme/r0"), "it was deleted after the restore"
 
         site.do("DELETE", "/repos/bob/own")
         site.do("PATCH", "/access", {"mallory": {"kind": "user"}})
