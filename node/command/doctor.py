@@ -322,15 +322,6 @@ def same_hooks(said: Said) -> list[Check]:
     return [Check("webhooks", "ok", f"the same targets and key on {nodes}") for key, nodes in keys.items() if key]
 
 
-def history(said: Said) -> list[Check]:
-    """K10: a node is ready before it has downloaded the history that it has skipped."""
-    members = {node: state for node, state in said.items() if (state["health"] or {}).get("standing") == "member"}
-    if not (nodes := _by_answer(members, "history_whole").get(False)):
-        return []
-    wait = "take no other disk away meanwhile; if it stays so: gitquorum logs | grep 'skipped history'"
-    return [Check("history", "problem", f"past changes are still being downloaded on {nodes}", wait)]
-
-
 def large_files(said: Said) -> list[Check]:
     """L6: a node that lacks files is no copy of them."""
     checks, wait = [], "take no disk away meanwhile; if it stays so, gitquorum verify names the files"
@@ -404,11 +395,4 @@ _CLUSTER: tuple[Callable[[Home, Cluster], list[Check]], ...] = (
     cluster_broker,
     large_bodies,
 )
-_NODES: tuple[Callable[[Said], list[Check]], ...] = (
-    nodes_reachable,
-    disks_encrypted,
-    same_program,
-    same_hooks,
-    history,
-    large_files,
-)
+_NODES: tuple[Callable[[Said], list[Check]], ...] = (nodes_reachable, disks_encrypted, same_program, same_hooks, large_files)

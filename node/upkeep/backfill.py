@@ -33,12 +33,6 @@ class Backfill:
         context.voice.speakers.append(self)
         self._context = context
         self._registry = registry
-        self._whole = False
-
-    @property
-    def whole(self) -> bool:
-        """Whether this disk has the history of all its repositories. Until then it is no copy of that."""
-        return self._whole and self._registry.open and not self._context.skipped.is_set()
 
     def enter(self) -> None:
         self._context.skipped.set()
@@ -54,9 +48,7 @@ class Backfill:
                 async with asyncio.timeout(pause_s or None):
                     await skipped.wait()
             skipped.clear()
-            self._whole = False
             pause_s = 0.0 if await self._round() else min(2 * pause_s or PAUSE_S, PAUSE_S_MAX)
-            self._whole = self._registry.open and not await self._context.journal.with_skipped("", 1)
 
     async def _round(self) -> bool:
         """Whether nothing is left to try again."""

@@ -232,28 +232,6 @@ async def test_skipped_history_is_refused_and_the_node_serves_all_else() -> None
 
 
 @simulated
-async def test_a_node_that_is_ready_says_whether_its_history_is_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The operator asks that before the next disk goes."""
-
-    async def nobody_has_it(*_: object) -> None:
-        raise Unrepaired("no peer in reach")
-
-    async with Cluster() as cluster:
-        await away(cluster, 2 * FAR)
-        with monkeypatch.context() as patch:
-            patch.setattr(backfill, "_download", nobody_has_it)
-            for _ in ("after the snapshot", "after a restart"):
-                await cluster[C].start()
-                await cluster.settle()
-                assert cluster[C].service.state().write_ready
-                assert [cluster[node].service.state().history_whole for node in (A, B, C)] == [True, True, False]
-                await cluster[C].crash()
-        await cluster[C].start()
-        await until(lambda: cluster[C].service.state().history_whole)
-        assert not await cluster[C].journal.skipped(NAME.key)
-
-
-@simulated
 async def test_history_is_filled_after_a_restart_and_a_second_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     async with Cluster() as cluster:
         with monkeypatch.context() as patch:
