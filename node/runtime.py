@@ -128,13 +128,24 @@ class Runtime:
         self.healing = Healing(context, registry, examiner, self.care)
         self.anti_entropy = AntiEntropy(context, registry, self.membership, self._tasks)
         self._follower = Follower(peers, registry, journal.followed, clock, self._tasks)
-        self._backfill = Backfill(context, registry)
+        self._backfill = backfill = Backfill(context, registry)
         self._old_history = OldHistory(context, registry)
         self._access = access = Access(context, registry, self.healing)
         self.hooks = sender = Sender(context, registry, access, access.changed, hooks)
         hook_key = sender.delivery.key_fingerprint
         self.status = status = NodeStatus(
-            context, self.membership, disk, self.care, access, lasting, certificate, hook_key, host_keys, keeper, bucket
+            context,
+            self.membership,
+            disk,
+            self.care,
+            access,
+            lasting,
+            certificate,
+            hook_key,
+            host_keys,
+            keeper,
+            bucket,
+            backfill,
         )
         records, distributor, relays = Records(context), Distributor(context), Relays(context)
         usage = Usage(context, self._tasks)
@@ -176,6 +187,7 @@ class Runtime:
             sender,
             self.traces,
             keeper,
+            backfill,
         )
         peers.on_pong = self._on_pong
         peers.on_change = lambda: registry.suspect(peers.suspected)

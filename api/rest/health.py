@@ -102,6 +102,7 @@ class HealthRoutes:
             hook_key=state.hook_key,
             hook_targets=list(state.hook_targets),
             ssh=state.ssh,
+            history_whole=state.history_whole,
             lfs_missing=state.lfs_missing,
             lfs_store=state.lfs_store,
         )

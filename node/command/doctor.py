@@ -322,6 +322,15 @@ def same_hooks(said: Said) -> list[Check]:
     return [Check("webhooks", "ok", f"the same targets and key on {nodes}") for key, nodes in keys.items() if key]
 
 
+def history(said: Said) -> list[Check]:
+    """K10: a node is ready before it has downloaded the history that it has skipped."""
+    members = {node: state for node, state in said.items() if (state["health"] or {}).get("standing") == "member"}
+    if not (nodes := _by_answer(members, "history_whole").get(False)):
+        return []
+    wait = "take no other disk away meanwhile; if it stays so, see docs/operations.md, 'History is missing'"
+    return [Check("history", "problem", f"not all past changes are downloaded yet on {nodes}", wait)]
+
+
 def large_files(said: Said) -> list[Check]:
     """L6: a node that lacks files is no copy of them."""
     checks, wait = [], "take no disk away meanwhile; if it stays so, gitquorum verify names the files"
@@ -395,4 +404,11 @@ _CLUSTER: tuple[Callable[[Home, Cluster], list[Check]], ...] = (
     cluster_broker,
     large_bodies,
 )
-_NODES: tuple[Callable[[Said], list[Check]], ...] = (nodes_reachable, disks_encrypted, same_program, same_hooks, large_files)
+_NODES: tuple[Callable[[Said], list[Check]], ...] = (
+    nodes_reachable,
+    disks_encrypted,
+    same_program,
+    same_hooks,
+    history,
+    large_files,
+)

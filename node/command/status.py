@@ -105,6 +105,8 @@ def _human(state: dict[str, Any]) -> Group:
         for node in state["nodes"]
     ]
     parts: list[Any] = [table(("node", "url", "pid", "state", "reason"), nodes), ""]
+    if lacking := [node["id"] for node in state["nodes"] if node["ready"] and _lacks_history(node)]:
+        parts += [f"not all past changes are downloaded yet on {', '.join(lacking)}: take no other disk away meanwhile", ""]
     repairs = [f"{node['id']}: {said}" for node in state["nodes"] if (said := (node["health"] or {}).get("last_repair"))]
     if repairs:
         parts += ["damage found on disk and repaired:", *repairs, ""]
@@ -121,6 +123,10 @@ def _human(state: dict[str, Any]) -> Group:
     if state["more_repositories"]:
         parts.append("… and more: gitquorum repo list")
     return Group(*parts)
+
+
+def _lacks_history(node: dict[str, Any]) -> bool:
+    return (node["health"] or {}).get("history_whole") is False
 
 
 def _word(node: dict[str, Any]) -> str:

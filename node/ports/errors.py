@@ -199,7 +199,8 @@ class HistorySkipped(ReadUnavailable):
     """K10: this node took a snapshot, and does not have that part of history yet."""
 
     def __init__(self, repository: RepoId, version: int) -> None:
-        super().__init__(f"this node is still downloading version {version} of {repository}; try again, or ask another node")
+        lacks = f"this node lacks version {version} of {repository}, and downloads it if another node has it"
+        super().__init__(f"{lacks}; try again, or ask another node")
 
 
 class VersionNotReached(ReadUnavailable):

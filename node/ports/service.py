@@ -96,6 +96,8 @@ class NodeState:
     ssh: Literal["off", "open", "closed"] = "off"
     host_keys: tuple[str, ...] = ()
     """SSH's public keys, as ``known_hosts`` has them."""
+    history_whole: bool = True
+    """K10: ``False`` until the history that snapshots have skipped is on this node's disk."""
     lfs_missing: int | None = 0
     """L6: large files that are not on this node's disk yet. ``None``: it has not counted them."""
     lfs_store: str = ""

@@ -9,6 +9,7 @@ from node.service.access import Access
 from node.service.disk import Disk
 from node.tasks import Lasting
 from node.tls import ServerCertificate
+from node.upkeep.backfill import Backfill
 from node.upkeep.file_keeper import FileKeeper
 from node.upkeep.scrub import Scrub
 
@@ -29,6 +30,7 @@ class NodeStatus:
         host_keys: HostKeys | None,
         keeper: FileKeeper,
         bucket: Bucket | None,
+        backfill: Backfill,
     ) -> None:
         """``hook_key`` is a fingerprint."""
         self.started = False
@@ -38,6 +40,7 @@ class NodeStatus:
         self._hook_key = hook_key
         self._keeper = keeper
         self._bucket = bucket
+        self._backfill = backfill
         self._context = context
         self._membership = membership
         self._disk = disk
@@ -88,6 +91,7 @@ class NodeStatus:
             hook_targets=config.hook_targets,
             ssh=self.ssh.word,
             host_keys=self._host_keys.public if self._host_keys else (),
+            history_whole=self._backfill.whole,
             lfs_missing=self._keeper.missing,
             lfs_store=config.lfs_store or "",
         )

@@ -143,6 +143,7 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
             fate=("replaced", "deleted"),
         ),
         counter("packs_saved_bytes_total", "How much smaller joined and swept packs are than those that they replaced."),
+        gauge("history_whole", "1 if this node's disk has all past changes. Take no other disk away while it is 0."),
         optional(gauge("lfs_missing", "Large files that are not on this node's disk yet. Absent until they are counted.")),
     ),
     "Webhooks, logs and traces": (

@@ -21,6 +21,7 @@ from node.service.status import NodeStatus
 from node.telemetry.text import Reading
 from node.telemetry.traces import Traces
 from node.tls import ServerCertificate
+from node.upkeep.backfill import Backfill
 from node.upkeep.file_keeper import FileKeeper
 from node.upkeep.follower import Follower
 from node.upkeep.scrub import Scrub
@@ -47,6 +48,7 @@ class Readings:
     hooks: Sender
     traces: Traces
     keeper: FileKeeper
+    backfill: Backfill
 
     def __call__(self) -> Iterator[Reading]:
         for part in (self._writes, self._standing, self._peers, self._trouble, self._disk, self._sizes, self._hooks):
@@ -103,6 +105,7 @@ class Readings:
         yield Reading("history_saved_bytes_total", counts.history_bytes_saved)
         yield from each("packs_total", {"replaced": counts.packs_replaced, "deleted": counts.packs_deleted})
         yield Reading("packs_saved_bytes_total", counts.bytes_saved)
+        yield Reading("history_whole", self.backfill.whole)
         if (missing := self.keeper.missing) is not None:
             yield Reading("lfs_missing", missing)
 

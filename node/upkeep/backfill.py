@@ -20,8 +20,10 @@ from node.upkeep.repair_sources import HISTORY_PAGE, Unrepaired, history_up_to
 KEYS_PAGE = 256
 CHECKED_AT_ONCE = 8
 """Certificates between two turns of the event loop."""
-PAUSE_S, PAUSE_S_MAX = 1.0, 300.0
-"""After a round in which some history could not be had. It doubles."""
+LOGGED_MAX = 10
+"""Repositories in one round."""
+PAUSE_S, PAUSE_S_MAX = 1.0, 30.0
+"""After a round in which some history could not be had. It doubles. It stays short: meanwhile that history lacks a copy."""
 
 log = structlog.get_logger()
 
@@ -33,6 +35,12 @@ class Backfill:
         context.voice.speakers.append(self)
         self._context = context
         self._registry = registry
+        self._whole = False
+
+    @property
+    def whole(self) -> bool:
+        """Whether this disk has the history of all its repositories. Until then it is no copy of that."""
+        return self._whole and self._registry.open and not self._context.skipped.is_set()
 
     def enter(self) -> None:
         self._context.skipped.set()
@@ -43,16 +51,19 @@ class Backfill:
     async def run(self) -> None:
         """Runs until it is cancelled."""
         skipped, pause_s = self._context.skipped, 0.0
+        skipped.set()  # an exception may have ended the last round
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(pause_s or None):
                     await skipped.wait()
             skipped.clear()
+            self._whole = False
             pause_s = 0.0 if await self._round() else min(2 * pause_s or PAUSE_S, PAUSE_S_MAX)
+            self._whole = self._registry.open and not await self._context.journal.with_skipped("", 1)
 
     async def _round(self) -> bool:
         """Whether nothing is left to try again."""
-        whole, after = True, ""
+        failed, after = 0, ""
         while self._registry.open and (page := await self._context.journal.with_skipped(after, KEYS_PAGE)):
             for repository in page:
                 try:
@@ -62,10 +73,11 @@ class Backfill:
                     with suppress(NodeError):  # then the next round finds it again
                         (await self._registry.get(repository)).alarm(str(error), set_aside=True)
                 except NodeError as error:
-                    log.warning("skipped history not learned yet", repository=repository, error=str(error))
-                    whole = False
+                    failed += 1
+                    if failed <= LOGGED_MAX:
+                        log.warning("skipped history not learned yet", repository=repository, error=str(error))
             after = page[-1]
-        return whole
+        return not failed
 
 
 async def fill(context: Context, repository: RepoId) -> None:

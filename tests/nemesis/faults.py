@@ -41,6 +41,8 @@ READERS = 3
 CLONE_TIMEOUT_S = 20.0
 REJOIN_TIMEOUT_S = 180.0
 """For as long as the other hand may cut it off from a majority, and what it has to learn."""
+HISTORY_WAIT_S = 15.0
+"""Then a fault that takes a disk is left out, and the next one has its turn."""
 
 
 @dataclass
@@ -192,7 +194,8 @@ async def _offset_shown(field: Field, number: int, offset_s: int) -> int:
 
 async def wipe(scene: Scene) -> int:
     """A node loses everything on its disk and comes back: it must learn that, and rejoin, before it is worth a vote."""
-    number = scene.node()
+    if not (number := await _spare_disk(scene)):
+        return 0
     before = await scene.field.incarnation(number)
     await scene.field.kill(number)
     await asyncio.to_thread(scene.field.wipe, number)
@@ -202,7 +205,8 @@ async def wipe(scene: Scene) -> int:
 
 async def restore(scene: Scene) -> int:
     """A node comes back with what it had some time ago: others know more of it than it does."""
-    number = scene.node()
+    if not (number := await _spare_disk(scene)):
+        return 0
     field = scene.field
     await field.kill(number)
     await asyncio.to_thread(field.keep_copy, number)
@@ -221,7 +225,9 @@ async def restore(scene: Scene) -> int:
 async def vanish(scene: Scene) -> int:
     """All that a running node has on its disk, or its journal only, is removed, and perhaps an older copy put in its place: it
     may not go on as if nothing had happened, nor if it dies in the same moment."""
-    number, field = scene.node(), scene.field
+    if not (number := await _spare_disk(scene)):
+        return 0
+    field = scene.field
     part = scene.rng.choice(("", ".journal"))
     copied, killed = scene.rng.random() < 0.5, scene.rng.random() < 0.3
     before, had = await field.incarnation(number), await field.versions(number)
@@ -237,6 +243,12 @@ async def vanish(scene: Scene) -> int:
             return 0
         return await _rejoined(scene, number, before)
     return await _back(scene, number, before)
+
+
+async def _spare_disk(scene: Scene) -> int:
+    """A node whose disk may go, or 0. As an operator must, it waits until the others have all history (K10)."""
+    number = scene.node()
+    return 0 if await scene.field.lacking_history(set(NODES) - {number}, HISTORY_WAIT_S) else number
 
 
 def _moved(had: dict[str, int], has: dict[str, int]) -> bool:

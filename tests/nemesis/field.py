@@ -13,7 +13,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -317,6 +317,15 @@ class Field:
         """Which life of its journal it says it is in; 0 if it says nothing."""
         _, health = await self.get(number, "/health")
         return int(health["incarnation"]) if health else 0
+
+    async def lacking_history(self, numbers: Collection[int], patience_s: float) -> list[int]:
+        """Waits until these nodes say that their history is whole. Returns those that do not in time."""
+        give_up_at = time.monotonic() + patience_s
+        while True:
+            left = [number for number in numbers if not ((await self.get(number, "/health"))[1] or {}).get("history_whole")]
+            if not left or time.monotonic() > give_up_at:
+                return left
+            await asyncio.sleep(0.3)
 
     async def versions(self, number: int) -> dict[str, int]:
         """Of every repository, by the node's own knowledge."""

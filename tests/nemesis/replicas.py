@@ -27,6 +27,9 @@ from tests.nemesis.history import ZERO, Operation, Outcome
 SETTLED_TIMEOUT_S = 60.0
 """After the last fault. Two deadlines settle a doubt; a dead broker connection is noticed after up to 18 s."""
 
+HISTORY_TIMEOUT_S = 150.0
+"""After that. A node whose downloads have failed pauses for up to 30 s."""
+
 FSCK = [
     word for sin in ("badTimezone", "missingSpaceBeforeDate", "zeroPaddedFilemode") for word in ("-c", f"fsck.{sin}=ignore")
 ]
@@ -75,7 +78,9 @@ async def settled(field_: Field, repositories: Iterable[str]) -> list[str]:
         left = still
         if left:
             await asyncio.sleep(0.5)
-    return [f"{name} is not current everywhere after {SETTLED_TIMEOUT_S:g} s: {stand[name]}" for name in left]
+    behind = [f"{name} is not current everywhere after {SETTLED_TIMEOUT_S:g} s: {stand[name]}" for name in left]
+    lacking = await field_.lacking_history(NODES, HISTORY_TIMEOUT_S)
+    return behind + [f"node-{number} lacks history after {HISTORY_TIMEOUT_S:g} s" for number in lacking]
 
 
 async def look(field_: Field, repositories: Iterable[str]) -> Look:
@@ -104,8 +109,8 @@ async def _replica(field_: Field, number: int, name: str) -> Replica | None:
     _, table = await field_.get(number, f"/repos/{name}/refs?limit=1000", **LOCAL)
     found: list[dict[str, Any]] = []
     while True:
-        _, page = await field_.get(number, f"/repos/{name}/history?since={len(found)}&limit=200", **LOCAL)
-        if not page:
+        status, page = await field_.get(number, f"/repos/{name}/history?since={len(found)}&limit=200", **LOCAL)
+        if status != 200:
             return None
         found += page["changes"]
         if page["next"] is None:

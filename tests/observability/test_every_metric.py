@@ -24,6 +24,7 @@ ELSEWHERE = {
         disk_failed doubt_seconds gate_refused_total gate_waiting repository_bytes""",
     "tests/cluster/test_metrics.py": "dropped_total",
     "tests/cluster/test_lfs.py": "lfs_missing",
+    "tests/unit/replica/test_snapshots.py": "history_whole",
     "tests/unit/node/test_logs.py": "fault_timestamp_seconds",
     "tests/unit/upkeep/test_packing.py": "packs_total packs_saved_bytes_total",
     "tests/cluster/test_hooks.py": "hook_events_total hook_oldest_seconds",

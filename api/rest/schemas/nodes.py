@@ -62,6 +62,7 @@ class Health(BaseModel):
             "hook_key": "5b8e01c7d2a4f963",
             "hook_targets": ["https://ci.example.org"],
             "ssh": "open",
+            "history_whole": True,
             "lfs_missing": 0,
             "lfs_store": "",
         }
@@ -99,6 +100,7 @@ class Health(BaseModel):
     hook_key: str = Field(default="", description="Fingerprint of the key of webhooks; empty without hook_targets.")
     hook_targets: list[str] = Field(default=[], description="Where webhooks may send.")
     ssh: Literal["off", "open", "closed"] = Field(default="off", description="The state of ssh_port.")
+    history_whole: bool = Field(default=True, description="false: this disk still lacks a part of the list of past changes.")
     lfs_missing: int | None = Field(default=0, description="Large files that are not on this disk yet. null: not counted yet.")
     lfs_store: str = Field(default="", description="The bucket for new large files; empty without one.")
 

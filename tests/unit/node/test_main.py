@@ -178,6 +178,21 @@ def test_doctor_compares_what_nodes_say_of_their_machines() -> None:
     assert not doctor.same_program({places[1]: answers[1]})
 
 
+def test_doctor_names_the_members_that_lack_history() -> None:
+    places = [NodePlace(f"node-{number}", 0, Path(), "https://git.example.org") for number in range(1, 5)]
+    healths = (
+        {"standing": "member", "history_whole": True},
+        {"standing": "member", "history_whole": False},
+        {"standing": "rejoining", "history_whole": False},  # it is not ready, which is said elsewhere
+        None,
+    )
+    said = {place: {"health": health} for place, health in zip(places, healths, strict=True)}
+    (found,) = doctor.history(said)
+    assert (found.state, found.detail) == ("problem", "not all past changes are downloaded yet on node-2")
+    del said[places[1]]
+    assert not doctor.history(said)
+
+
 def test_doctor_passes_on_what_a_node_warns_of() -> None:
     place, serving = (
         NodePlace("node-2", 0, Path(), "https://git.example.org"),

@@ -11,16 +11,18 @@ from node.protocol import snapshot
 from node.protocol.acceptor import Op, SnapshotOp
 from node.protocol.change import ChangeKind, Request
 from node.protocol.events import Submitted
-from node.protocol.ids import NodeId, RefName
+from node.protocol.ids import NodeId, RefName, RepoId
 from node.protocol.messages import Download, History, SnapshotPage, SnapshotWanted
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
 from node.protocol.set_aside import Cause, SetAside
 from node.replica import catch_up
+from node.replica.context import Context
 from node.service.peer_history import PeerHistory
 from node.service.peers import PeerService
 from node.upkeep import backfill
 from node.upkeep.repair_sources import Unrepaired
+from tests.kit.figures import Figures
 from tests.kit.runtime import NAME, A, B, C, Cluster, simulated, until
 
 FAR = 8
@@ -229,6 +231,47 @@ async def test_skipped_history_is_refused_and_the_node_serves_all_else() -> None
         await cluster[B].crash()
         await cluster.settle()
         assert (await cluster.push(C, 99, 2 * FAR + 2)).kind is OutcomeKind.COMMITTED
+
+
+@simulated
+async def test_a_node_that_is_ready_says_whether_its_history_is_whole(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The operator asks that before the next disk goes."""
+
+    async def nobody_has_it(*_: object) -> None:
+        raise Unrepaired("no peer in reach")
+
+    async with Cluster() as cluster:
+        await away(cluster, 2 * FAR)
+        with monkeypatch.context() as patch:
+            patch.setattr(backfill, "_download", nobody_has_it)
+            for _ in ("after the snapshot", "after a restart"):
+                await cluster[C].start()
+                await cluster.settle()
+                assert cluster[C].service.state().write_ready
+                assert [cluster[node].service.state().history_whole for node in (A, B, C)] == [True, True, False]
+                assert [Figures.of(cluster[node].runtime)("history_whole") for node in (A, B, C)] == [1, 1, 0]
+                await cluster[C].crash()
+        await cluster[C].start()
+        await until(lambda: cluster[C].service.state().history_whole)
+        assert not await cluster[C].journal.skipped(NAME.key)
+
+
+@simulated
+async def test_the_download_of_history_goes_on_after_an_internal_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    errors = [RuntimeError("planted")]
+
+    async def fill(context: Context, repository: RepoId, real: Any = backfill.fill) -> None:
+        if errors:
+            raise errors.pop()
+        await real(context, repository)
+
+    async with Cluster() as cluster:
+        await away(cluster, 2 * FAR)
+        monkeypatch.setattr(backfill, "fill", fill)
+        await cluster[C].start()
+        await until(lambda: not errors)
+        await until(lambda: cluster[C].service.state().history_whole)
+        assert not await cluster[C].journal.skipped(NAME.key)
 
 
 @simulated
