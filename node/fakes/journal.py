@@ -20,6 +20,7 @@ from node.protocol.acceptor import AcceptorRecord, CommitOp, Op, PromiseOp, Snap
 from node.protocol.certificate import Certificate
 from node.protocol.change import PackRef
 from node.protocol.ids import NodeId, Position, RepoId, TxnId
+from node.protocol.lfs import NO_FILES, NO_LOCKS
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
 from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
@@ -276,7 +277,8 @@ class MemoryJournal:
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
         self._read_history()
         registers = [row.register for _, row in sorted(self._rows.items()) if row.register and row.register.exists]
-        return [replace(register, refs=EMPTY, packs=NO_PACKS) for register in registers if register.repository > after][:limit]
+        page = [register for register in registers if register.repository > after][:limit]
+        return [replace(register, refs=EMPTY, packs=NO_PACKS, files=NO_FILES, locks=NO_LOCKS) for register in page]
 
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
         self._read_history()

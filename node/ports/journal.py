@@ -217,7 +217,7 @@ class Journal(Protocol):
         ...
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
-        """Existing repositories after ``after``, sorted by key; without their refs and packs."""
+        """Existing repositories after ``after``, sorted by key; without their refs, packs, large files and locks."""
         ...
 
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from node.fakes.journal import MemoryJournal
@@ -131,6 +131,7 @@ STEPS = st.lists(OPS | st.tuples(st.sampled_from(REPOSITORIES), st.integers(0, 4
 @pytest.mark.slow
 @SLOW_DISK
 @given(before=STEPS, after=STEPS)
+@example(before=[CommitOp(each.repository, each) for each in (CANDIDATES[0], CANDIDATES[9], CANDIDATES[11])], after=[])  # LFS
 def test_promises_never_fall_and_disk_and_memory_answer_alike(
     before: list[Op | tuple[RepoId, int]], after: list[Op | tuple[RepoId, int]]
 ) -> None:
