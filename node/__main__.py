@@ -16,12 +16,14 @@ import typer
 from node.command import client
 from node.command.line import access, backup, broker, group, hook, key, lfs, repo, ssh, token, tx, user
 from node.command.line.options import At, Json, NodeName, RepoName, Settings, confirm, home_of, url_of
+from node.command.line.sections import SectionedGroup
 from node.command.local.home import FOLDER, Home
 from node.command.output import CommandError, Exit, Output
 from node.command.wallet import Wallet
 
 app = typer.Typer(
     name="gitquorum",
+    cls=SectionedGroup,
     help="A replicated Git server. A push is acknowledged once a quorum of nodes has stored it.",
     epilog="Exit codes: 0 done, 1 failed, 2 usage error, 3 not found, 4 unavailable or aborted, 5 outcome unknown.",
     no_args_is_help=True,
@@ -339,7 +341,7 @@ def drill(
 @app.command()
 def doctor(context: typer.Context, as_json: Json = False) -> None:
     """Find what keeps the cluster from working, and the command that fixes each problem."""
-    from node.command.doctor import doctor as look
+    from node.command.doctor.run import doctor as look
 
     look(home_of(context), Output(as_json))
 

@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 from pydantic import ValidationError
 
-from node.command.doctor import plain
-from node.config import Config
+from node.config import Config, plain
 from node.faults import FaultPoint
 from node.keys import KeyRefused, read_private, write_private
 

@@ -13,7 +13,9 @@ import typer
 from structlog.testing import capture_logs
 
 import node.__main__ as command
-from node.command import doctor
+from node.command.doctor import disks, machine, nodes, running, settings
+from node.command.doctor.run import doctor
+from node.command.line.sections import SECTIONS
 from node.command.local import faults
 from node.command.local.home import Home, NodePlace
 from node.command.local.init import init
@@ -96,6 +98,14 @@ def test_every_command_has_help(capsys: pytest.CaptureFixture[str]) -> None:
         assert "Usage:" in capsys.readouterr().out
 
 
+def test_help_lists_every_command_under_a_task_and_begins_with_up(capsys):
+    assert command.main(["--help"]) == Exit.OK
+    lines = capsys.readouterr().out.splitlines()
+    headings = {line.strip("╭─╮ "): number for number, line in enumerate(lines) if line.startswith("╭")}
+    assert list(headings) == ["Options", *SECTIONS]
+    assert lines[headings["Get started"] + 1].split()[1] == "up"
+
+
 def command_names(app: typer.Typer, before: str = "") -> Iterator[str]:
     for each in app.registered_commands:
         yield before + (each.name or (each.callback.__name__ if each.callback else ""))
@@ -116,7 +126,7 @@ def command_names(app: typer.Typer, before: str = "") -> Iterator[str]:
     ],
 )
 def test_doctor_knows_which_git_is_too_old(said: str, state: str) -> None:
-    assert doctor.judge_git(said).state == state
+    assert machine.check_git_version(said).state == state
 
 
 def test_doctor_names_each_problem_with_the_command_that_fixes_it(home: Home) -> None:
@@ -127,9 +137,9 @@ def test_doctor_names_each_problem_with_the_command_that_fixes_it(home: Home) ->
     third.process.write_text('{"pid": 1, "created_at": 0}')
     output = Recorder()
     with pytest.raises(CommandError) as refused:
-        doctor.doctor(home, output)
+        doctor(home, output)
     assert refused.value.code is Exit.FAILED
-    found = [*doctor.configurations(home, cluster), *doctor.stale_pids(home, cluster)]
+    found = [*settings.configurations(home, cluster), *running.stale_pids(home, cluster)]
     assert [finding.state for finding in found] == ["problem", "problem", "ok", "problem"]
     assert found[0].fix == f"chmod 600 {first.key}"
     assert "is not an http:// or https:// URL" in found[1].detail
@@ -145,7 +155,7 @@ def test_doctor_warns_before_a_certificate_expires(
     (node,) = cluster.nodes
     certify(node.folder, timedelta(days=days))
     node.config.write_text('tls_certificate = "cert.pem"\ntls_key = "tls.pem"\n' + node.config.read_text())
-    (found,) = doctor.configurations(home, cluster)
+    (found,) = settings.configurations(home, cluster)
     assert found.state == state
     if state != "problem":
         with capture_logs():  # a server that other tests share may still log, in this process
@@ -166,16 +176,16 @@ def test_doctor_compares_what_nodes_say_of_their_machines() -> None:
         {"running": False, "serving": False, "ready": False, "reason": "it does not answer", "health": None},
     )
     said = dict(zip(places, answers, strict=True))
-    assert [found.state for found in doctor.nodes_reachable(said)] == ["ok", "ok", "ok", "problem"]
-    assert [(found.state, found.detail.split(": ")[1]) for found in doctor.disks_encrypted(said)] == [
+    assert [found.state for found in nodes.nodes_reachable(said)] == ["ok", "ok", "ok", "problem"]
+    assert [(found.state, found.detail.split(": ")[1]) for found in disks.disks_encrypted(said)] == [
         ("ok", "node-1"),
         ("note", "node-2"),
         ("note", "node-3"),
     ]
-    (differing,) = doctor.same_program(said)
+    (differing,) = settings.same_program(said)
     assert (differing.state, differing.detail) == ("problem", "node-1, node-3: 3f2a; node-2: none")
-    assert [found.state for found in doctor.same_program({places[0]: answers[0]})] == ["ok"]
-    assert not doctor.same_program({places[1]: answers[1]})
+    assert [found.state for found in settings.same_program({places[0]: answers[0]})] == ["ok"]
+    assert not settings.same_program({places[1]: answers[1]})
 
 
 def test_doctor_names_the_members_that_lack_history() -> None:
@@ -187,10 +197,10 @@ def test_doctor_names_the_members_that_lack_history() -> None:
         None,
     )
     said = {place: {"health": health} for place, health in zip(places, healths, strict=True)}
-    (found,) = doctor.history(said)
+    (found,) = nodes.history(said)
     assert (found.state, found.detail) == ("problem", "not all past changes are downloaded yet on node-2")
     del said[places[1]]
-    assert not doctor.history(said)
+    assert not nodes.history(said)
 
 
 def test_doctor_passes_on_what_a_node_warns_of() -> None:
@@ -198,14 +208,14 @@ def test_doctor_passes_on_what_a_node_warns_of() -> None:
         NodePlace("node-2", 0, Path(), "https://git.example.org"),
         {"running": False, "serving": True, "ready": True},
     )
-    (found,) = doctor.nodes_reachable({place: {**serving, "reason": "cert.pem expires on 2026-12-24"}})
+    (found,) = nodes.nodes_reachable({place: {**serving, "reason": "cert.pem expires on 2026-12-24"}})
     assert (found.state, found.detail) == ("note", "node-2 is ready to write, but: cert.pem expires on 2026-12-24")
-    (found,) = doctor.nodes_reachable({place: {**serving, "serving": False, "reason": "its certificate has expired"}})
+    (found,) = nodes.nodes_reachable({place: {**serving, "serving": False, "reason": "its certificate has expired"}})
     assert (found.state, found.fix) == ("problem", "put a new TLS certificate there")
 
 
 def test_doctor_finds_who_holds_a_port(home: Home) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         place = home.place("node-1", listener.getsockname()[1])
-        (finding,) = doctor.ports_free([place])
+        (finding,) = running.ports_free([place])
     assert (finding.state, finding.fix) == ("problem", f"kill {os.getpid()}")

@@ -1,0 +1,33 @@
+"""Checks that alerts have a receiver."""
+
+from contextlib import suppress
+from pathlib import Path
+
+from node.command.doctor.check import Check
+from node.command.local.home import Home
+from node.command.observability import programs
+from node.command.observability.files import NOBODY
+from node.command.observability.receiver import names_a_receiver
+from node.config import Config
+
+
+def alerts_heard(home: Home) -> list[Check]:
+    """One node's folder usually has no ``alertmanager.yml``. Doctor then knows only whether anything can read the metrics."""
+    path = home.folder / programs.ALERTMANAGER
+    if home.exists or path.exists():
+        return [alert_receiver(path, "--observability")]
+    with suppress(ValueError, OSError):  # said already
+        if not Config.from_file(home.config).metrics_port:
+            return [Check("alerts", "note", f"{NOBODY}: this node has no metrics_port", "docs/alerts.md, On three machines")]
+    return []
+
+
+def alert_receiver(path: Path, options: str) -> Check:
+    try:
+        if names_a_receiver(path.read_text()):
+            return Check("alerts", "ok", f"{path} names a receiver")
+    except PermissionError:
+        return Check("alerts", "note", f"{path} cannot be read", "run doctor as its owner")
+    except FileNotFoundError:
+        pass
+    return Check("alerts", "note", NOBODY, f"gitquorum init {options} --alert-to URL")

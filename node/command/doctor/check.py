@@ -1,0 +1,32 @@
+"""The result of a check, and the node statuses that checks compare."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from node.command.local.home import NodePlace
+
+Statuses = Mapping[NodePlace, Mapping[str, Any]]
+"""The result of ``node_status`` for each node."""
+
+
+@dataclass(frozen=True, slots=True)
+class Check:
+    """The result of one check."""
+
+    check: str
+    state: str
+    """``ok``, ``note`` (works, but…) or ``problem``."""
+    detail: str
+    fix: str = ""
+    """The command that fixes it."""
+
+
+def by_answer(statuses: Statuses, field: str) -> dict[Any, str]:
+    """Which nodes say the same. A node says this only to admins of the cluster."""
+    found: dict[Any, list[str]] = {}
+    for node, state in statuses.items():
+        if field in (state["health"] or {}):
+            answer = state["health"][field]
+            found.setdefault(tuple(answer) if isinstance(answer, list) else answer, []).append(node.id)
+    return {answer: ", ".join(nodes) for answer, nodes in found.items()}

@@ -1,0 +1,46 @@
+"""Checks of data directories and their disks."""
+
+import os
+import shutil
+from pathlib import Path
+
+from node.command.doctor.check import Check, Statuses, by_answer
+from node.command.local.home import Cluster, Home, NodePlace
+
+FREE_BYTES_MIN = 1024**3
+
+
+def writable(folder: Path) -> Check:
+    """Whether this user may write there, and how much space is left."""
+    there = folder
+    while not there.exists():
+        there = there.parent
+    name = str(folder)
+    if not os.access(there, os.W_OK | os.X_OK):
+        return Check("disk", "problem", f"{name} cannot be written", f"sudo chown -R $USER {there}")
+    free = shutil.disk_usage(there).free
+    if free < FREE_BYTES_MIN:
+        return Check("disk", "problem", f"{name}: only {free // 1024**2} MiB free", f"df -h {there}")
+    return Check("disk", "ok", f"{name}: {free // 1024**3} GiB free")
+
+
+def data_dirs(home: Home, cluster: Cluster) -> list[Check]:
+    return [writable(node.data) if node.data.is_dir() else _gone(node) for node in cluster.nodes]
+
+
+def _gone(node: NodePlace) -> Check:
+    """There is no command for this: whether the node may start empty depends on the others, and ``down --purge`` would remove
+    their data too."""
+    return Check("disk", "problem", f"{node.data} is missing", "docs/operations.md, Restore: one node lost its data")
+
+
+def disks_encrypted(statuses: Statuses) -> list[Check]:
+    found = by_answer(statuses, "encrypted")
+    checks = []
+    if nodes := found.get(True):
+        checks.append(Check("encryption", "ok", f"encrypted disk: {nodes}"))
+    if nodes := found.get(False):
+        checks.append(Check("encryption", "note", f"no encrypted disk: {nodes}", "docs/operations.md, Encrypted disks"))
+    if nodes := found.get(None):
+        checks.append(Check("encryption", "note", f"nobody can tell whether the disk is encrypted: {nodes}"))
+    return checks

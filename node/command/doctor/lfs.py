@@ -1,0 +1,47 @@
+"""Checks of Git LFS: missing files, the bucket, and the upload limit of a proxy."""
+
+from contextlib import closing, suppress
+from http.client import HTTPException
+from urllib.parse import urlsplit
+
+from node.command.client import connection_to
+from node.command.doctor.check import Check, Statuses, by_answer
+from node.command.local.home import Cluster, Home
+from node.config import Config
+
+
+def large_files(statuses: Statuses) -> list[Check]:
+    """L6: a node that lacks files is no copy of them."""
+    checks, wait = [], "take no disk away meanwhile; if it stays so, gitquorum verify names the files"
+    for count, nodes in by_answer(statuses, "lfs_missing").items():
+        if count is None:
+            checks.append(Check("large files", "note", f"not counted yet on {nodes}"))
+        elif count:
+            checks.append(Check("large files", "problem", f"{count:,} lacking on {nodes}", wait))
+    stores = by_answer(statuses, "lfs_store")
+    if len(stores) > 1:
+        differing = "; ".join(f"{nodes}: {store or 'none'}" for store, nodes in stores.items())
+        checks.append(Check("lfs_store", "problem", differing, "name the same in each node.toml, and restart the nodes"))
+    elif store := next(iter(stores), ""):
+        checks.append(Check("lfs_store", "note", f"new large files are as durable as {store}; no node has a copy"))
+    return checks
+
+
+def large_bodies(home: Home, cluster: Cluster) -> list[Check]:
+    """A proxy may refuse large requests by itself: nginx does from 1 MB. The node refuses this one in its own words."""
+    urls = set()
+    for node in cluster.nodes:
+        with suppress(ValueError, OSError):  # ``configurations`` reports that
+            urls.add(Config.from_file(node.config).public_url)
+    fix = "raise the proxy's limit: docs/lfs.md, Behind a proxy"
+    return [
+        Check("proxy", "problem", f"{url} refuses an upload of 2 MiB", fix) for url in sorted(filter(None, urls)) if _cuts(url)
+    ]
+
+
+def _cuts(url: str) -> bool:
+    with closing(connection_to(url, 3.0)) as connection, suppress(OSError, HTTPException):
+        with suppress(BrokenPipeError, ConnectionResetError):
+            connection.request("PUT", f"{urlsplit(url).path}/doctor/doctor.git/info/lfs/probe", bytes(2 * 1024**2))
+        return connection.getresponse().status == 413
+    return False

@@ -1,0 +1,50 @@
+"""Checks of each node's readiness and history."""
+
+from node.command.doctor.check import Check, Statuses, by_answer
+from node.command.local.home import NodePlace
+
+
+def nodes_reachable(statuses: Statuses) -> list[Check]:
+    """Nodes of this machine that do not run are reported already."""
+    found = []
+    for node, state in statuses.items():
+        if not state["running"] and not node.address:
+            continue
+        if not state["serving"]:
+            fix = f"gitquorum kill {node.id} && gitquorum start {node.id}"
+            expired = "certificate has expired" in state["reason"]
+            elsewhere = "put a new TLS certificate there" if expired else "start it on its machine"
+            found.append(Check("nodes", "problem", state["reason"], elsewhere if node.address else fix))
+        elif not state["ready"]:
+            found.append(Check("nodes", "problem", f"{node.id} cannot write: {state['reason']}", _fix(node, state["reason"])))
+        elif state["reason"]:
+            found.append(Check("nodes", "note", f"{node.id} is ready to write, but: {state['reason']}"))
+        else:
+            found.append(Check("nodes", "ok", f"{node.id} is ready to write"))
+    return found
+
+
+def history(statuses: Statuses) -> list[Check]:
+    """K10: a node is ready before it has downloaded the history that it has skipped."""
+    members = {node: state for node, state in statuses.items() if (state["health"] or {}).get("standing") == "member"}
+    if not (nodes := by_answer(members, "history_whole").get(False)):
+        return []
+    wait = "take no other disk away meanwhile; if it stays so, see docs/operations.md, 'History is missing'"
+    return [Check("history", "problem", f"not all past changes are downloaded yet on {nodes}", wait)]
+
+
+def _fix(node: NodePlace, reason: str) -> str:
+    """The fix for a node that serves but accepts no writes."""
+    said = reason.lower()
+    if "disk failed" in said:
+        return f"dmesg | tail; if the disk is good again: gitquorum kill {node.id} && gitquorum start {node.id}"
+    if "is rejoining" in said:
+        return (
+            "start the missing nodes; if they are gone for good: "
+            f"gitquorum rejoin --node {node.id} --from node-1,… --accept-loss (a dry run)"
+        )
+    if "another process uses the identity" in said:
+        return f"stop the other process of {node.id}, then: gitquorum kill {node.id} && gitquorum start {node.id}"
+    if "disk full" in said:
+        return f"df -h {node.data}; it goes on by itself when there is room"
+    return "gitquorum up"

@@ -1,0 +1,70 @@
+"""Runs the checks that apply, and prints the results."""
+
+from collections.abc import Callable
+from dataclasses import asdict
+
+from node.command.client import at_once
+from node.command.doctor import alerts, disks, lfs, machine, nodes, running, settings
+from node.command.doctor.check import Check, Statuses
+from node.command.local import compose
+from node.command.local.home import Cluster, Home
+from node.command.local.init import PORT
+from node.command.observability import containers
+from node.command.output import CommandError, Exit, Output, table
+from node.command.status import node_status
+
+_MACHINE: tuple[Callable[[], list[Check]], ...] = (
+    machine.python_version,
+    machine.git_version,
+    machine.broker_available,
+    machine.clock_set,
+)
+_CLUSTER: tuple[Callable[[Home, Cluster], list[Check]], ...] = (
+    disks.data_dirs,
+    settings.configurations,
+    running.stale_pids,
+    running.node_ports,
+    running.cluster_broker,
+    lfs.large_bodies,
+)
+_NODES: tuple[Callable[[Statuses], list[Check]], ...] = (
+    nodes.nodes_reachable,
+    disks.disks_encrypted,
+    settings.same_program,
+    settings.same_hooks,
+    nodes.history,
+    lfs.large_files,
+)
+
+
+def doctor(home: Home, output: Output) -> list[Check]:
+    """Runs all checks and prints the results.
+
+    Raises:
+        CommandError: FAILED if there is a problem (after printing all of them).
+    """
+    findings = [finding for check in _MACHINE for finding in check()]
+    if home.exists:
+        cluster = home.load()
+        findings += [finding for look in _CLUSTER for finding in look(home, cluster)]
+    elif home.config.is_file():
+        cluster = home.load()
+        findings += [settings.node_configuration(node) for node in cluster.nodes if node.folder == home.folder]
+    elif (project := home.folder.with_name(compose.FOLDER)).is_dir():
+        findings += [Check("nodes", "note", "they run in containers", "docker compose exec node-1 gitquorum doctor")]
+        findings += [alerts.alert_receiver(project / containers.FOLDER / containers.ALERTMANAGER, "--compose --observability")]
+        cluster = None
+    else:
+        findings += running.ports_free([home.place(f"node-{number + 1}", PORT + number) for number in range(3)])
+        findings += [disks.writable(home.folder)]
+        cluster = None
+    if cluster is not None:
+        findings += settings.copies_of_messages(cluster) + alerts.alerts_heard(home)
+        statuses = dict(zip(cluster.nodes, at_once(node_status, cluster.nodes), strict=True))
+        findings += [finding for look in _NODES for finding in look(statuses)]
+    rows = [(f.state.upper() if f.state == "problem" else f.state, f.check, f.detail, f.fix) for f in findings]
+    output.result([asdict(finding) for finding in findings], table(("", "check", "found", "fix with"), rows))
+    problems = sum(finding.state == "problem" for finding in findings)
+    if problems:
+        raise CommandError(f"{problems} problem{'s' if problems > 1 else ''} found", Exit.FAILED)
+    return findings

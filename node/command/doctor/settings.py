@@ -1,0 +1,71 @@
+"""Checks of configuration and key files, and of settings that must match on all nodes."""
+
+from contextlib import suppress
+
+from node.command.doctor.check import Check, Statuses, by_answer
+from node.command.local.home import Cluster, Home, NodePlace
+from node.config import Config, plain
+from node.host_keys import read_host_keys
+from node.keys import KeyRefused, read_hook_key, read_private
+from node.tls import ServerCertificate
+
+
+def configurations(home: Home, cluster: Cluster) -> list[Check]:
+    return [node_configuration(node) for node in cluster.nodes]
+
+
+def node_configuration(node: NodePlace) -> Check:
+    try:
+        config = Config.from_file(node.config)
+        read_private(config.private_key)
+        certificate = ServerCertificate.of(config)
+    except KeyRefused as error:
+        return Check("configuration", "problem", str(error), f"chmod 600 {node.key}")
+    except (ValueError, OSError) as error:
+        return Check("configuration", "problem", f"{node.config}: {plain(error)}", f"${{EDITOR:-vi}} {node.config}")
+    try:
+        if config.hook_targets:
+            read_hook_key(config.hook_key)
+    except KeyRefused as error:
+        return Check("configuration", "problem", str(error), "docs/webhooks.md, For operators")
+    try:
+        if config.ssh_url:
+            read_host_keys(config.ssh_host_keys)
+    except KeyRefused as error:
+        return Check("configuration", "problem", str(error), "docs/ssh.md, Host keys")
+    if certificate is not None and certificate.problem:
+        return Check("configuration", "problem" if certificate.expired else "note", certificate.problem)
+    return Check("configuration", "ok", str(node.config))
+
+
+def copies_of_messages(cluster: Cluster) -> list[Check]:
+    """The broker keeps the last messages for its management UI, and small pushes are in them."""
+    for node in cluster.nodes:
+        with suppress(ValueError, OSError):  # said already, or on another machine
+            config = Config.from_file(node.config)
+            if not config.amqp_url or not config.inspect_length:
+                return []
+            kept = f"the broker keeps copies of the last {config.inspect_length} messages, with code in them"
+            return [Check("copies", "note", kept, "for private code: inspect_length = 0 in each node.toml")]
+    return []
+
+
+def same_program(statuses: Statuses) -> list[Check]:
+    """A push may reach any node, so ``pre_receive`` has to be the same everywhere."""
+    found = by_answer(statuses, "pre_receive")
+    if len(found) < 2:
+        return [Check("pre_receive", "ok", f"the same on {nodes}") for program, nodes in found.items() if program]
+    differing = "; ".join(f"{nodes}: {program or 'none'}" for program, nodes in found.items())
+    return [Check("pre_receive", "problem", differing, "install the same program on each node, and name it in node.toml")]
+
+
+def same_hooks(statuses: Statuses) -> list[Check]:
+    """Any node may send an event, so all need the same targets and the same key."""
+    targets, keys = by_answer(statuses, "hook_targets"), by_answer(statuses, "hook_key")
+    if len(targets) > 1:
+        differing = "; ".join(f"{nodes}: {' '.join(listed) or 'none'}" for listed, nodes in targets.items())
+        return [Check("hook_targets", "problem", differing, "list the same in each node.toml, and restart the nodes")]
+    if len(keys) > 1:
+        differing = "; ".join(f"{nodes}: fingerprint {key}" for key, nodes in keys.items())
+        return [Check("hook_key", "problem", differing, "copy one node's hook.key to the others, and restart them")]
+    return [Check("webhooks", "ok", f"the same targets and key on {nodes}") for key, nodes in keys.items() if key]
