@@ -1,10 +1,12 @@
 """``ports.JournalCare`` of the journal in memory: only what a test puts into ``MemoryJournal.damaged`` is damaged."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import Protocol
 
+from node.fakes.rows import Row
 from node.ports.care import NamedFiles
 from node.ports.errors import DamagedPart, JournalDamaged
+from node.ports.lives import Lives
 from node.protocol.change import PackRef
 from node.protocol.ids import ORIGIN, Digest, Position, RepoId
 from node.protocol.lives import MemberState
@@ -12,14 +14,25 @@ from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
 
-if TYPE_CHECKING:
-    from node.fakes.journal import MemoryJournal
+
+class Damageable(Protocol):
+    """The parts of ``MemoryJournal`` that a check reads and a repair changes."""
+
+    _rows: dict[RepoId, Row]
+
+    @property
+    def lives(self) -> Lives: ...
+
+    @property
+    def damages(self) -> Sequence[JournalDamaged]: ...
+
+    def repaired(self, damage: JournalDamaged) -> None: ...
 
 
 class MemoryCare:
     """A repair removes the damage, and adds its part to ``repaired``."""
 
-    def __init__(self, journal: "MemoryJournal") -> None:
+    def __init__(self, journal: Damageable) -> None:
         self._journal = journal
         self.repaired: list[DamagedPart] = []
         self.untouched = False

@@ -1,21 +1,18 @@
 """``ports.Followed`` and ``ports.Tree`` of the journal in memory. Both outlive their node."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from node.ports.comparing import Bookmark
+from node.ports.journal import Journal
 from node.protocol.hash_tree import Difference, HashTree, Subtree
 from node.protocol.ids import NodeId
 from node.protocol.messages import Summary
-
-if TYPE_CHECKING:
-    from node.fakes.journal import MemoryJournal
 
 
 class MemoryFollowed:
     """See ``ports.Followed``."""
 
-    def __init__(self, journal: "MemoryJournal") -> None:
+    def __init__(self, journal: Journal) -> None:
         self._journal = journal
         self.bookmarks: dict[NodeId, Bookmark] = {}
 
@@ -34,7 +31,7 @@ class MemoryFollowed:
 class MemoryTree:
     """See ``ports.Tree``."""
 
-    def __init__(self, journal: "MemoryJournal") -> None:
+    def __init__(self, journal: Journal) -> None:
         self._journal = journal
         self._tree, self._incarnation, self._sequence = HashTree(), 0, 0
 

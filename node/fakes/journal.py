@@ -7,13 +7,14 @@ journal may lose, namely notes and commits for which no caller has waited.
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import takewhile
 
 from node.fakes.care import MemoryCare
 from node.fakes.comparing import MemoryFollowed, MemoryTree
 from node.fakes.lives import MemoryLives
+from node.fakes.rows import Row
 from node.ports.errors import DamagedPart, DiskRefused, HistorySkipped, JournalDamaged, StorageError
 from node.ports.journal import Changed, Committed, Identity, Loaded, TransactionRecord
 from node.protocol.acceptor import AcceptorRecord, CommitOp, Op, PromiseOp, SnapshotOp, WriteVerdict
@@ -33,21 +34,6 @@ from node.storage.journal.writes import check_step
 
 TRANSACTIONS_MAX = 100_000
 WAITING_MAX = 10_000
-
-
-@dataclass(slots=True)
-class _Row:
-    """One repository."""
-
-    record: AcceptorRecord = field(default_factory=AcceptorRecord)
-    register: Register | None = None
-    history: dict[int, HistoryEntry] = field(default_factory=dict)
-    skipped: range = range(0)
-    uses: frozenset[tuple[str, int]] = frozenset()
-    """(sha256, version) of the packs of committed changes that are not synced."""
-    sequence: int = 0
-    synced: int = 0
-    aside: SetAside | None = None
 
 
 @dataclass(eq=False)
@@ -76,7 +62,7 @@ class MemoryJournal:
         self._care = MemoryCare(self)
         self.followed, self.tree = MemoryFollowed(self), MemoryTree(self)
         self._transactions_max = transactions_max
-        self._rows: dict[RepoId, _Row] = {}
+        self._rows: dict[RepoId, Row] = {}
         self._sequence = 0
         self._packs: dict[str, InlinePack] = {}
         self._transactions: dict[TxnId, TransactionRecord] = {}
@@ -171,7 +157,7 @@ class MemoryJournal:
     def _write(
         self, op: Op, at_ms: int, certificate: Certificate | None, packs: Sequence[InlinePack]
     ) -> tuple[WriteVerdict, AcceptorRecord]:
-        row = self._rows.get(op.repository) or _Row()
+        row = self._rows.get(op.repository) or Row()
         after, verdict = op.on(row.record)
         if isinstance(op, CommitOp | SnapshotOp) and verdict is WriteVerdict.REPEATED:
             verdict = self._known(row, op.change.position, certificate)
@@ -191,7 +177,7 @@ class MemoryJournal:
 
     async def set_aside(self, repository: RepoId, aside: SetAside) -> None:
         await self._turn()
-        row = self._rows.setdefault(repository, _Row())
+        row = self._rows.setdefault(repository, Row())
         row.aside = harder(row.aside, aside)
         self._written()
 
@@ -227,7 +213,7 @@ class MemoryJournal:
         await asyncio.sleep(0)
         if any(write.later and write.repository == repository for write in self._queue):
             await self.flush()
-        row = self._rows.get(repository) or _Row()
+        row = self._rows.get(repository) or Row()
         register = row.register or Register(repository, members)
         version = register.position.version
         synced = max(row.synced, min(self._deferred.synced(repository), version))
@@ -244,21 +230,21 @@ class MemoryJournal:
 
     async def history(self, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
         self._read_history(repository)
-        row = self._rows.get(repository) or _Row()
+        row = self._rows.get(repository) or Row()
         if since + 1 in row.skipped and since + 1 not in row.history:
             raise HistorySkipped(repository, since + 1)
         versions = takewhile(row.history.__contains__, range(since + 1, since + 1 + limit))
         return tuple(row.history[version] for version in versions)
 
     async def skipped(self, repository: RepoId) -> range:
-        return (self._rows.get(repository) or _Row()).skipped
+        return (self._rows.get(repository) or Row()).skipped
 
     async def with_skipped(self, after: str, limit: int) -> Sequence[RepoId]:
         return [name for name, row in sorted(self._rows.items()) if row.skipped and name > after][:limit]
 
     async def fill_history(self, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
         await self._turn()
-        row, first = self._rows.get(repository) or _Row(), entries[0].change.position.version
+        row, first = self._rows.get(repository) or Row(), entries[0].change.position.version
         if first in row.skipped and row.history[row.skipped.stop].change.base == entries[-1].change.position:
             row.history = {entry.change.position.version: entry for entry in entries} | row.history
             row.skipped = range(row.skipped.start, first) or range(0)
@@ -271,7 +257,7 @@ class MemoryJournal:
 
     async def find_key(self, repository: RepoId, key: str) -> HistoryEntry | None:
         self._read_history(repository)
-        history = (entry for _, entry in sorted((self._rows.get(repository) or _Row()).history.items()))
+        history = (entry for _, entry in sorted((self._rows.get(repository) or Row()).history.items()))
         return next((entry for entry in history if any(r.key == key for r in entry.change.requests)), None)
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
@@ -336,14 +322,14 @@ class MemoryJournal:
         if self.failure is not None:
             raise self.failure
 
-    def _known(self, row: _Row, position: Position, certificate: Certificate | None) -> WriteVerdict:
+    def _known(self, row: Row, position: Position, certificate: Certificate | None) -> WriteVerdict:
         if position.version in row.history and row.history[position.version].change.position != position:
             return WriteVerdict.DIVERGENT
         if certificate is not None:
             self._keep_certificate(certificate)
         return WriteVerdict.REPEATED
 
-    def _commit(self, row: _Row, op: CommitOp | SnapshotOp, entry: HistoryEntry) -> None:
+    def _commit(self, row: Row, op: CommitOp | SnapshotOp, entry: HistoryEntry) -> None:
         change, certificate, since = op.change, entry.certificate, row.record.committed.version
         if certificate and (certificate.repository, certificate.position) != (change.repository, change.position):
             raise StorageError("a certificate of another change came with a commit; nothing was written")
@@ -392,7 +378,7 @@ class MemoryJournal:
         return f"<MemoryJournal {self.identity.node} sequence {self._sequence}>"
 
 
-def _uses(row: _Row) -> frozenset[tuple[str, int]]:
+def _uses(row: Row) -> frozenset[tuple[str, int]]:
     """The packs in use: those of the accepted change, and of committed ones that are not synced yet."""
     change = row.record.accepted.change if row.record.accepted else None
     return row.uses | {(pack.sha256, change.position.version) for pack in change.packs} if change else row.uses

@@ -1,0 +1,23 @@
+"""What the journal in memory stores for one repository."""
+
+from dataclasses import dataclass, field
+
+from node.protocol.acceptor import AcceptorRecord
+from node.protocol.messages import HistoryEntry
+from node.protocol.register import Register
+from node.protocol.set_aside import SetAside
+
+
+@dataclass(slots=True)
+class Row:
+    """One repository."""
+
+    record: AcceptorRecord = field(default_factory=AcceptorRecord)
+    register: Register | None = None
+    history: dict[int, HistoryEntry] = field(default_factory=dict)
+    skipped: range = range(0)
+    uses: frozenset[tuple[str, int]] = frozenset()
+    """(sha256, version) of the packs of committed changes that are not synced."""
+    sequence: int = 0
+    synced: int = 0
+    aside: SetAside | None = None
