@@ -50,6 +50,7 @@ def once(cluster: Lab, repository: str, behind: int, pause_s: float) -> dict[str
     before = Lane([cluster.client(1, repository)], "before")
     before.once()
     cluster.wait_well()
+    version_killed = int(cluster.local(VICTIM, path)["version"])
     cluster.kill(VICTIM)
     began = time.monotonic()
     while len(before.pushed) < behind + 1:
@@ -69,6 +70,7 @@ def once(cluster: Lab, repository: str, behind: int, pause_s: float) -> dict[str
 
     serves_at = wait(lambda: why_not_ready(cluster.node(VICTIM)) is None, TIMEOUT_S, "it serves")
     caught_up_at = wait(lambda: version(VICTIM) >= target, TIMEOUT_S, "it caught up")
+    version_caught_up = version(VICTIM)
     current_at = wait(level, TIMEOUT_S, "it is current")
     time.sleep(1.0)
     meanwhile = goes_on.stop()
@@ -79,6 +81,8 @@ def once(cluster: Lab, repository: str, behind: int, pause_s: float) -> dict[str
     return {
         "made_s": round(made_s, 1),
         "behind": target - 2,
+        "version_killed": version_killed,
+        "version_caught_up": version_caught_up,
         "pushes_meanwhile": len(meanwhile),
         "acknowledged_meanwhile": sum(each.fate is Fate.ACKNOWLEDGED for each in meanwhile),
         "serves_s": round(serves_at - started_at, 2),

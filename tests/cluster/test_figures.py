@@ -1,6 +1,6 @@
 """The measurements of ``bench/`` measure what they say: a small run of each, looked at for what must be right at any speed.
 
-No time is judged here; the figures themselves are taken by hand.
+No time is judged here; the figures come from full runs.
 """
 
 import json
@@ -37,7 +37,7 @@ def test_a_node_that_was_away_is_byte_equal_when_bench_says_so() -> None:
     assert run["behind"] >= 30
     assert run["acknowledged_meanwhile"] > 0, "pushes went on"
     assert run["packs"] >= 30 + run["acknowledged_meanwhile"]
-    assert run["caught_up_s"] >= 0
+    assert run["version_caught_up"] >= 32 > run["version_killed"], "the stopwatch ran until it had all that it had missed"
 
 
 def test_every_kill_leaves_a_doubt_that_is_settled_as_it_must_be() -> None:
