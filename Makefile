@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status test test-all test-simulation test-planted test-exhaustive test-nemesis test-crash lint format bench lock setup system watchers browser backend clients all-clients clean
+.PHONY: help up down status test test-slow test-all test-simulation test-planted test-exhaustive test-nemesis test-crash lint format bench lock setup system watchers browser backend clients all-clients clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -29,6 +29,9 @@ PYTEST = $(PY) -m pytest -n $(WORKERS) --dist loadgroup --no-loadscope-reorder
 
 test: setup watchers browser clients ## set up, run the tests of every kind but the slow ones, in some minutes; it says what it left out
 	$(PYTEST) -m "not slow" $(TESTS)
+
+test-slow: setup watchers browser backend all-clients ## set up, run the tests that make test leaves out
+	$(PYTEST) -m slow $(TESTS)
 
 test-all: setup watchers browser backend all-clients ## set up, run every test
 	$(PYTEST) $(TESTS)

@@ -1,7 +1,7 @@
 """How long objects take on this machine: `python -m bench.objects` prints intake and apply times.
 
 The 1-commit intake is measured cold and warm (a `git index-pack` already waiting), from the first byte handed over to a
-quarantine that is ready to be sent to the voters; so is a mirror push of the starlette bundle, where it is found.
+quarantine that is ready to be sent to the voters; so is a mirror push of a long history (``tests/kit/history.py``).
 """
 
 import asyncio
@@ -20,23 +20,22 @@ from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
+from tests.kit.history import long_history
 
-BUNDLE = Path("/work/shared/data/starlette.bundle")
 ROUNDS = 60
 NAME = RepositoryName("bench", "project")
 VOTERS = VoterSet.of([NodeId("node-1")])
 IDENTITY = ["-c", "user.name=bench", "-c", "user.email=bench@example.org"]
 
 
-async def main(bundle: bool) -> None:
+async def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         work = Path(folder)
         for label, warm_max in (("cold", 0), ("warm", 4)):
             intakes, applies = await _small(work / label, warm_max)
             print(f"1-commit intake, {label}: p50 {median(intakes):.2f} ms, best {min(intakes):.2f} ms")  # noqa: T201
             print(f"1-commit apply: p50 {median(applies):.2f} ms")  # noqa: T201
-        if bundle:
-            await _large(work / "large")
+        await _large(work / "large")
 
 
 async def _small(work: Path, warm_max: int) -> tuple[list[float], list[float]]:
@@ -69,7 +68,7 @@ async def _small(work: Path, warm_max: int) -> tuple[list[float], list[float]]:
 async def _large(work: Path) -> None:
     objects = DiskObjects(work / "data", GitLimits())
     register = await _created(objects)
-    git("clone", "-q", "--mirror", str(BUNDLE), str(work / "source"))
+    long_history(work / "source")
     listed = git("-C", str(work / "source"), "for-each-ref", "--format=%(objectname) %(refname)", "refs/heads", "refs/tags")
     refs = [line.split(" ") for line in listed.decode().splitlines()]
     pack = git("-C", str(work / "source"), "pack-objects", "--revs", "--stdout", "-q", "--all", stdin=b"")
@@ -122,4 +121,4 @@ def git(*args: str, stdin: bytes | None = None) -> bytes:
 
 
 if __name__ == "__main__":
-    asyncio.run(main(BUNDLE.exists()), debug="--debug" in sys.argv)
+    asyncio.run(main(), debug="--debug" in sys.argv)

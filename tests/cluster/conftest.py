@@ -16,9 +16,10 @@ from node.command.local.home import Home
 from node.command.wallet import Wallet
 from tests.cluster.brokers import Broker, DockerBroker, LocalBroker
 from tests.cluster.given_broker import GivenBroker
-from tests.cluster.harness import Cluster, Work, git
+from tests.cluster.harness import Cluster, Work
 from tests.cluster.over_ssh import SshCluster
 from tests.cluster.sources import Source, sources
+from tests.kit.history import long_history
 from tests.kit.ssh import need
 
 Clusters = Callable[[str], Cluster]
@@ -199,37 +200,8 @@ def served(request: pytest.FixtureRequest) -> Cluster:
 
 @pytest.fixture(scope="session")
 def starlette(tmp_path_factory: pytest.TempPathFactory) -> Work:
-    """A real history with thousands of commits: the bundle, or where there is none a generated one, which is said."""
-    folder = tmp_path_factory.mktemp("starlette")
-    root = Path(__file__).resolve().parents[2]
-    named = os.environ.get("GITQUORUM_TEST_BUNDLE")
-    places = [*([Path(named)] if named else []), root.parent / "shared/data/starlette.bundle"]
-    places.append(Path("/work/shared/data/starlette.bundle"))
-    for bundle in places:
-        if bundle.is_file():
-            git("clone", "--quiet", "--mirror", str(bundle), "source.git", cwd=folder)
-            return Work(folder / "source.git")
-    git("init", "--quiet", "--bare", "source.git", cwd=folder)
-    stream = _generated(commits=7000, tags=176)
-    git("fast-import", "--quiet", cwd=folder / "source.git", stdin=stream)
-    print("no starlette.bundle found: a generated repository of 7,000 commits stands in for it")  # noqa: T201
-    return Work(folder / "source.git")
-
-
-def _generated(commits: int, tags: int) -> bytes:
-    """A fast-import stream of about the size of starlette's history, the same every time."""
-    import random
-
-    chance = random.Random(7)
-    lines: list[bytes] = []
-    for number in range(commits):
-        text = b"%d %s\n" % (number, chance.randbytes(450).hex().encode())
-        who = b"Ada <ada@example.org> %d +0000" % (1_600_000_000 + number * 3600)
-        lines.append(b"commit refs/heads/main\ncommitter %s\ndata 5\nwork\n" % who)
-        lines.append(b"M 644 inline d%d/f%d\ndata %d\n%s\n" % (number % 20, number % 300, len(text), text))
-        if number % (commits // tags) == 0 and number // (commits // tags) < tags:
-            lines.append(b"reset refs/tags/v%d\nfrom refs/heads/main\n\n" % number)
-    return b"".join(lines)
+    """A history with thousands of commits."""
+    return Work(long_history(tmp_path_factory.mktemp("starlette") / "source.git"))
 
 
 @pytest.fixture

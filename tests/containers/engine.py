@@ -18,7 +18,7 @@ PULL_TIMEOUT_S = 300.0
 BUILD_TIMEOUT_S = 600.0
 PYTHON_IMAGES = ("python:3.13-slim", "local/python:3.11-slim")
 RABBITMQ_IMAGES = ("rabbitmq:4-management", "local/rabbitmq:3-management")
-"""The public image, then its stand-in of Debian's packages (``../shared/images/build``)."""
+"""The public image, then a local stand-in for machines without a registry."""
 
 os.environ.setdefault("TESTCONTAINERS_RYUK_DISABLED", "true")
 """Its image could not be pulled where the others cannot; fixtures remove what they made."""

@@ -4,7 +4,7 @@
 
 Three real nodes; all clients are stock git and talk to node-1, whose files are damaged in turn: a byte flipped, a file emptied,
 removed or made unreadable, a folder removed. Clients clone, fetch, list refs and push all the time, among them from a real
-history (../shared/data/starlette.bundle). After each damage is measured how long it took from the beginning of the first
+history (``tests/kit/history.py``). After each damage is measured how long it took from the beginning of the first
 request for that repository until the repair had ended, and which requests failed:
 
     begun after the damage     none may fail: no byte had left, so it has to wait for the repair
@@ -34,6 +34,7 @@ from bench.cases import Branch
 from bench.wire import Remote
 from node.command.client import request
 from tests.cluster.harness import NODES, Cluster, Work, git, wait
+from tests.kit.history import long_history
 
 VICTIM = 1
 CLIENTS = 16
@@ -46,8 +47,6 @@ LOOKED_S = 120.0
 
 MET_S = 30.0
 """Until some client asks for the repository that was damaged: on a loaded machine they take their time."""
-
-BUNDLE = Path(__file__).resolve().parents[3] / "shared" / "data" / "starlette.bundle"
 
 PACKS = "objects/pack/*"
 FILES = {
@@ -114,9 +113,7 @@ class Damages:
     def prepare(self) -> None:
         """A real history, and two small repositories of many packs: with loose refs, packed refs, an index over all packs."""
         self.cluster.up()
-        if BUNDLE.is_file():
-            git("clone", "--quiet", "--mirror", str(BUNDLE), "starlette", cwd=self.folder)
-            self._add("starlette", Work(self.folder / "starlette"))
+        self._add("starlette", Work(long_history(self.folder / "starlette")))
         for label in ("small", "other"):
             work = Work.init(self.folder / label)
             work.commit("first", 300)

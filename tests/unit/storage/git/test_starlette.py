@@ -1,4 +1,4 @@
-"""A real history (7,000 commits, 176 tags) from a client's pack to a second node's repository."""
+"""A long history (7,000 commits, 176 tags) from a client's pack to a second node's repository."""
 
 import subprocess
 from functools import partial
@@ -10,16 +10,13 @@ from node.protocol.change import RefUpdate
 from node.protocol.ids import ZERO_OID, Oid, RefName
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
+from tests.kit.history import long_history
 from tests.kit.storage import GIT_ENVIRONMENT, NAME, change_of, created, git, receive, refs_by_git
-
-BUNDLE = Path("/work/shared/data/starlette.bundle")
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not BUNDLE.exists(), reason="the starlette bundle is not on this machine")
 async def test_a_real_history_reaches_a_second_node_whole(tmp_path: Path) -> None:
-    source = tmp_path / "source"
-    git("clone", "-q", "--mirror", BUNDLE, source)
+    source = long_history(tmp_path / "source")
     refs = {ref: oid for ref, oid in refs_by_git(source).items() if ref.startswith(("refs/heads/", "refs/tags/"))}
     packed = packed_by_git(source)
     first = DiskObjects(tmp_path / "first", GitLimits(free_bytes_min=0))
