@@ -1,7 +1,7 @@
-"""A cluster of three for measuring: started and ended here, nodes and broker killed by process id, pushes made by hand.
+"""A cluster of three for measuring: started and ended here, nodes and broker killed by process id, pushes made without git.
 
 Everything is in a temporary folder and on free loopback ports; leaving the context ends every process. The figures of
-``docs/testing.md`` are printed by the other modules of this folder, each by ``.venv/bin/python -m bench.NAME [--json]``.
+``docs/performance.md`` are printed by the other modules of this folder, each by ``.venv/bin/python -m bench.NAME [--json]``.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""What large files and forks cost, on three real nodes with git-lfs: the figures of ``docs/lfs.md``.
+"""What large files and forks cost, on three real nodes with git-lfs: the figures of ``docs/performance.md``.
 
 python -m bench.lfs [--mb 1000] [--files 1000] [--last-mb 4000]
 """

@@ -1,4 +1,4 @@
-"""What SSH costs, on three real nodes with OpenSSH and stock git: the figures of ``docs/ssh.md``. Comparisons with HTTP are
+"""What SSH costs, on three real nodes with OpenSSH and stock git: see ``docs/performance.md``. Comparisons with HTTP are
 made in turns, and are medians of the ratios.
 
     python -m bench.ssh [--mb 500] [--clones 3]

@@ -184,7 +184,7 @@ class Config(BaseSettings):
         default="info", description="The least level that is logged. debug adds lines for every request and every vote."
     )
 
-    pages: bool = Field(default=True, description="Whether browsers get pages (docs/page.md).")
+    pages: bool = Field(default=True, description="Whether browsers get pages (docs/web-ui.md).")
 
     plaintext: bool = Field(
         default=False,

@@ -86,7 +86,7 @@ def read_private(path: Path) -> Ed25519PrivateKey:
     Raises:
         KeyRefused: missing, not an Ed25519 key, or readable by others.
     """
-    content = read_secret(path, "put this node's private key back, or make a new one (docs/operations.md, Rotate a node's key)")
+    content = read_secret(path, "put this node's private key back, or make a new one (docs/maintenance.md, Rotate a node key)")
     try:
         key = load_pem_private_key(content, password=None)
     except ValueError as error:

@@ -1,4 +1,4 @@
-"""The tests of every kind. ``docs/testing.md`` tells what each folder is for."""
+"""The tests of every kind. ``docs/contributing.md`` tells what each folder is for."""
 
 from pathlib import Path
 

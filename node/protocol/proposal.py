@@ -48,7 +48,7 @@ class Proposal:
     """Neither yes nor no: lagging, behind-coordinator, already-committed."""
 
     def verdict(self, reach: Reach) -> Verdict:
-        """An abort needs a blocking set, whatever the configured quorum (docs/rules.md, Words)."""
+        """An abort needs a blocking set, whatever the configured quorum (docs/rules.md, Terms)."""
         needed = reach.voters.blocking if self.kind is ProposalKind.NONE else self.quorum
         return tally(reach.voters, needed, self.yes, self.noes, reach.suspected)
 

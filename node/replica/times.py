@@ -12,7 +12,7 @@ from node.protocol.messages import Refused, Vote, VoteKind
 from node.protocol.outcome import VoterReport
 
 PHASES = ("judge", "stage", "queue", "prepare", "decide", "answer", "abort")
-"""In their order. ``docs/operations.md`` says what each one is."""
+"""In their order. ``docs/troubleshooting.md`` says what each one is."""
 
 _WORDS = {VoteKind.YES: "yes", VoteKind.NO: "refused"}
 

@@ -1,4 +1,4 @@
-"""What the management UI shows of a cluster (Shows 2): queues, connections and users, by the names of the nodes."""
+"""What the management UI shows of a cluster: queues, connections and users, by the names of the nodes."""
 
 from collections import Counter
 from typing import Any

@@ -1,7 +1,7 @@
 """What a node's broker user may not do: every attempt is made, by plain AMQP, and refused with the code that is expected.
 
-Shows 2 of the issue: per-node users that cannot read each other's queue or publish in another's name. What they can do all the
-same is tried, too. The tables in ``docs/operations-broker.md`` name the same attempts.
+Per-node users cannot read each other's queue or publish in another's name. What they can do all the
+same is tried, too. The tables in ``docs/broker.md`` name the same attempts.
 """
 
 import asyncio

@@ -1,6 +1,6 @@
 """Quorum queues, on one live broker: every argument is legal there, and the transport keeps what it promises.
 
-What they are for, outliving a broker of a RabbitMQ cluster, needs several brokers; see ``docs/operations-broker.md``.
+What they are for, outliving a broker of a RabbitMQ cluster, needs several brokers; see ``docs/broker.md``.
 """
 
 import asyncio

@@ -9,7 +9,7 @@ from tests.cluster.sources import sources
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 MEASURED = {"coordinator": 3500, "voter": 1600}
-"""Of one push alone, with RabbitMQ and Python 3.11. ``docs/testing.md`` says at which commit."""
+"""Of one push alone, with RabbitMQ and Python 3.11."""
 IDLE = 710
 """A second, with access rights."""
 WATCHING_MAX = 40
@@ -21,7 +21,7 @@ ADVICE = """
 To see which functions have grown:
     python -m bench.calls --clients 0 --json >/tmp/before.json     at the commit before yours
     python -m bench.calls --clients 0 --compare /tmp/before.json   at yours
-If the push is worth it, write the new figures into MEASURED and docs/testing.md, and say in the commit what they buy."""
+If the push is worth it, write the new figures into MEASURED, and say in the commit what they buy."""
 
 
 @pytest.mark.alone

@@ -1,4 +1,4 @@
-"""Two clones push different commits to the same branch through two nodes in the same moment (issue: Shows 6 and 7).
+"""Two clones push different commits to the same branch through two nodes in the same moment.
 
 Exactly one wins every round, the other hears git's own words, and nobody waits longer than the deadline. The number of rounds
 is ``GITQUORUM_TEST_ROUNDS``; figures are printed with ``-s``.

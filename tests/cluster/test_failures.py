@@ -1,4 +1,4 @@
-"""Nodes and broker that die, at the worst moments (issue: Shows 3, 4, 5 and 7; docs/rules.md C3–C8, R1, V6).
+"""Nodes and broker that die, at the worst moments (docs/rules.md C3–C8, R1, V6).
 
 A push that is in doubt is made with git's ``pre-push`` hook: it runs when git has read the refs and has sent nothing yet. The
 coordinator's death between votes and decision is a fault point of the node (node/faults.py); its log line is counted, so that
@@ -79,7 +79,7 @@ def where(cluster: Cluster, name: str, oid: str) -> set[int]:
     }
 
 
-# ---------------------------------------------------------------- Shows 3
+# ---------------------------------------------------------------- nodes die
 
 
 @pytest.mark.slow
@@ -266,7 +266,7 @@ def test_a_push_that_nobody_answers_is_unknown_then_settled_and_tx_show_tells_ho
     assert "Everything up-to-date" in work.git("push", url, "HEAD:main").err or not held
 
 
-# ---------------------------------------------------------------- Shows 4
+# ---------------------------------------------------------------- the coordinator dies
 
 
 @pytest.mark.slow
@@ -346,7 +346,7 @@ def test_one_voter_that_dies_after_its_yes_is_not_missed(direct: Cluster, work: 
     assert direct.agree(name) == 3
 
 
-# ---------------------------------------------------------------- Shows 5
+# ---------------------------------------------------------------- the broker dies
 
 
 class Pusher(threading.Thread):

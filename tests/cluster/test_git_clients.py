@@ -1,4 +1,4 @@
-"""What stock git (and dulwich, a second implementation) can do with a cluster that has no broker (issue: Shows 7).
+"""What stock git (and dulwich, a second implementation) can do with a cluster that has no broker.
 
 ``test_git_features`` and ``test_rest`` do the like around RabbitMQ, and more; here the direct transport carries it.
 """

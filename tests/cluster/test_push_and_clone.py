@@ -1,4 +1,4 @@
-"""A real history through the cluster: pushed to one node, cloned from the others at once (issue: Shows 2 and 7)."""
+"""A real history through the cluster: pushed to one node, cloned from the others at once."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""The transcripts of "A push is slow" in docs/operations.md are typed on a cluster that has those troubles."""
+"""The transcripts of "A push is slow" in docs/troubleshooting.md are typed on a cluster that has those troubles."""
 
 import re
 import sys

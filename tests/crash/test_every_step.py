@@ -1,4 +1,4 @@
-"""A crash at every step (issue 4, evidence 5): a spread share of the points; ``make test-crash`` takes them all."""
+"""A crash at every step: a spread share of the points; ``make test-crash`` takes them all."""
 
 import json
 import subprocess

@@ -1,4 +1,4 @@
-"""Power cuts on a real ext4 (issue 4, evidence 5), and the proof that this test can fail: without fsync it does."""
+"""Power cuts on a real ext4, and the proof that this test can fail: without fsync it does."""
 
 import json
 import os

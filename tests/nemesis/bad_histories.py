@@ -1,4 +1,4 @@
-"""Histories written by hand that no correct server can give, each with what is wrong in it; and good ones that look bad.
+"""Fixed histories that no correct server can give, each with what is wrong in it; and good ones that look bad.
 
 Written as a table of lines, ``client start–end what = answer``; values are letters. ``tests/nemesis/test_linearizability.py``
 wants the checker to refuse every bad one and to take every good one.

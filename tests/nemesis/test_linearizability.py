@@ -1,4 +1,4 @@
-"""The checker is checked: bad histories by hand, good ones that look bad, everything small against a checker that is dumb."""
+"""The checker is checked: fixed bad histories, good ones that look bad, everything small against a checker that is dumb."""
 
 import math
 from collections.abc import Sequence

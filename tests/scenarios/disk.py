@@ -1,6 +1,6 @@
 """The disk of one simulated node: what survives a crash, and which part of it is not fsynced yet.
 
-A journal is SQLite in WAL mode with ``synchronous=FULL`` (docs/decisions/0003-journal.md): a write is in the log first, and
+A journal is SQLite in WAL mode with ``synchronous=FULL`` (docs/design.md): a write is in the log first, and
 durable when fsync returns. So a disk has a durable part (the attributes) and a ``tail`` of writes that are not fsynced. If the
 process dies, nothing of the tail is lost: the kernel has the log. If the power fails, any prefix of the tail may be on the
 disk, and the record after it may be torn. Then its frame's checksum is wrong, and SQLite drops it with everything after it. So

@@ -117,7 +117,7 @@ class Laws:
             raise Broken(f"{node} voted yes at {told}, and wakes with {record.accepted_ballot}: its vote is forgotten")
 
     def named(self, change: Change) -> None:
-        """A transaction's id is never used for another change (docs/rules.md, Words)."""
+        """A transaction's id is never used for another change (docs/rules.md, Terms)."""
         digest = change.position.digest
         for txn in change.txns:
             if self._change_of.setdefault(txn, digest) != digest:

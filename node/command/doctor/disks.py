@@ -31,7 +31,7 @@ def data_dirs(home: Home, cluster: Cluster) -> list[Check]:
 def _gone(node: NodePlace) -> Check:
     """There is no command for this: whether the node may start empty depends on the others, and ``down --purge`` would remove
     their data too."""
-    return Check("disk", "problem", f"{node.data} is missing", "docs/operations.md, Restore: one node lost its data")
+    return Check("disk", "problem", f"{node.data} is missing", "docs/troubleshooting.md, One node lost its data")
 
 
 def disks_encrypted(statuses: Statuses) -> list[Check]:
@@ -40,7 +40,7 @@ def disks_encrypted(statuses: Statuses) -> list[Check]:
     if nodes := found.get(True):
         checks.append(Check("encryption", "ok", f"encrypted disk: {nodes}"))
     if nodes := found.get(False):
-        checks.append(Check("encryption", "note", f"no encrypted disk: {nodes}", "docs/operations.md, Encrypted disks"))
+        checks.append(Check("encryption", "note", f"no encrypted disk: {nodes}", "docs/deployment.md, Encrypted disks"))
     if nodes := found.get(None):
         checks.append(Check("encryption", "note", f"nobody can tell whether the disk is encrypted: {nodes}"))
     return checks

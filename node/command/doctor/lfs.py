@@ -33,7 +33,7 @@ def large_bodies(home: Home, cluster: Cluster) -> list[Check]:
     for node in cluster.nodes:
         with suppress(ValueError, OSError):  # ``configurations`` reports that
             urls.add(Config.from_file(node.config).public_url)
-    fix = "raise the proxy's limit: docs/lfs.md, Behind a proxy"
+    fix = "raise the proxy's limit: docs/deployment.md, Behind a proxy"
     return [
         Check("proxy", "problem", f"{url} refuses an upload of 2 MiB", fix) for url in sorted(filter(None, urls)) if _cuts(url)
     ]

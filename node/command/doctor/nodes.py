@@ -29,7 +29,7 @@ def history(statuses: Statuses) -> list[Check]:
     members = {node: state for node, state in statuses.items() if (state["health"] or {}).get("standing") == "member"}
     if not (nodes := by_answer(members, "history_whole").get(False)):
         return []
-    wait = "take no other disk away meanwhile; if it stays so, see docs/operations.md, 'History is missing'"
+    wait = "take no other disk away meanwhile; if it stays so, see docs/troubleshooting.md, History is missing"
     return [Check("history", "problem", f"not all past changes are downloaded yet on {nodes}", wait)]
 
 

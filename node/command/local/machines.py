@@ -51,7 +51,7 @@ def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) 
         write_private_text(folder / "gitquorum.service", UNIT.format(url=member.url, place=PLACE, program=PROGRAM))
     names = [folder.name for folder in folders]
     output.progress(f"made {', '.join(names)}: each has the private key of one node")
-    output.progress("next: add a TLS certificate to each, and copy them to their machines. docs/operations.md has the commands")
+    output.progress("next: add a TLS certificate to each, and copy them to their machines. docs/deployment.md has the commands")
     return {"made": names}
 
 

@@ -6,7 +6,7 @@ in a git directory of its own (``.git-home``), so that nothing in the repository
 ``--strict`` does three things (git 2.39, ``builtin/index-pack.c``): fsck of every object, with the severities below; every
 object that an object of the pack links to must be in the pack or in the repository, with the right type
 (``did not receive expected object``); SHA-1 collision detection. Why that is a whole connectivity check here is in
-docs/decisions/0004-objects.md.
+docs/design.md.
 
 What a client hears is git's own words, ``error:`` and ``fatal:`` lines without the folders of this machine.
 """

@@ -1,4 +1,4 @@
-"""What a node does when its disk fails or is full: docs/decisions/0015-disk-faults.md."""
+"""What a node does when its disk fails or is full: docs/design.md."""
 
 import asyncio
 import errno

@@ -1,4 +1,4 @@
-"""docs/rules.md, Words: majority, blocking set, quorum; and the three-valued tally against a dumb one."""
+"""docs/rules.md, Terms: majority, blocking set, quorum; and the three-valued tally against a dumb one."""
 
 from itertools import combinations
 

@@ -207,7 +207,7 @@ async def test_the_log_has_every_change_with_the_record_before_and_after_in_page
         assert (second.actor, second.node, second.before, second.after) == ("operator/node-2", B, User(), User(admin=True))
 
 
-# ---------------------------------------------------------------- what a reader of this code found
+# ---------------------------------------------------------------- races and abuse
 
 
 def named(text: str) -> RepositoryName:

@@ -175,7 +175,7 @@ async def test_hostile_gitmodules_is_refused(objects: DiskObjects) -> None:
 
 
 async def test_objects_that_are_nowhere_are_missed(objects: DiskObjects) -> None:
-    """With this, and since objects enter only here, direct links are connectivity (docs/decisions/0004)."""
+    """With this, and since objects enter only here, direct links are connectivity (docs/design.md)."""
     file, root, tip = history()
     child = commit(root, tip)
     for held, missing in (((root, tip), file), ((file, tip), root), ((file, root, child), tip)):
