@@ -1,6 +1,6 @@
-"""Fills in the table of ``architecture.md``: floors from the import contract in ``pyproject.toml``, words from the docstrings.
+"""Fills in the table of ``architecture.md``: layers from the import contract in ``pyproject.toml``, words from the docstrings.
 
-A test runs it with ``--check``. It fails for a file of ``node/`` that stands on no floor.
+A test runs it with ``--check``. It fails for a file of ``node/`` that belongs to no layer.
 """
 
 import ast
@@ -12,28 +12,28 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
 PAGE = ROOT / "docs" / "architecture.md"
-MARKS = "<!-- generated: floors -->\n", "<!-- end: floors -->"
+MARKS = "<!-- generated: layers -->\n", "<!-- end: layers -->"
 
 
-def floors() -> list[list[str]]:
+def layers() -> list[list[str]]:
     """Modules from top to bottom."""
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
-    layers: list[str] = contracts[0]["layers"]
-    return [re.split(r" [|:] ", layer) for layer in layers]
+    lines: list[str] = contracts[0]["layers"]
+    return [re.split(r" [|:] ", line) for line in lines]
 
 
-def strangers() -> set[str]:
-    """What stands on no floor."""
-    known = {module for floor in floors() for module in floor}
+def unassigned() -> set[str]:
+    """What belongs to no layer."""
+    known = {module for layer in layers() for module in layer}
     found = {f"node.{path.stem}" for path in (*(ROOT / "node").glob("*.py"), *(ROOT / "node").glob("*/"))}
     return found - known - {"node.__init__", "node.__pycache__"}
 
 
 def rows() -> Iterator[str]:
-    yield "| floor | place | what it is |"
+    yield "| Layer | Path | Purpose |"
     yield "|---|---|---|"
-    for height, floor in zip(range(len(floors()), 0, -1), floors(), strict=True):
-        for module in floor:
+    for height, layer in zip(range(len(layers()), 0, -1), layers(), strict=True):
+        for module in layer:
             path = ROOT / module.replace(".", "/")
             yield f"| {height} | {_place(path)} | {_said(path)} |"
             for inner in sorted(path.glob("*/__init__.py")):
@@ -57,8 +57,8 @@ def filled(text: str) -> str:
 
 
 def main() -> int:
-    if left := strangers():
-        sys.stderr.write(f"on no floor of the import contract: {', '.join(sorted(left))}\n")
+    if left := unassigned():
+        sys.stderr.write(f"in no layer of the import contract: {', '.join(sorted(left))}\n")
         return 1
     text = PAGE.read_text()
     if "--check" in sys.argv:

@@ -12,7 +12,7 @@ MARKS = "<!-- generated: metrics -->\n", "<!-- end: metrics -->"
 
 def lines() -> Iterator[str]:
     for title, metrics in GROUPS.items():
-        yield from (f"### {title}", "| name | kind | labels | meaning |", "|---|---|---|---|")
+        yield from (f"### {title}", "| Name | Type | Labels | Meaning |", "|---|---|---|---|")
         yield from (f"| `{metric.name}` | {metric.kind} | {_labels(metric)} | {metric.help} |" for metric in metrics)
         yield ""
 

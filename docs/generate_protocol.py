@@ -1,7 +1,7 @@
 """Fills the generated parts of ``docs/protocol.md``: state diagrams from the machines' tables, numbers from ``quorum.py``.
 
 ``python docs/generate_protocol.py`` rewrites them; ``tests/tidy/test_protocol_docs.py`` compares. What stands between a pair of
-markers is generated, everything else is written by hand.
+markers is generated.
 """
 
 import re
@@ -35,7 +35,7 @@ def diagram(table: Mapping[S, Mapping[T, S]], first: S, last: S) -> str:
 def members(kind: type[Enum], source: str) -> str:
     """The states with the docstring each has in the source."""
     text = source[source.index(f"class {kind.__name__}(Enum)") :]
-    lines = ["| state | meaning |", "|---|---|"]
+    lines = ["| State | Meaning |", "|---|---|"]
     for member in kind:
         found = re.search(rf'{member.name} = .*\n    """((?:.|\n)*?)"""', text)
         meaning = re.sub(r"\s+", " ", found.group(1)) if found else ""
@@ -49,17 +49,8 @@ def source_of(module: ModuleType) -> str:
 
 def quorums() -> str:
     """N = 1…7."""
-    lines = [
-        "| voters N | majority | blocking set | may be down | first design: ceil(N/2) - 1 peers + self | a majority? |",
-        "|---|---|---|---|---|---|",
-    ]
-    for voters in range(1, 8):
-        sketch = -(-voters // 2)
-        verdict = "yes" if sketch >= majority(voters) else f"**no**: {sketch} and {voters - sketch} could both commit"
-        down = voters - majority(voters)
-        lines.append(
-            f"| {voters} | {majority(voters)} | {blocking(voters)} | {down} | {sketch - 1} + 1 = {sketch} | {verdict} |"
-        )
+    lines = ["| Voters | Majority | Blocking set | Failures tolerated |", "|---|---|---|---|"]
+    lines += (f"| {voters} | {majority(voters)} | {blocking(voters)} | {voters - majority(voters)} |" for voters in range(1, 8))
     return "\n".join(lines)
 
 

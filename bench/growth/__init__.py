@@ -1,1 +1,1 @@
-"""What grows with pushes, repositories and refs: the four curves of ``docs/growth.md``. One file measures each curve."""
+"""What grows with pushes, repositories and refs: the four curves of ``docs/performance.md``. One file measures each curve."""

@@ -1,14 +1,10 @@
-"""Measures the curves on a cluster of three, keeps the results in ``docs/growth.json``, and draws them into ``docs/growth.md``.
+"""Measures the curves on three nodes, keeps them in ``docs/growth.json``, and draws them into ``docs/performance.md``.
 
     .venv/bin/python -m bench.growth [--only idle] [--sizes 1000,100000] [--json]
     .venv/bin/python -m bench.growth --draw
 
 The cluster lies below ``TMPDIR``. 100,000 idle repositories are 1.3 million files; ``TMPDIR=/dev/shm`` makes and removes them
 without the disk, in several GB of memory.
-
-For "as it was", copy this folder into a checkout of the old commit, and run there:
-
-    PYTHONPATH=$PWD python -m bench.growth --as was --docs THIS_CHECKOUT/docs
 """
 
 import argparse
@@ -28,11 +24,8 @@ from bench.lab import Lab, lab, machine, tell
 ROOT = Path(__file__).parents[2]
 CURVES = {"pushes": pushes.CURVE, "idle": idle.CURVE, "refs": refs.CURVE, "missed": missed.CURVE}
 
-BUSY = 2.5
-"""Load for each core. Three nodes and their clients make less on two cores."""
-
-Runs = dict[str, dict[str, Any]]
-"""Of one curve, by "was" and "is": the commit, the machine and the points."""
+Run = dict[str, Any]
+"""Of one curve: the commit, the machine and the points."""
 
 
 def main() -> int:
@@ -42,12 +35,12 @@ def main() -> int:
         with lab() as cluster:  # removing it may take minutes, so the results are written first
             run = _measure(cluster, name, options.sizes or CURVES[name].sizes)
             kept = _read(file)
-            kept.setdefault(name, {})[options.label] = run
+            kept[name] = run
             file.write_text(json.dumps(kept, indent=1, sort_keys=True) + "\n")
-    results = {name: runs for name, runs in _read(file).items() if name in names}
-    for name, runs in results.items():
-        _draw(options.docs, name, runs)
-    tell(dict(results), options.json, "\n\n".join(table(CURVES[name], runs) for name, runs in results.items()))
+    results = {name: run for name, run in _read(file).items() if name in names}
+    for name, run in results.items():
+        _draw(options.docs, name, run)
+    tell(dict(results), options.json, "\n\n".join(table(CURVES[name], run) for name, run in results.items()))
     return 0
 
 
@@ -61,29 +54,23 @@ def _measure(cluster: Lab, name: str, sizes: Sequence[int]) -> dict[str, Any]:
     return {"commit": commit.stdout.strip(), "points": points, **machine()}
 
 
-def _read(file: Path) -> dict[str, Runs]:
+def _read(file: Path) -> dict[str, Run]:
     return dict(json.loads(file.read_text())) if file.exists() else {}
 
 
-def points_of(runs: Runs, label: str) -> Points:
-    return dict(sorted((int(size), point) for size, point in runs.get(label, {}).get("points", {}).items()))
+def points_of(run: Run) -> Points:
+    return dict(sorted((int(size), point) for size, point in run["points"].items()))
 
 
-def table(curve: Curve, runs: Runs) -> str:
+def table(curve: Curve, run: Run) -> str:
     def rows() -> Iterator[Sequence[str]]:
-        yield "", curve.axis, *(figure.title for figure in curve.figures)
-        for label in ("was", "is"):
-            for size, point in points_of(runs, label).items():
-                yield label, f"{size:,}", *(_number(point.get(figure.key)) for figure in curve.figures)
+        yield curve.axis, *(figure.title for figure in curve.figures)
+        for size, point in points_of(run).items():
+            yield f"{size:,}", *(_number(point.get(figure.key)) for figure in curve.figures)
 
     head, *body = (f"| {' | '.join(row)} |" for row in rows())
-    where = (
-        f"As it {label}: commit `{run['commit']}`, {run['cores']} cores, load {run['load_average'][0]}."
-        for label, run in sorted(runs.items(), reverse=True)
-    )
-    busy = any(run["load_average"][0] > BUSY * run["cores"] for run in runs.values())
-    warning = ["**Other work overloaded the machine, so times say little.**"] if busy else []
-    return "\n".join([head, "|---" * (len(curve.figures) + 2) + "|", *body, "", *where, *warning])
+    where = f"Load average {run['load_average'][0]} on {run['cores']} cores."
+    return "\n".join([head, "|---" * (len(curve.figures) + 1) + "|", *body, "", where])
 
 
 def _number(value: float | None) -> str:
@@ -92,10 +79,10 @@ def _number(value: float | None) -> str:
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
-def _draw(docs: Path, name: str, runs: Runs) -> None:
-    curve, page = CURVES[name], docs / "growth.md"
-    (docs / f"images/growth-{name}.svg").write_text(svg(curve, points_of(runs, "was"), points_of(runs, "is")))
-    shown = f"![{curve.axis}: as it was, as it is, and the goal](images/growth-{name}.svg)\n\n{table(curve, runs)}\n"
+def _draw(docs: Path, name: str, run: Run) -> None:
+    curve, page = CURVES[name], docs / "performance.md"
+    (docs / f"images/growth-{name}.svg").write_text(svg(curve, points_of(run)))
+    shown = f"![Cost by number of {curve.axis}](images/growth-{name}.svg)\n\n{table(curve, run)}\n"
     between = re.compile(f"(?<=<!-- generated: {name} -->\n).*?(?=<!-- end: {name} -->)", re.DOTALL)
     text, found = between.subn(lambda _: shown, page.read_text())
     if not found:
@@ -114,8 +101,7 @@ def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description="What grows with pushes, repositories and refs.")
     parser.add_argument("--only", action="append", choices=CURVES, help="this curve; may be repeated (default: all)")
     parser.add_argument("--sizes", type=_sizes, help="such as 100,1000,100000, instead of each curve's own")
-    parser.add_argument("--as", dest="label", choices=("was", "is"), default="is", help="which results are replaced")
-    parser.add_argument("--docs", type=Path, default=ROOT / "docs", help="the folder of results, pictures and growth.md")
+    parser.add_argument("--docs", type=Path, default=ROOT / "docs", help="the folder of results, pictures and performance.md")
     parser.add_argument("--draw", action="store_true", help="measure nothing; draw the results that are kept")
     parser.add_argument("--json", action="store_true", help="print JSON instead of tables")
     return parser.parse_args()

@@ -28,12 +28,11 @@ FAILURES_MAX = 20
 
 @dataclass(frozen=True)
 class Figure:
-    """One column of a table, and one chart if it has a goal."""
+    """One column of a table, and optionally a chart."""
 
     key: str
     title: str
-    goal: Callable[[Points, int], float | None] | None = None
-    """At a size, from the points as they are."""
+    charted: bool = False
 
 
 @dataclass(frozen=True)
@@ -44,11 +43,6 @@ class Curve:
     sizes: Sequence[int]
     figures: Sequence[Figure]
     measure: Callable[[Lab, Sequence[int]], Iterator[Point]]
-
-
-def level(key: str, times: float = 1.0, since: int = 0) -> Callable[[Points, int], float | None]:
-    """The goal that a figure stays at so many times its first value."""
-    return lambda points, size: times * points[min(each for each in points if each >= since)][key] if size >= since else None
 
 
 def fill(cluster: Lab, repository: str, count: int) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 
 import psutil
 
-from bench.growth.curve import Curve, Figure, Point, level, on_disk, say
+from bench.growth.curve import Curve, Figure, Point, on_disk, say
 from bench.growth.idlers import Idlers, name_of
 from bench.lab import Lab, wait
 from node.command.local import processes
@@ -84,13 +84,13 @@ CURVE = Curve(
     "idle repositories",
     (1000, 3000, 10_000),
     (
-        Figure("start_s", "a start, s", level("start_s")),
+        Figure("start_s", "start, s", charted=True),
         Figure("killed_s", "after kill -9, s"),
-        Figure("processor_s", "processor, s", level("processor_s")),
-        Figure("read_mb", "read, MB", level("read_mb")),
-        Figure("memory_mb", "memory, MB", level("memory_mb")),
-        Figure("journal_kb", "journal, kB each", lambda points, size: 1.5),
-        Figure("files", "files and folders, each", lambda points, size: 10),
+        Figure("processor_s", "CPU, s", charted=True),
+        Figure("read_mb", "read, MB", charted=True),
+        Figure("memory_mb", "memory, MB", charted=True),
+        Figure("journal_kb", "journal, kB each", charted=True),
+        Figure("files", "files and folders, each", charted=True),
     ),
     measure,
 )

@@ -11,7 +11,7 @@ from contextlib import closing
 from pathlib import Path
 from secrets import token_hex
 
-from bench.growth.curve import PUSH_TIMEOUT_S, Curve, Figure, Point, fill, level
+from bench.growth.curve import PUSH_TIMEOUT_S, Curve, Figure, Point, fill
 from bench.lab import Lab, wait
 from node.command.drill.load import Lane
 from node.command.local.up import why_not_ready
@@ -20,7 +20,6 @@ AWAY = 3
 TIMEOUT_S = 1800.0
 PAUSE_S = 0.05
 """Between two pushes meanwhile."""
-BEYOND_COPY_S = 5.0
 
 
 def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
@@ -70,13 +69,13 @@ def _copy_s(cluster: Lab) -> float:
 
 
 CURVE = Curve(
-    "pushes that a node has missed",
+    "missed pushes",
     (100, 1000, 10_000),
     (
-        Figure("level_s", "until it is level, s", level("level_s", since=1000)),
-        Figure("changes", "in so many changes"),
-        Figure("empty_s", "from an empty disk, s", lambda points, size: points[size]["copy_s"] + BEYOND_COPY_S),
-        Figure("copy_s", "a plain copy, s"),
+        Figure("level_s", "catch-up, s", charted=True),
+        Figure("changes", "changes"),
+        Figure("empty_s", "from an empty disk, s", charted=True),
+        Figure("copy_s", "plain copy, s"),
     ),
     measure,
 )

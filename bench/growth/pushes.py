@@ -10,7 +10,7 @@ from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 
-from bench.growth.curve import TIMED_PUSHES, Curve, Figure, Point, fill, level, on_disk, push_ms
+from bench.growth.curve import TIMED_PUSHES, Curve, Figure, Point, fill, on_disk, push_ms
 from bench.lab import Lab
 from node.command.selfcheck import git_environment
 
@@ -63,11 +63,11 @@ CURVE = Curve(
     "pushes to one repository",
     (100, 1000, 10_000),
     (
-        Figure("space_mb", "space, MB", lambda points, size: None),
+        Figure("space_mb", "space, MB", charted=True),
         Figure("packs", "packs"),
-        Figure("clone_s", "a clone, s", lambda points, size: 2 * points[size]["repacked_s"]),
+        Figure("clone_s", "clone, s", charted=True),
         Figure("repacked_s", "after repack, s"),
-        Figure("push_ms", "a push, ms", level("push_ms")),
+        Figure("push_ms", "push, ms", charted=True),
     ),
     measure,
 )

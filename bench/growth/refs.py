@@ -6,7 +6,7 @@ from contextlib import closing
 from http.client import HTTPConnection
 
 from api.git.pkt import FLUSH_PKT, pkt
-from bench.growth.curve import FAILURES_MAX, PUSH_TIMEOUT_S, Curve, Figure, Point, level, push_ms, say
+from bench.growth.curve import FAILURES_MAX, PUSH_TIMEOUT_S, Curve, Figure, Point, push_ms, say
 from bench.lab import Lab
 from node.command.drill.load import Lane
 from node.command.drill.push import CAPABILITIES, ZERO, Fate, meaning
@@ -55,4 +55,4 @@ def _push_tags(cluster: Lab, repository: str, tip: str, numbers: range) -> tuple
         return meaning(connection.getresponse().read())
 
 
-CURVE = Curve("refs", (100, 1000, 10_000, 100_000), (Figure("push_ms", "a push, ms", level("push_ms", 1.2)),), measure)
+CURVE = Curve("refs", (100, 1000, 10_000, 100_000), (Figure("push_ms", "push, ms", charted=True),), measure)

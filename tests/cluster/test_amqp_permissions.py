@@ -50,7 +50,7 @@ Act = Callable[[Any], object]
 ACCESS_REFUSED, PRECONDITION_FAILED, NOT_ALLOWED = 403, 406, 530
 KIND = "prepare"
 FOR_TWO = "*.node%2E2.prepare"
-PAGE = Path(__file__).parents[2] / "docs" / "operations-broker.md"
+PAGE = Path(__file__).parents[2] / "docs" / "broker.md"
 
 
 def from_node(user: str) -> pika.BasicProperties:

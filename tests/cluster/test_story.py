@@ -14,7 +14,9 @@ from tests.kit.transcript import Comparer, Shell, steps
 
 pytestmark = pytest.mark.cluster
 
-PAGE = (Path(__file__).parents[2] / "docs/operations.md").read_text().partition("### A push is slow")[2].partition("\n#")[0]
+PAGE = (
+    (Path(__file__).parents[2] / "docs/troubleshooting.md").read_text().partition("### A push is slow")[2].partition("\n#")[0]
+)
 TRIES = 8
 """On a busy machine another node may truly be the slowest, and ``tx show`` then says that."""
 

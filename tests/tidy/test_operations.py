@@ -1,4 +1,4 @@
-"""What operators see is explained: each field of /health in docs/operations.md, each event of the log in docs/reference.md."""
+"""What operators see is explained: each field of /health in docs/monitoring.md, each event of the log in docs/reference.md."""
 
 import ast
 import re
@@ -9,7 +9,7 @@ from pathlib import Path
 from api.rest.schemas.nodes import Health
 
 ROOT = Path(__file__).parents[2]
-PAGES = "".join((ROOT / "docs" / page).read_text() for page in ("operations.md", "reference.md"))
+PAGES = "".join((ROOT / "docs" / page).read_text() for page in ("deployment.md", "monitoring.md", "reference.md"))
 
 WRITTEN = {
     "log": ("info", "warning", "error", "exception"),

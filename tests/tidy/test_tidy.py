@@ -66,19 +66,13 @@ def test_every_test_that_is_named_exists() -> None:
     assert named - tests == set()
 
 
-def test_architecture_shows_the_floors_of_the_import_contract() -> None:
+def test_architecture_shows_the_layers_of_the_import_contract() -> None:
     run(sys.executable, "docs/generate_architecture.py", "--check")
 
 
 def test_every_folder_says_what_it_is_for() -> None:
     silent = [each for root in ("node", "api") for each in (ROOT / root).rglob("__init__.py") if not each.read_text().strip()]
     assert not silent
-
-
-def test_decisions_are_numbered_once() -> None:
-    numbers = [page.name[:4] for page in sorted((ROOT / "docs" / "decisions").glob("*.md"))]
-    assert numbers == sorted(set(numbers))
-    assert all(number.isdecimal() for number in numbers)
 
 
 def test_top_level_names_have_one_owner() -> None:

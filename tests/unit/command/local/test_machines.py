@@ -43,7 +43,7 @@ def test_each_machine_gets_a_node_that_the_others_know(tmp_path: Path) -> None:
 def test_the_unit_starts_the_node_where_the_page_has_it_copied() -> None:
     assert init(*URLS) == Exit.OK
     unit = Path("git1.example.org/gitquorum.service").read_text()
-    page = (Path(command.__file__).parents[1] / "docs" / "operations.md").read_text()
+    page = (Path(command.__file__).parents[1] / "docs" / "deployment.md").read_text()
     assert "\nExecStart=/opt/gitquorum/bin/gitquorum serve --config /srv/gitquorum/node.toml\n" in unit
     assert "venv /opt/gitquorum\n" in page
     assert "root@git1.example.org:/srv/gitquorum\n" in page

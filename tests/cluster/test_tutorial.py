@@ -1,12 +1,12 @@
-"""README.md's transcript is run as it stands, and what it prints is compared word for word (tests/kit/transcript.py).
+"""The tutorial's transcript is run as it stands, and what it prints is compared word for word (tests/kit/transcript.py).
 
-What is different from a newcomer's first five minutes, and nothing else is:
+The test differs from a first run only in these ways:
 
 - The folder of the clone is a temporary one with a link to everything that is in this repository, so that ``make up`` is run in
   it as it is written, and the cluster of whoever runs the tests is neither found nor disturbed.
 - Nodes listen on a free range of ports: the Makefile's ``PORT`` is set, and the ports in the commands are replaced.
 - Home and temporary folder are the test's own; git knows a name and an address, and the system calls the user ada.
-- She has an SSH key. ``ssh`` takes its home folder from the password file, so a script tells it the test's.
+- The user has an SSH key. ``ssh`` takes its home folder from the password file, so a script tells it the test's.
 """
 
 import os
@@ -46,7 +46,7 @@ def clone(tmp_path: Path) -> Iterator[Path]:
     Cluster(folder, "rabbitmq").close()
 
 
-def test_the_first_five_minutes_are_as_the_readme_tells_them(clone: Path) -> None:
+def test_the_tutorial_prints_what_it_shows(clone: Path) -> None:
     if server_script() is None:
         pytest.skip("rabbitmq-server is not installed")
     need("ssh", "git-lfs")
@@ -56,15 +56,15 @@ def test_the_first_five_minutes_are_as_the_readme_tells_them(clone: Path) -> Non
     )
     shell = Shell(clone, _environment(clone.parent, base_port))
     try:
-        for step in steps((ROOT / "README.md").read_text()):
+        for step in steps((ROOT / "docs/tutorial.md").read_text()):
             comparer.check(step, shell.run(comparer.command(step), UP_TIMEOUT_S))
     finally:
         shell.close()
 
 
-def test_the_readme_has_a_transcript_that_says_what_is_printed() -> None:
+def test_the_tutorial_has_a_transcript_that_says_what_is_printed() -> None:
     """So that the other test cannot pass for want of anything to compare."""
-    found = steps((ROOT / "README.md").read_text())
+    found = steps((ROOT / "docs/tutorial.md").read_text())
     commands = [step.command for step in found]
     assert commands[0] == "make up"
     assert any("git push" in command for command in commands)
@@ -74,7 +74,7 @@ def test_the_readme_has_a_transcript_that_says_what_is_printed() -> None:
 
 
 def _environment(folder: Path, base_port: int) -> dict[str, str]:
-    """A newcomer's: nothing of pytest's, of make's or of another cluster's."""
+    """A clean environment: nothing of pytest's, of make's or of another cluster's."""
     return {
         "PATH": f"{folder / 'bin'}{os.pathsep}{os.environ['PATH']}",
         "LC_ALL": "C.UTF-8",
