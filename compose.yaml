@@ -2,7 +2,7 @@
 #
 # First, once:  gitquorum init --compose     (writes .env and .gitquorum-compose/, and never overwrites them)
 # Published are the nodes and the pages for people, on 127.0.0.1 only; everything else stays on the project's network.
-# Profiles: broker-cluster; observability, traces and elk (docs/alerts.md).
+# Profiles: broker-cluster; observability, traces and elk (docs/monitoring.md).
 
 x-logging: &logging
   driver: json-file

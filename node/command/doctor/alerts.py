@@ -18,7 +18,7 @@ def alerts_heard(home: Home) -> list[Check]:
         return [alert_receiver(path, "--observability")]
     with suppress(ValueError, OSError):  # said already
         if not Config.from_file(home.config).metrics_port:
-            return [Check("alerts", "note", f"{NOBODY}: this node has no metrics_port", "docs/alerts.md, On three machines")]
+            return [Check("alerts", "note", f"{NOBODY}: this node has no metrics_port", "docs/monitoring.md")]
     return []
 
 

@@ -1,4 +1,4 @@
-# Made by gitquorum init --observability. Yours to edit; see docs/alerts.md.
+# Made by gitquorum init --observability. Yours to edit; see docs/monitoring.md.
 route:
   receiver: people
   group_by: [cluster, alertname]

@@ -32,7 +32,7 @@ def init_observability(home: Home, receiver: Receiver | None, output: Output) ->
     folder.add_alertmanager(ALERTMANAGER, receiver)
     made = [path.name for path in folder.made]
     output.progress(f"made {', '.join(made)} in {home.folder}" if made else "nothing is missing; nothing was changed")
-    for line in (*folder.notes, "next: start Prometheus and Alertmanager with these files. docs/alerts.md has the commands"):
+    for line in (*folder.notes, "next: start Prometheus and Alertmanager with these files. docs/monitoring.md has the commands"):
         output.progress(line)
     return {"made": made}
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 def prometheus_yml(cluster: str, nodes: Mapping[str, str], alertmanager: str, brokers: Sequence[str] = ()) -> str:
     """``nodes`` is by id. All addresses are ``HOST:PORT``. JSON's strings and lists are YAML too."""
     lines = [
-        "# Made by gitquorum, which makes it again if it is removed. Yours to edit; see docs/alerts.md.",
+        "# Made by gitquorum, which makes it again if it is removed. Yours to edit; see docs/monitoring.md.",
         "global:",
         "  scrape_interval: 15s",
         "rule_files: [rules.yml]",
