@@ -15,11 +15,13 @@ import typer
 
 from node.command import client
 from node.command.line import access, backup, broker, group, hook, key, lfs, repo, ssh, token, tx, user
-from node.command.line.options import At, Json, NodeName, RepoName, Settings, confirm, home_of, url_of
+from node.command.line.options import At, Json, NodeName, RepoName, Settings, Yes, confirm, confirm_on_terminal, home_of, url_of
 from node.command.line.sections import SectionedGroup
 from node.command.local.home import FOLDER, Home
 from node.command.output import CommandError, Exit, Output
 from node.command.wallet import Wallet
+from node.printable import printable_lines
+from node.text_files import InvalidFile
 
 app = typer.Typer(
     name="gitquorum",
@@ -111,9 +113,11 @@ def init(
     base_image: Annotated[str | None, typer.Option(envvar="BASE_IMAGE", hidden=True)] = None,
     rabbitmq_image: Annotated[str | None, typer.Option(envvar="RABBITMQ_IMAGE", hidden=True)] = None,
     access: Access = "tokens",
+    yes: Yes = False,
     as_json: Json = False,
 ) -> None:
     """Create keys, configurations and data directories for a local cluster. Starts nothing."""
+    from node.command.local.down import purge_question
     from node.command.local.init import init as make
     from node.command.observability.programs import init_observability
     from node.command.observability.receiver import receiver_of
@@ -150,6 +154,8 @@ def init(
 
         output.result(init_machines(Path.cwd(), url, cluster, output))
         return
+    if force and (question := purge_question(home)):
+        confirm_on_terminal(question, yes=yes)
     with home.locked(make=True):
         made = make(home, nodes=nodes, base_port=base_port, name=cluster, force=force, access=access)
     output.progress(f"made {home.folder}: {nodes} nodes; start them with: gitquorum up")
@@ -223,11 +229,15 @@ def env(context: typer.Context, as_json: Json = False) -> None:
 def down(
     context: typer.Context,
     purge: Annotated[bool, typer.Option("--purge", help="Also delete repositories, keys and configuration.")] = False,
+    yes: Yes = False,
     as_json: Json = False,
 ) -> None:
     """Stop all nodes and the cluster's own broker."""
     from node.command.local.down import down as stop
+    from node.command.local.down import purge_question
 
+    if purge and (question := purge_question(home_of(context))):
+        confirm_on_terminal(question, yes=yes)
     output = Output(as_json)
     output.result(stop(home_of(context), output, purge=purge))
 
@@ -462,7 +472,7 @@ def main(arguments: list[str] | None = None) -> int:
         from node.config import plain
 
         return _say(f"the configuration is wrong: {plain(error)}", Exit.USAGE)
-    except (NodeError, OSError) as error:
+    except (NodeError, InvalidFile, OSError) as error:
         return _say(str(error), Exit.FAILED)
     except KeyboardInterrupt:
         return _say("interrupted", Exit(Exit.FAILED))
@@ -470,7 +480,7 @@ def main(arguments: list[str] | None = None) -> int:
 
 
 def _say(line: str, code: int) -> int:
-    sys.stderr.write(f"gitquorum: {line}\n")
+    sys.stderr.write(f"gitquorum: {printable_lines(line)}\n")
     return int(code)
 
 

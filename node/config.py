@@ -21,6 +21,7 @@ from node.protocol.ids import NodeId
 from node.protocol.names import check_node_id, check_token_name
 from node.protocol.quorum import VoterSet, majority, quorum
 from node.protocol.timing import Timing
+from node.text_files import read_toml
 
 Positive = Annotated[float, Field(gt=0, le=86_400)]
 
@@ -390,7 +391,10 @@ class Config(BaseSettings):
         file_secret_settings: PydanticBaseSettingsSource,
     ) -> tuple[PydanticBaseSettingsSource, ...]:
         """Arguments, then the environment, then the TOML file that ``from_file`` names."""
-        return (init_settings, env_settings, TomlConfigSettingsSource(settings_cls))
+        path = settings_cls.model_config.get("toml_file")
+        source = TomlConfigSettingsSource(settings_cls, toml_file=None)  # its own reader takes only plain UTF-8
+        source.init_kwargs = read_toml(path) if isinstance(path, Path) else {}
+        return (init_settings, env_settings, source)
 
     @classmethod
     def from_file(cls, path: Path) -> "Config":

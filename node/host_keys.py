@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.serialization import (
 from node.access.ssh_keys import fingerprint_of_line
 from node.keys import KeyRefused, read_secret
 from node.protocol.ids import NodeId
+from node.text_files import decode
 
 PAIR = ("ssh-ed25519", "ecdsa-sha2-nistp256")
 
@@ -41,7 +42,7 @@ def new_pair() -> str:
 
 def read_host_keys(path: Path) -> tuple[HostKey, ...]:
     """Two, or four. Raises ``KeyRefused``."""
-    blocks = _BLOCK.findall(read_secret(path, _ADVICE).decode("ascii", "replace"))
+    blocks = _BLOCK.findall(decode(read_secret(path, _ADVICE), path, errors="replace"))
     try:
         keys = tuple(HostKey(f"{block}\n", _public(block)) for block in blocks)
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:

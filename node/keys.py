@@ -23,6 +23,7 @@ from nacl.exceptions import CryptoError
 from nacl.signing import VerifyKey
 
 from node.protocol.ids import NodeId
+from node.text_files import InvalidFile, decode, read_limited
 
 HOOK_KEY_BYTES_MIN = 32
 
@@ -88,7 +89,9 @@ def read_private(path: Path) -> Ed25519PrivateKey:
     """
     content = read_secret(path, "put this node's private key back, or make a new one (docs/maintenance.md, Rotate a node key)")
     try:
-        key = load_pem_private_key(content, password=None)
+        key = load_pem_private_key(decode(content, path, errors="replace").encode(), password=None)
+    except TypeError as error:
+        raise KeyRefused(f"{path} is encrypted; a node needs its key without a passphrase") from error
     except ValueError as error:
         raise KeyRefused(f"{path} is not a private key in PEM form") from error
     if not isinstance(key, Ed25519PrivateKey):
@@ -97,7 +100,11 @@ def read_private(path: Path) -> Ed25519PrivateKey:
 
 
 def read_hook_key(path: Path) -> bytes:
-    """The key from which the secrets of webhooks follow. Raises ``KeyRefused``."""
+    """The key from which webhook secrets are derived. Raises ``KeyRefused``.
+
+    The file is not decoded: a byte order mark is part of the key, and dropping it would invalidate the secrets that receivers
+    hold. ``gitquorum doctor`` reports nodes whose keys differ for that reason.
+    """
     advice = f"copy it from another node; if none has one, make it: (umask 077; openssl rand -hex 32 > {path})"
     key = read_secret(path, advice).strip()
     if len(key) < HOOK_KEY_BYTES_MIN:
@@ -108,7 +115,10 @@ def read_hook_key(path: Path) -> bytes:
 def read_secret(path: Path, advice: str) -> bytes:
     """``advice``: what to do if it is missing. Raises ``KeyRefused``."""
     try:
-        mode, content = path.stat().st_mode, path.read_bytes()
+        with path.open("rb") as file:
+            mode, content = path.stat().st_mode, read_limited(file, path)
+    except InvalidFile as error:
+        raise KeyRefused(str(error)) from error
     except FileNotFoundError as error:
         raise KeyRefused(f"{path} is missing: {advice}") from error
     except OSError as error:

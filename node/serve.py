@@ -16,7 +16,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
-from tomllib import TOMLDecodeError
 
 import structlog
 from pydantic import ValidationError
@@ -60,6 +59,7 @@ from node.telemetry.port import MetricsPort
 from node.telemetry.readings import each, of_gate
 from node.telemetry.scrapes import Scrapes, Source
 from node.telemetry.text import Reading
+from node.text_files import InvalidFile
 from node.tls import CertificateRefused, ServerCertificate
 
 log = structlog.get_logger()
@@ -88,10 +88,7 @@ def serve(config_path: Path, log_file: Path | None = None) -> None:
     except ValidationError as error:
         sys.stderr.write(f"gitquorum: {config_path}: {plain(error)}\n")
         raise SystemExit(1) from None
-    except TOMLDecodeError as error:
-        sys.stderr.write(f"gitquorum: {config_path} is not TOML: {error}\n")
-        raise SystemExit(1) from None
-    except (NodeError, KeyRefused, CertificateRefused, OSError) as error:
+    except (NodeError, KeyRefused, CertificateRefused, InvalidFile, OSError) as error:
         sys.stderr.write(f"gitquorum: {error}\n")
         raise SystemExit(1) from None
 

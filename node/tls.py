@@ -8,7 +8,8 @@ import math
 import os
 import ssl
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ import structlog
 from cryptography import x509
 
 from node.config import Config
+from node.text_files import InvalidFile, read_text
 
 WARN_BEFORE = timedelta(days=14)
 LOOK_S = 1.0
@@ -104,8 +106,11 @@ class ServerCertificate:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.options |= ssl.OP_NO_RENEGOTIATION
         try:
-            first = x509.load_pem_x509_certificates(self._certificate.read_bytes())[0]
-            context.load_cert_chain(self._certificate, self._key, password="")  # else OpenSSL asks for it on the terminal
+            first = x509.load_pem_x509_certificates(read_text(self._certificate, errors="replace").encode())[0]
+            with _for_openssl(self._certificate) as certificate, _for_openssl(self._key) as key:
+                context.load_cert_chain(certificate, key, password="")  # else OpenSSL asks for it on the terminal
+        except InvalidFile as error:
+            raise CertificateRefused(str(error)) from error
         except ssl.SSLError as error:
             mismatch = error.reason == "KEY_VALUES_MISMATCH"
             reason = f"does not belong to {self._certificate}" if mismatch else "is not an unencrypted private key in PEM"
@@ -115,6 +120,21 @@ class ServerCertificate:
         except ValueError as error:
             raise CertificateRefused(f"tls_certificate: {self._certificate} is not a certificate in PEM") from error
         return context, first.not_valid_after_utc
+
+
+@contextmanager
+def _for_openssl(path: Path) -> Iterator[Path]:
+    """``ssl`` only takes paths. A file that needs decoding goes through a pipe, so that no copy of a key reaches a disk."""
+    content = read_text(path, errors="replace").encode()
+    if content == path.read_bytes().replace(b"\r\n", b"\n"):
+        yield path
+        return
+    reader, writer = os.pipe()
+    with open(reader, "rb"):
+        with open(writer, "wb", buffering=0) as pipe:
+            os.set_blocking(writer, False)
+            complete = pipe.write(content) == len(content)
+        yield Path(f"/dev/fd/{reader}") if complete else path
 
 
 def _state(path: Path) -> tuple[int, int, int] | None:

@@ -27,6 +27,7 @@ from api.visits import visit_of
 from node.config import Config
 from node.ports.objects import Stored
 from node.ports.service import Consistency
+from node.printable import printable_lines
 from node.protocol.ids import Position
 
 Header = tuple[bytes, bytes]
@@ -137,7 +138,7 @@ class GitExchange:
         headers += ((name.lower().encode(), value.encode()) for name, value in problem.headers.items())
         if kind.retry_after_s is not None:
             headers.append((b"retry-after", b"%d" % kind.retry_after_s))
-        said = problem.detail or kind.advice
+        said = printable_lines(problem.detail or kind.advice)
         if in_band and self.stock_git and kind.status == HTTPStatus.SERVICE_UNAVAILABLE:
             await self.answer(HTTPStatus.OK, in_band, pkt(b"ERR " + said.encode()[:ERR_BYTES_MAX]), headers)
             return

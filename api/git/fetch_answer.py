@@ -12,6 +12,7 @@ from api.git.fetch_request import Objects
 from api.git.pkt import FLUSH_PKT, pkt
 from node.ports.objects import Stored
 from node.ports.service import Waiting
+from node.printable import printable_lines
 
 RESULT = b"application/x-git-upload-pack-result"
 ERROR_BYTES_MAX = 1000
@@ -62,7 +63,7 @@ class FetchAnswer:
     async def refuse(self, said: str) -> None:
         """Sends an error to a client that has waited, in the error side-band. Git prints it and exits."""
         self.begun = True
-        await self._exchange.write(pkt(b"\x03" + said.encode()[:ERROR_BYTES_MAX] + b"\n") + FLUSH_PKT)
+        await self._exchange.write(pkt(b"\x03" + printable_lines(said).encode()[:ERROR_BYTES_MAX] + b"\n") + FLUSH_PKT)
 
     async def end(self) -> None:
         if not self._exchange.started:

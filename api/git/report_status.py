@@ -10,6 +10,7 @@ from api.addresses import transaction_path
 from api.git.pkt import FLUSH_PKT, pkt
 from node.ports.errors import Busy, NodeError, PreReceiveBroke
 from node.ports.service import Command
+from node.printable import printable
 from node.protocol.outcome import Outcome, OutcomeKind
 
 REASON_LENGTH_MAX = 1000
@@ -63,4 +64,4 @@ def remark(outcome: Outcome | NodeError) -> str:
 
 
 def _one_line(text: str) -> bytes:
-    return " ".join(text.split())[:REASON_LENGTH_MAX].encode("utf-8", "replace") or b"refused"
+    return printable(" ".join(text.split())[:REASON_LENGTH_MAX]).encode("utf-8", "replace") or b"refused"

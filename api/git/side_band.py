@@ -7,10 +7,12 @@ push goes on without it.
 """
 
 import asyncio
+import re
 from http import HTTPStatus
 
 from api.git.exchange import ClientStalled, GitExchange
 from api.git.pkt import FLUSH_PKT, PACKET_BYTES_MAX, pkt
+from node.printable import printable_lines
 
 RESULT = b"application/x-git-receive-pack-result"
 KEEPALIVE_S = 5.0
@@ -20,6 +22,8 @@ PENDING_BYTES_MAX = 64 * 1024
 """Lines that a client does not take in time are dropped; the report is not."""
 
 _DATA_MAX = PACKET_BYTES_MAX - 5
+_COLOR = re.compile(r"(\x1b\[[0-9;]*m)")
+"""The only control sequences that pass: an operator's ``pre_receive`` program may color its output."""
 
 
 class SideBand:
@@ -81,7 +85,9 @@ class SideBand:
         if not self._enabled or self._stalled:
             return
         for line in text.splitlines():
-            packet = pkt(b"\x02" + line.encode("utf-8", "replace")[:LINE_BYTES_MAX] + b"\n")
+            parts = _COLOR.split(line[:LINE_BYTES_MAX])
+            parts[::2] = map(printable_lines, parts[::2])
+            packet = pkt(b"\x02" + "".join(parts).encode("utf-8", "replace")[:LINE_BYTES_MAX] + b"\n")
             if len(self._pending) + len(packet) <= PENDING_BYTES_MAX:
                 self._pending += packet
 

@@ -19,6 +19,7 @@ from api.lfs.problems import FAILURES, problem_of
 from api.problems import Problem, problem
 from node.config import Config
 from node.ports.service import Service
+from node.printable import printable_lines
 from node.protocol.names import RepositoryName
 
 PATH = re.compile(r"/([^/]+)/([^/]+)\.git/info/lfs/(.*)", re.DOTALL)
@@ -71,6 +72,8 @@ class Lfs:
 
 async def _refuse(exchange: GitExchange, what: Problem) -> None:
     headers = {**what.headers, **({"Retry-After": str(what.kind.retry_after_s)} if what.kind.retry_after_s else {})}
-    said = msgspec.json.encode({"message": what.detail or what.kind.advice, "request_id": exchange.visit.request_id})
+    said = msgspec.json.encode(
+        {"message": printable_lines(what.detail or what.kind.advice), "request_id": exchange.visit.request_id}
+    )
     sent = [*NO_CACHE, *((name.lower().encode(), value.encode()) for name, value in headers.items())]
     await exchange.answer(HTTPStatus(what.kind.status), MEDIA_TYPE, said, sent)

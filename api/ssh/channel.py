@@ -17,6 +17,7 @@ from api.git.exchange import ClientStalled, GitExchange
 from api.git.pkt import FLUSH_PKT, PktParser, Special, framed
 from api.visits import Visit, visit_of
 from node.config import Config
+from node.printable import printable_lines
 from node.ssh import words
 
 READ_BYTES = 64 * 1024
@@ -44,7 +45,7 @@ class Channel:
         self._loop.add_reader(exits, self._went)
 
     def exit(self, code: int, errors: str = "") -> None:
-        words.say(self._exits, words.Exit(code, errors[: words.TEXT_MAX]))
+        words.say(self._exits, words.Exit(code, printable_lines(errors)[: words.TEXT_MAX]))
 
     async def delivered(self) -> None:
         """After ``exit``: megabytes may still be on their way to a slow client."""

@@ -14,6 +14,8 @@ from rich.console import Console, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from node.printable import printable, printable_lines
+
 PIPE_WIDTH = 400
 
 
@@ -42,21 +44,28 @@ class CommandError(Exception):
         self.code = code
 
 
+class _PlainConsole(Console):
+    """Prints every string as text: no markup, emoji codes or control characters."""
+
+    def render_str(self, text: str, **options: Any) -> Text:
+        return Text(printable_lines(text), style=options.get("style", ""))
+
+
 class Output:
     """Prints a command's output. ``as_json``: the result is one JSON document on stdout."""
 
     def __init__(self, as_json: bool = False) -> None:
         self.as_json = as_json
-        self._err = Console(stderr=True, highlight=False, soft_wrap=True)
+        self._err = _PlainConsole(stderr=True, highlight=False, soft_wrap=True)
         # A pipe has no width. Each row is one line there, however long it is, so that grep works.
-        self._out = Console(highlight=False, soft_wrap=True, width=None if sys.stdout.isatty() else PIPE_WIDTH)
+        self._out = _PlainConsole(highlight=False, soft_wrap=True, width=None if sys.stdout.isatty() else PIPE_WIDTH)
 
     def progress(self, line: str) -> None:
         """A line for people who wait."""
-        self._err.print(Text(line))
+        self._err.print(line)
 
     def warning(self, line: str) -> None:
-        self._err.print(Text(line, style="yellow"))
+        self._err.print(line, style="yellow")
 
     @contextmanager
     def waiting(self, line: str) -> Iterator[None]:
@@ -65,7 +74,7 @@ class Output:
             self.progress(line)
             yield
             return
-        with self._err.status(Text(line)):
+        with self._err.status(Text(printable(line))):
             yield
 
     def result(self, data: Any, human: RenderableType | None = None) -> None:
@@ -83,7 +92,7 @@ def table(columns: Sequence[str], rows: Sequence[Sequence[object]]) -> Table:
     for column in columns:
         made.add_column(column, overflow="fold")
     for row in rows:
-        made.add_row(*(Text("–" if cell is None or cell == "" else str(cell)) for cell in row))
+        made.add_row(*(_cell(cell) for cell in row))
     return made
 
 
@@ -93,5 +102,10 @@ def facts(pairs: Mapping[str, object]) -> Table:
     made.add_column(style="bold")
     made.add_column(overflow="fold")
     for name, value in pairs.items():
-        made.add_row(Text(name), Text("–" if value is None or value == "" else str(value)))
+        made.add_row(_cell(name), _cell(value))
     return made
+
+
+def _cell(value: object) -> Text:
+    """A line feed is escaped too, so that a value cannot pass for another row."""
+    return Text("–" if value is None or value == "" else printable(str(value)))

@@ -72,5 +72,5 @@ def _picture(body: dict[str, Any]) -> Table:
     made.add_column(no_wrap=True, min_width=story.BAR_WIDTH)
     made.add_column(overflow="fold")
     for row in story.picture(body):
-        made.add_row(*map(Text, row))
+        made.add_row(*row)
     return made

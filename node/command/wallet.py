@@ -11,12 +11,12 @@ import os
 import subprocess
 import threading
 import time
-import tomllib
 from urllib.parse import urlsplit
 
 from node.command.local import processes, stored
 from node.command.local.home import Cluster, Home
 from node.command.output import CommandError, Exit
+from node.text_files import read_toml
 
 TOKEN_VARIABLE = "GITQUORUM_TOKEN"
 RENEWED_AFTER_S = 240.0
@@ -126,7 +126,7 @@ def _is_open(cluster: Cluster) -> bool:
     """Whether its nodes are configured without access control."""
     for node in cluster.nodes:
         try:
-            return tomllib.loads(node.config.read_text()).get("access") == "open"
+            return read_toml(node.config).get("access") == "open"
         except (OSError, ValueError):
             continue
     return False

@@ -77,7 +77,7 @@ def test_up_down_up_and_purge(own: Cluster, work: Work) -> None:
     assert [own.pid(node) for node in NODES] == pids
     other = told(_cli(own, "up", "--nodes", "5"), Exit.USAGE)
     assert "has 3 nodes" in other
-    assert "gitquorum down --purge" in other
+    assert "only to a new cluster" in other
     assert "to change its broker" in told(_cli(own, "up", "--broker", "local"), Exit.USAGE)
 
     name = own.create()

@@ -2,24 +2,24 @@
 
 import re
 import sys
+from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
-from node.access.ssh_keys import LENGTH_MAX, fingerprint_of_line, public_key
+from node.access.ssh_keys import fingerprint_of_line, public_key
 from node.command.access.records import change, record
 from node.command.access.tokens import Holder
 from node.command.output import CommandError, Exit, Output, table
 from node.protocol.names import NameRefused, check_token_name
+from node.text_files import decode, read_limited
 
 
 def read(file: Path) -> str:
     """The public key in it. Raises ``CommandError`` (USAGE); a private key never leaves this machine."""
     try:
-        if str(file) == "-":
-            return public_key(sys.stdin.read(LENGTH_MAX + 1))
-        with open(file, encoding="utf-8-sig", errors="replace") as opened:
-            return public_key(opened.read(LENGTH_MAX + 1))
+        with nullcontext(sys.stdin.buffer) if str(file) == "-" else file.open("rb") as opened:
+            return public_key(decode(read_limited(opened, "the file"), file, errors="replace"))
     except (FileNotFoundError, IsADirectoryError) as error:
         raise CommandError(f"there is no file {file}; to make a key: ssh-keygen -t ed25519", Exit.USAGE) from error
     except ValueError as error:

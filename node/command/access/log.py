@@ -9,6 +9,7 @@ from node.command.access.records import Record, owner_name
 from node.command.client import get, refuse
 from node.command.output import Output, table
 from node.command.repos import next_page
+from node.printable import printable
 
 ONE_OF = {"keys": "key", "members": "member", "grants": "grant", "links": "login", "jobs": "job"}
 
@@ -80,4 +81,4 @@ def _text(value: Any) -> str:
             return f"{_text(terms)}, {fingerprint_of_line(value['key'])}"
         case dict():
             return f"{value.get('may', 'write')} until {value['ends']}" if value.get("ends") else value.get("may", "write")
-    return "".join(each if each.isprintable() else "?" for each in str(value))
+    return printable(str(value))

@@ -19,7 +19,9 @@ from node.command.client import get, refuse
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repos import list_repos
 from node.protocol.names import NameRefused
+from node.text_files import InvalidFile, read_json
 
+FILE_BYTES_MAX = 64 * 1024**2
 VALUE_LENGTH_MAX = 60
 
 CLOSING = (("disabled", True), ("archived", True), ("admin", None), ("public", None))
@@ -143,8 +145,10 @@ def as_stored(found: dict[str, Record]) -> dict[str, Record]:
 
 def _read(file: Path) -> dict[str, Record]:
     try:
-        found = json.loads(file.read_text())
-    except (OSError, ValueError) as error:
+        found = read_json(file, FILE_BYTES_MAX)
+    except InvalidFile as error:
+        raise CommandError(f"{error}; expected the output of: gitquorum access export", Exit.USAGE) from error
+    except OSError as error:
         raise CommandError(f"{file} cannot be read: {error}; make one with: gitquorum access export", Exit.USAGE) from error
     if not isinstance(found, dict) or not all(isinstance(record, dict) for record in found.values()) or not found:
         raise CommandError(f"{file} has no access records; make such a file with: gitquorum access export", Exit.USAGE)

@@ -5,13 +5,18 @@ A line has the fields of ``FIELDS``; ``what`` is a ref, or the access record tha
 
 import csv
 import json
+import re
 import sys
 from collections.abc import Iterable, Mapping
 from typing import Any, Protocol
 
 from node.command.output import Output, table
+from node.printable import printable
 
 FIELDS = ("time", "who", "node", "repository", "version", "what", "change", "problem")
+
+_FORMULA = re.compile(r'(^|;)([\s"]*[-+=@])')
+"""Where a spreadsheet would begin a formula. In many locales it splits cells at semicolons, even inside quotes."""
 
 Line = Mapping[str, Any]
 
@@ -30,10 +35,12 @@ class Text:
 
     def line(self, line: Line) -> None:
         if line["problem"]:
-            sys.stdout.write(f"NOT PROVEN           {line['repository']} version {line['version']}: {line['problem']}\n")
+            sys.stdout.write(
+                printable(f"NOT PROVEN           {line['repository']} version {line['version']}: {line['problem']}") + "\n"
+            )
             return
         columns = f"{line['time'][:19].replace('T', ' ')}  {line['who']:<20}  {line['node']:<8}  {line['repository']:<20}"
-        sys.stdout.write(_printable(f"{columns}  {line['what']} {line['change']}".rstrip()) + "\n")
+        sys.stdout.write(printable(f"{columns}  {line['what']} {line['change']}".rstrip()) + "\n")
 
     def end(self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line) -> None:
         sys.stdout.write("\n")
@@ -48,11 +55,6 @@ class Text:
 
 def _age(token: Line) -> str:
     return "" if token["age_days"] is None else f"{token['age_days']} days"
-
-
-def _printable(text: str) -> str:
-    """Names of refs may hold what changes a terminal, or the order in which it shows letters."""
-    return "".join(letter if letter.isprintable() else f"\\u{ord(letter):04x}" for letter in text)
 
 
 class Json:
@@ -75,11 +77,13 @@ class Csv:
     """The changes only: accounts and tokens would be another table."""
 
     def __init__(self) -> None:
-        self._rows = csv.DictWriter(sys.stdout, FIELDS, extrasaction="ignore")
-        self._rows.writeheader()
+        csv.writer(sys.stdout).writerow(FIELDS)
 
     def line(self, line: Line) -> None:
-        self._rows.writerow(line)
+        values = (line.get(field) for field in FIELDS)
+        cells = ["" if value is None else _FORMULA.sub(r"\1'\2", printable(str(value))) for value in values]
+        quoted = any(";" in cell for cell in cells)
+        csv.writer(sys.stdout, quoting=csv.QUOTE_ALL if quoted else csv.QUOTE_MINIMAL).writerow(cells)
 
     def end(self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line) -> None:
         pass

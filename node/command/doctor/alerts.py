@@ -9,6 +9,7 @@ from node.command.observability import programs
 from node.command.observability.files import NOBODY
 from node.command.observability.receiver import names_a_receiver
 from node.config import Config
+from node.text_files import read_text
 
 
 def alerts_heard(home: Home) -> list[Check]:
@@ -24,7 +25,7 @@ def alerts_heard(home: Home) -> list[Check]:
 
 def alert_receiver(path: Path, options: str) -> Check:
     try:
-        if names_a_receiver(path.read_text()):
+        if names_a_receiver(read_text(path, errors="replace")):
             return Check("alerts", "ok", f"{path} names a receiver")
     except PermissionError:
         return Check("alerts", "note", f"{path} cannot be read", "run doctor as its owner")

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from node.command.line.options import At, Json, commands, url_of
+from node.command.line.options import At, Json, Yes, commands, confirm_on_terminal, url_of
 from node.command.output import Output
 
 app = commands("Webhooks: tell a CI server or a chat that repositories have changed.")
@@ -41,8 +41,9 @@ def try_(context: typer.Context, name: Name, node: At = None, as_json: Json = Fa
 
 
 @app.command()
-def remove(context: typer.Context, name: Name, node: At = None, as_json: Json = False) -> None:
+def remove(context: typer.Context, name: Name, yes: Yes = False, node: At = None, as_json: Json = False) -> None:
     """Remove a hook. Events that wait are not sent."""
     from node.command import hooks
 
+    confirm_on_terminal(f"Remove the webhook {name}, its secret and its undelivered events?", yes=yes)
     hooks.remove(url_of(context, node), name, Output(as_json))

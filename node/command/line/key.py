@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from node.command.line.options import At, Json, commands, url_of
+from node.command.line.options import At, Json, Yes, commands, confirm_on_terminal, url_of
 from node.command.output import Output
 
 app = commands("SSH keys: what git signs in with over SSH. Without --user or --repo, your own.")
@@ -49,6 +49,7 @@ def remove(
     name: Annotated[str, typer.Argument(help="Name of the key.", metavar="NAME")],
     user: User = None,
     repo: Repo = None,
+    yes: Yes = False,
     node: At = None,
     as_json: Json = False,
 ) -> None:
@@ -56,4 +57,6 @@ def remove(
     from node.command.access import keys, tokens
 
     url = url_of(context, node)
-    keys.remove(url, tokens.whose(url, user, repo, "key"), name, Output(as_json))
+    holder = tokens.whose(url, user, repo, "key")
+    confirm_on_terminal(f"Remove the SSH key {name} of {holder.name}?", yes=yes)
+    keys.remove(url, holder, name, Output(as_json))

@@ -1,5 +1,6 @@
 """Options that many commands have, and what they mean: the cluster's folder, the node to ask, a confirmation."""
 
+import sys
 from dataclasses import dataclass
 from typing import Annotated
 
@@ -7,6 +8,7 @@ import typer
 
 from node.command.local.home import Home
 from node.command.output import CommandError, Exit
+from node.printable import printable_lines
 
 Json = Annotated[bool, typer.Option("--json", help="Print the result as JSON on stdout. Progress goes to stderr.")]
 NodeName = Annotated[str, typer.Argument(help="Id (node-2) or number (2) of a node.", metavar="NODE")]
@@ -51,6 +53,13 @@ def url_of(context: typer.Context, node: str | None) -> str:
 def confirm(question: str, what: str) -> bool:
     """``what`` would happen. Raises ``CommandError`` (USAGE) if no answer can be read."""
     try:
-        return typer.confirm(question, err=True)
+        return typer.confirm(printable_lines(question), err=True)
     except typer.Abort as error:
         raise CommandError(f"no answer; to {what} without confirmation use --yes", Exit.USAGE) from error
+
+
+def confirm_on_terminal(question: str, *, yes: bool) -> None:
+    """For destructive commands that scripts may run without ``--yes``. Raises ``CommandError`` if the user declines."""
+    interactive = all(stream and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))
+    if interactive and not yes and not confirm(question, "continue"):
+        raise CommandError("canceled; nothing was changed")

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from node.command.line.options import At, Json, Yes, commands, confirm, home_of, url_of
+from node.command.line.options import At, Json, Yes, commands, confirm, confirm_on_terminal, home_of, url_of
 from node.command.output import CommandError, Exit, Output
 
 app = commands("The host keys by which SSH clients know this cluster.")
@@ -35,5 +35,8 @@ def rotate(
     home, output = home_of(context), Output(as_json)
     if now:
         ssh.replace(home, output, lambda question: yes or confirm(question, "replace them"))
+    elif finish:
+        confirm_on_terminal("Delete the old host keys? Clients that lack the new ones will refuse to connect.", yes=yes)
+        ssh.finish(home, output)
     else:
-        (ssh.finish if finish else ssh.begin)(home, output)
+        ssh.begin(home, output)

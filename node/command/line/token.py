@@ -4,7 +4,7 @@ from typing import Annotated, Literal
 
 import typer
 
-from node.command.line.options import At, Json, Yes, commands, confirm, home_of, url_of
+from node.command.line.options import At, Json, Yes, commands, confirm, confirm_on_terminal, home_of, url_of
 from node.command.output import CommandError, Exit, Output
 
 app = commands("Tokens: what git sends as password. Without --user or --repo, your own.")
@@ -90,10 +90,14 @@ def revoke(
     url, output = url_of(context, node), Output(as_json)
     if everybody:
         tokens.revoke_everybodys(url, output, lambda question: yes or confirm(question, "revoke"))
-    elif name is None:
-        tokens.revoke_all(url, tokens.whose(url, user, repo), output)
+        return
+    holder = tokens.whose(url, user, repo)
+    which = "all tokens" if name is None else f"the token {name}"
+    confirm_on_terminal(f"Permanently revoke {which} of {holder.name}?", yes=yes)
+    if name is None:
+        tokens.revoke_all(url, holder, output)
     else:
-        tokens.revoke(url, tokens.whose(url, user, repo), name, output)
+        tokens.revoke(url, holder, name, output)
 
 
 @app.command()

@@ -25,6 +25,7 @@ from node.command.local.rabbitmq import PrivateRabbitmq, RabbitmqRefused, server
 from node.command.output import CommandError, Exit, Output
 from node.config import Config
 from node.protocol.ids import NodeId
+from node.text_files import read_json
 
 _WAITING = {
     "local": "starting rabbitmq-server privately …",
@@ -132,7 +133,7 @@ def passwords(home: Home, cluster: Cluster) -> dict[str, str]:
     """One password for each broker user: one user per node, and the operator's. They are made once."""
     file = home.passwords
     try:
-        known: dict[str, str] = json.loads(file.read_text())
+        known: dict[str, str] = read_json(file)
     except FileNotFoundError:
         known = {}
     missing = [name for name in (*(node.id for node in cluster.nodes), OPERATOR) if name not in known]

@@ -25,7 +25,6 @@ import json
 import os
 import re
 import secrets
-import tomllib
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -43,6 +42,7 @@ from node.command.output import CommandError, Exit, Output
 from node.config import Config
 from node.keys import KeyRefused, public_text, read_private, write_private
 from node.protocol.ids import NodeId
+from node.text_files import read_text, read_toml
 
 FOLDER = ".gitquorum-compose"
 NODES = 3
@@ -155,7 +155,7 @@ class _Project:
             if there[name] != value:
                 yield f"kept {name}={there[name]} (not {value}): {self._env} says so; change it there"
         for place in self._cluster.nodes:
-            name = tomllib.loads(place.config.read_text()).get("cluster", usual.name)
+            name = read_toml(place.config).get("cluster", usual.name)
             if self._options.name not in (usual.name, name):
                 yield f"kept cluster = {name!r} (not {self._options.name!r}): {place.config} says so"
                 return
@@ -205,7 +205,7 @@ class _Project:
         wanted: Kind = "quorum" if self._options.broker_cluster else "classic"
         for place in self._cluster.nodes:
             if place.config.exists():
-                there = tomllib.loads(place.config.read_text()).get("queue_type", "classic")
+                there = read_toml(place.config).get("queue_type", "classic")
                 if there != wanted and self._options.broker_cluster:
                     raise CommandError(
                         f"{self._home.folder} was made for a single broker; docs/containers.md says how to change that"
@@ -225,7 +225,7 @@ class _Project:
 
     def _settings(self) -> dict[str, str]:
         """The lines of ``.env``."""
-        text = self._env.read_text() if self._env.exists() else ""
+        text = read_text(self._env) if self._env.exists() else ""
         found = re.findall(r"^[ \t]*(?:export[ \t]+)?([A-Za-z_]\w*)[ \t]*=[ \t]*(.*?)[ \t]*$", text, re.MULTILINE)
         return {name: value.strip("'\"") for name, value in found}
 
@@ -275,7 +275,7 @@ class _Project:
     def _make_observability(self, kind: Kind) -> None:
         if not self._options.observability:
             return
-        name = tomllib.loads(self._cluster.nodes[0].config.read_text()).get("cluster", self._options.name)
+        name = read_toml(self._cluster.nodes[0].config).get("cluster", self._options.name)
         nodes = [place.id for place in self._cluster.nodes]
         folder = watchers.complete(self._home.folder, name, nodes, _brokers(kind), self._options.receiver)
         self._made += folder.made
@@ -320,9 +320,9 @@ class _Project:
             write_private_text(self._env, "\n".join([head, *lines]) + "\n")
             self._env.chmod(0o644)  # it contains no secret, and everyone who may use the engine needs it
         else:
-            with open(self._env, "r+") as file:
-                text = file.read()
-                file.write(("" if text.endswith("\n") or not text else "\n") + "\n".join(lines) + "\n")
+            text = read_text(self._env)
+            text += "" if text.endswith("\n") or not text else "\n"
+            self._env.write_text(text + "\n".join(lines) + "\n", encoding="utf-8")
         self._made.append(self._env)
 
     def _write(self, path: Path, text: str, mode: int = 0o600) -> None:

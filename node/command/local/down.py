@@ -7,19 +7,22 @@ never the whole folder: ``--directory`` may name a folder with other files in it
 import shutil
 from typing import Any
 
+from node.access.records import REGISTER
 from node.command.local import brokers, processes
 from node.command.local.home import Cluster, Home
 from node.command.observability import programs
 from node.command.output import Output
+from node.command.repos import counted
 
 STOP_TIMEOUT_S = 15.0
+NAMES_MAX = 10
 
 
 def down(home: Home, output: Output, *, purge: bool = False) -> dict[str, Any]:
     """Ends every process of the cluster, and returns how each one ended. Without a cluster there is nothing to do."""
     if not home.exists and not home.config.is_file():
         output.progress(f"no cluster in {home.folder}: nothing to stop")
-        if purge and home.folder.is_dir():
+        if purge and (home.node_folders or (home.folder / "lock").exists()):
             with home.locked():
                 _remove(home)
         return {"nodes": {}, "broker": "none", "purged": purge}
@@ -30,6 +33,19 @@ def down(home: Home, output: Output, *, purge: bool = False) -> dict[str, Any]:
             _remove(home)
             output.progress(f"removed the cluster's data in {home.folder}")
     return {**how, "purged": purge}
+
+
+def purge_question(home: Home) -> str:
+    """Says what deleting the cluster would destroy. Empty if there is nothing to lose."""
+    if not (folders := home.node_folders):
+        return ""
+    found = {f"{path.parent.name}/{path.stem}" for folder in folders for path in folder.glob("data/[!.]*/*.git")}
+    names = sorted(found - {str(REGISTER)})
+    listed = f" ({', '.join(names[:NAMES_MAX])}{', …' * (len(names) > NAMES_MAX)})" if names else ""
+    return (
+        f"This permanently deletes the cluster in {home.folder}: {counted(len(names), 'repository', 'repositories')}{listed}, "
+        f"all accounts, and the keys and configuration of {counted(len(folders), 'node')}.\nDelete it?"
+    )
 
 
 def _stop(home: Home, cluster: Cluster, output: Output) -> dict[str, Any]:
@@ -49,7 +65,7 @@ def _stop(home: Home, cluster: Cluster, output: Output) -> dict[str, Any]:
 
 
 def _remove(home: Home) -> None:
-    for folder in [*home.folder.glob("node-*"), home.broker_folder]:
+    for folder in [*home.node_folders, home.broker_folder]:
         if folder.is_dir():
             shutil.rmtree(folder)
     for name in ("cluster.json", "passwords.json", "git-credentials", "drill.lock", "lock", *programs.NAMES):

@@ -26,7 +26,6 @@ import fcntl
 import json
 import os
 import time
-import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
@@ -35,6 +34,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from node.command.output import CommandError, Exit
+from node.text_files import InvalidFile, read_json, read_toml
 
 FOLDER = ".gitquorum"
 LOCK_WAIT_S = 120.0
@@ -172,6 +172,11 @@ class Home:
     def exists(self) -> bool:
         return self.file.is_file()
 
+    @property
+    def node_folders(self) -> list[Path]:
+        """Found by name, so that those of an interrupted ``init`` are included."""
+        return sorted(each for each in self.folder.glob("node-*") if each.name[5:].isdecimal() and each.is_dir())
+
     def check_found(self) -> None:
         """For a folder that the user did not name: a clone may bring one along, to collect tokens or to start programs. Git
         cannot make it private.
@@ -201,7 +206,7 @@ class Home:
     def load(self) -> Cluster:
         """Raises ``CommandError`` if there is no cluster here, or its file is damaged."""
         try:
-            text = self.file.read_text()
+            return self._parse(read_json(self.file))
         except FileNotFoundError:
             if self.config.is_file():
                 return self._of_one_node()
@@ -209,11 +214,10 @@ class Home:
                 f"no cluster in {self.folder}; start one with: gitquorum up (or name its folder with --directory)",
                 Exit.NOT_FOUND,
             ) from None
-        try:
-            return self._parse(json.loads(text))
         except (ValueError, KeyError, TypeError) as error:
             raise CommandError(
-                f"{self.file} is damaged ({error}); make a new cluster with: gitquorum down --purge && gitquorum up"
+                f"{self.file} is damaged ({error}); correct it or restore a copy. The repositories are not affected, and "
+                f"each node still starts with: gitquorum serve --config {self.folder}/NODE/node.toml"
             ) from error
 
     def _parse(self, data: dict[str, Any]) -> Cluster:
@@ -224,12 +228,14 @@ class Home:
 
     def _of_one_node(self) -> Cluster:
         try:
-            settings = tomllib.loads(self.config.read_text())
+            settings = read_toml(self.config)
             me, url = settings["node_id"], settings.get("amqp_url", "")
             nodes = tuple(
                 NodePlace(each["id"], 0, self.folder if each["id"] == me else self.folder / each["id"], each["url"].rstrip("/"))
                 for each in settings["members"]
             )
+        except InvalidFile as error:
+            raise CommandError(str(error)) from error
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             raise CommandError(f"{self.config} cannot be used: {error!r}; correct it") from error
         broker = urlsplit(url.partition(",")[0])
@@ -288,11 +294,11 @@ def _try_lock(descriptor: int) -> bool:
     return True
 
 
-def write_private_text(path: Path, text: str) -> None:
+def write_private_text(path: Path, text: str | bytes) -> None:
     """Replaces ``path`` by rename. Only the owner can read it."""
     fresh = path.with_name(path.name + ".new")
-    with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
-        file.write(text)
+    with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+        file.write(text.encode() if isinstance(text, str) else text)
         file.flush()
         os.fsync(file.fileno())
     fresh.replace(path)

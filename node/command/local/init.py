@@ -15,6 +15,7 @@ from node.command.local import shared_keys
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, BrokerChoice, Cluster, Home, NodePlace, write_private_text
 from node.command.output import CommandError, Exit
 from node.keys import write_private
+from node.text_files import read_text, read_toml
 
 NODES_MAX = 15
 """More than any sensible voter set. Each node is a process on this machine."""
@@ -63,11 +64,13 @@ def check_name(name: str) -> None:
 
 
 def _make_room(home: Home, places: tuple[NodePlace, ...], force: bool) -> None:
-    old = sorted(home.folder.glob("node-*"))
+    old = home.node_folders
     if not home.exists and not old:
         return
     if not force:
-        raise CommandError(f"{home.folder} already has a cluster; --force replaces it and deletes its repositories")
+        raise CommandError(
+            f"{home.folder} already has a cluster; start it with: gitquorum up, or name another folder with --directory"
+        )
     for folder in old:
         shutil.rmtree(folder)
     home.file.unlink(missing_ok=True)
@@ -114,7 +117,8 @@ def node_toml(place: NodePlace, cluster: str, places: tuple[NodePlace, ...], key
 
 def set_transport(path: Path, amqp_url: str | None) -> None:
     """Points one ``node.toml`` at a broker, or (``None``) at the direct transport. All other lines stay as they are."""
-    lines = [line for line in path.read_text().splitlines() if not re.match(r"amqp_url\s*=", line)]
+    read_toml(path)  # reports a syntax error with the name of the file
+    lines = [line for line in read_text(path).splitlines() if not re.match(r"amqp_url\s*=", line)]
     wanted = ['transport = "direct"'] if amqp_url is None else ['transport = "amqp"', f"amqp_url = {toml_string(amqp_url)}"]
     at = next((number for number, line in enumerate(lines) if re.match(r"transport\s*=", line)), None)
     if at is None:
@@ -125,7 +129,7 @@ def set_transport(path: Path, amqp_url: str | None) -> None:
     parsed = tomllib.loads(text)
     if parsed.get("transport") != ("direct" if amqp_url is None else "amqp") or parsed.get("amqp_url") != amqp_url:
         raise CommandError(f"{path} could not be changed; set transport and amqp_url in it by hand, then run it again")
-    if text != path.read_text():
+    if text != read_text(path):
         write_private_text(path, text)
 
 

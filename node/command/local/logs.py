@@ -18,6 +18,7 @@ from typing import IO, Any
 
 from node.command.local.home import Home, NodePlace
 from node.command.output import CommandError, Exit, Output
+from node.printable import printable
 
 LINES = 100
 POLL_S = 0.2
@@ -133,12 +134,8 @@ def readable(line: Line) -> str:
     at, node, level, event, trace = (str(fields.pop(name, "")) for name in ("timestamp", "node", "level", "event", "exception"))
     head = f"{at[:23].replace('T', ' '):23} {node} {level:7} {event}"
     first = "  ".join((head, *(f"{name}={_value(value)}" for name, value in fields.items() if value != "")))
-    return "\n    ".join(map(_harmless, (first, *trace.splitlines())))
+    return "\n    ".join(map(printable, (first, *trace.splitlines())))
 
 
 def _value(value: object) -> str:
     return value if isinstance(value, str) and " " not in value else json.dumps(value, ensure_ascii=False)
-
-
-def _harmless(text: str) -> str:
-    return text if text.isprintable() else "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)

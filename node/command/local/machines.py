@@ -38,7 +38,7 @@ def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) 
     folders = [parent / folder for folder in _folders(urls)]
     for folder in folders:
         if folder.exists():
-            raise CommandError(f"{folder} exists; if no node uses its key, remove it and run this again")
+            raise CommandError(f"{folder} exists and may hold a node's key and data; run this command in another folder")
     nodes = [f"node-{number}" for number in range(1, len(urls) + 1)]
     keys = []
     for folder in folders:

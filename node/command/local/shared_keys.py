@@ -16,7 +16,7 @@ def complete(folders: Iterable[Path]) -> list[Path]:
     folders, made = [folder for folder in folders if folder.is_dir()], []
     for file, new in FILES.items():
         paths = [folder / file for folder in folders]
-        key = next((path.read_text() for path in paths if path.exists()), "") or new()
+        key = next((path.read_bytes() for path in paths if path.exists()), b"") or new()
         for path in paths:
             if not path.exists():
                 write_private_text(path, key)

@@ -6,7 +6,6 @@ nodes are checked before the first node is started, so that a conflict leaves no
 """
 
 import time
-import tomllib
 from dataclasses import dataclass
 from typing import Any
 
@@ -17,6 +16,8 @@ from node.command.local.home import SSH_ABOVE, Cluster, Home, NodePlace
 from node.command.local.init import PORT, init
 from node.command.observability.programs import for_prometheus
 from node.command.output import CommandError, Exit, Output
+from node.command.repos import counted
+from node.text_files import read_toml
 
 READY_TIMEOUT_S = 60.0
 POLL_S = 0.1
@@ -79,8 +80,9 @@ def _find_or_make(home: Home, options: UpOptions, output: Output) -> Cluster:
     cluster = home.load()
     if options.nodes not in (None, len(cluster.nodes)) or options.base_port not in (None, cluster.nodes[0].port):
         raise CommandError(
-            f"the cluster in {home.folder} has {len(cluster.nodes)} nodes from port {cluster.nodes[0].port} on; "
-            "replace it with: gitquorum down --purge, then gitquorum up",
+            f"the cluster in {home.folder} has {counted(len(cluster.nodes), 'node')} from port {cluster.nodes[0].port} on; "
+            "--nodes and --base-port apply only to a new cluster. Start this one with: gitquorum up. To create a second one, "
+            "add --directory FOLDER before up. To add nodes, see docs/maintenance.md, Change the members",
             Exit.USAGE,
         )
     return cluster
@@ -153,7 +155,7 @@ def check_ports(nodes: list[NodePlace], or_else: str = "") -> None:
 def _ports(node: NodePlace) -> list[int]:
     """The user may have moved or removed those of metrics and SSH. If the file is broken, the node says so when it starts."""
     try:
-        settings = tomllib.loads(node.config.read_text())
+        settings = read_toml(node.config)
         others = [settings.get("metrics_port"), settings.get("ssh_port")]
     except (OSError, ValueError):
         others = [node.metrics_port, node.port + SSH_ABOVE]

@@ -12,6 +12,7 @@ from pathlib import Path
 from node.command.local.home import write_private_text
 from node.command.observability.receiver import Receiver, names_a_receiver
 from node.command.output import CommandError
+from node.text_files import read_text
 
 NOBODY = "alerts reach nobody"
 
@@ -40,18 +41,18 @@ class Folder:
         """Adds shipped files, given by their names here. After an upgrade, the note leads the user to the new ones."""
         for name, source in sources.items():
             self.add(name, shipped(source))
-            if (self.path / name).read_text() != shipped(source):
+            if read_text(self.path / name) != shipped(source):
                 self.notes.append(f"kept {self.path / name}, which differs from this version's; to get that, remove the file")
 
     def add_alertmanager(self, name: str, receiver: Receiver | None) -> None:
         path, plain = self._checked(name), shipped("alertmanager.yml")
         wanted = plain + (receiver.lines if receiver else "")
-        there = path.read_text() if path.exists() else None
+        there = read_text(path) if path.exists() else None
         if there in (None, plain) and there != wanted:
             self._write(name, wanted)
         elif receiver and there != wanted:
             self.notes.append(f"kept {path} and ignored --alert-to; edit the file, or remove it and run this again")
-        if not names_a_receiver(path.read_text()):
+        if not names_a_receiver(read_text(path)):
             self.notes.append(f"{NOBODY}: run this again with --alert-to URL, or with --alert-to ADDRESS --smtp HOST:PORT")
 
     def _write(self, name: str, text: str) -> None:

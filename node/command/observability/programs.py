@@ -3,7 +3,6 @@
 They lie in the folder of a local cluster, or in that of one node of a cluster on several machines.
 """
 
-import tomllib
 from urllib.parse import urlsplit
 
 from node.command.local.home import Cluster, Home, NodePlace
@@ -11,6 +10,7 @@ from node.command.observability.files import Folder
 from node.command.observability.receiver import Receiver
 from node.command.observability.scrape import prometheus_yml
 from node.command.output import CommandError, Output
+from node.text_files import read_toml
 
 ALERTMANAGER = "alertmanager.yml"
 NAMES = ("prometheus.yml", "rules.yml", ALERTMANAGER, "dashboard.json")
@@ -52,7 +52,7 @@ def _metrics_port(home: Home, node: NodePlace) -> int | None:
     """Nodes on other machines are taken to have the same one as the node of this folder."""
     config = home.config if node.address else node.config
     try:
-        port: int | None = tomllib.loads(config.read_text()).get("metrics_port")
+        port: int | None = read_toml(config).get("metrics_port")
     except (OSError, ValueError) as error:
         raise CommandError(f"{config} cannot be used: {error}; correct it") from error
     return port

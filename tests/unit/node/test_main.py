@@ -72,10 +72,10 @@ def test_the_folder_comes_from_the_environment_too(
     assert json.loads(capsys.readouterr().out)["directory"] == str(home.folder)
 
 
-def test_init_twice_fails_and_says_force(home: Home, capsys: pytest.CaptureFixture[str]) -> None:
+def test_init_twice_fails_and_advises_another_folder(home: Home, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(home, "init") == Exit.OK
     assert run(home, "init") == Exit.FAILED
-    assert "--force" in capsys.readouterr().err
+    assert "--directory" in capsys.readouterr().err
 
 
 def test_an_expected_failure_has_no_traceback(

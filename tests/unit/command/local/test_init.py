@@ -49,7 +49,7 @@ def test_secrets_are_readable_by_their_owner_only(home: Home) -> None:
 def test_an_existing_cluster_is_replaced_only_by_force(home: Home) -> None:
     key = init(home).nodes[0].key
     old = key.read_bytes()
-    with pytest.raises(CommandError, match="--force"):
+    with pytest.raises(CommandError, match="already has a cluster"):
         init(home)
     assert key.read_bytes() == old
     assert len(init(home, nodes=1, force=True).nodes) == 1

@@ -1,0 +1,76 @@
+"""No advice destroys data. Destructive commands ask on a terminal, and run unasked in scripts."""
+
+import io
+import sys
+
+import pytest
+
+from node.__main__ import main
+from node.command.local.home import Home
+from node.command.local.init import init
+from node.command.output import Exit
+from tests.kit.answers import Server, answering
+
+
+@pytest.fixture
+def home(tmp_path, monkeypatch):
+    monkeypatch.setenv("GITQUORUM_HOME", str(tmp_path))
+    (node,) = init(Home(tmp_path), nodes=1).nodes
+    (node.data / "ada/web.git").mkdir(parents=True)
+    return Home(tmp_path)
+
+
+def type_on_terminal(monkeypatch, answer):
+    monkeypatch.setattr(sys, "stdin", type("Keyboard", (io.StringIO,), {})(answer))
+    for stream in (sys.stdin, sys.stdout, sys.stderr):
+        monkeypatch.setattr(stream, "isatty", lambda: True)
+
+
+@pytest.mark.parametrize("command", ["down --purge", "init --force"])
+@pytest.mark.parametrize(
+    ("answer", "flag", "deleted"), [("\n", "", False), ("y\n", "", True), ("", "-y", True), (None, "", True)]
+)
+def test_deleting_a_cluster_names_what_goes(home, monkeypatch, capsys, command, answer, flag, deleted):
+    (home.folder / "node-fetch").mkdir()
+    if answer is not None:
+        type_on_terminal(monkeypatch, answer)
+    assert main(f"{command} {flag}".split()) == (Exit.OK if deleted else Exit.FAILED)
+    assert ("1 repository (ada/web)" in capsys.readouterr().err) == bool(answer)
+    assert (home.folder / "node-1/data/ada/web.git").exists() != deleted
+    assert (home.folder / "node-fetch").exists()
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "hook remove ci",
+        "key remove old --user ada",
+        "token revoke old --user ada",
+        "token revoke --all --user ada",
+        "ssh rotate --finish",
+    ],
+)
+def test_declining_sends_nothing(home, monkeypatch, capsys, command):
+    type_on_terminal(monkeypatch, "n\n")
+    with answering(Server()) as node:
+        monkeypatch.setenv("GITQUORUM_NODE", node.url)
+        assert main(command.split()) == Exit.FAILED
+    assert "canceled" in capsys.readouterr().err
+    assert not node.asked
+
+
+def test_purging_a_folder_without_a_cluster_deletes_nothing(tmp_path):
+    (tmp_path / "broker").mkdir()
+    (tmp_path / "passwords.json").touch()
+    assert main(["-C", str(tmp_path), "down", "--purge"]) == Exit.OK
+    assert {path.name for path in tmp_path.iterdir()} == {"broker", "passwords.json"}
+
+
+def test_no_advice_deletes_the_cluster(home, capsys):
+    assert main(["up", "--nodes", "3"]) == Exit.USAGE
+    assert main(["init"]) == Exit.FAILED
+    home.file.write_text("{")
+    assert main(["status"]) == Exit.FAILED
+    advice = capsys.readouterr().err
+    assert "--purge" not in advice
+    assert "--force" not in advice
