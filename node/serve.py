@@ -49,6 +49,7 @@ from node.ports.large_files import Bucket
 from node.ports.transport import Direct, DirectEndpoint, Transport
 from node.protocol.ids import NodeId
 from node.runtime import Runtime
+from node.storage.environment import check_environment
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.hook_marks import SqliteMarks
@@ -82,6 +83,7 @@ def serve(config_path: Path, log_file: Path | None = None) -> None:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     take_descriptors()
     try:
+        check_environment()
         config = Config.from_file(config_path)
         configure(config.log_level, log_file)
         asyncio.run(_serve(config))
@@ -113,7 +115,7 @@ async def _serve(config: Config) -> None:
     host_keys = HostKeys(config.ssh_host_keys) if config.ssh_url else None
 
     def open_(lost: str) -> SqliteJournal:
-        return SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster, lost=lost)
+        return SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster, members=config.voters, lost=lost)
 
     following: SqliteJournal | None = await asyncio.to_thread(open_, "")
     again = False

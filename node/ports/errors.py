@@ -6,12 +6,16 @@ NodeError
 │   └── NoAnswer                it may have been delivered
 ├── StorageError                this node's disk
 │   ├── DataDirectoryInUse      another process holds it
+│   ├── UnsupportedEnvironment  the system, Python, SQLite or git is not what a node needs
 │   ├── JournalRefused          it belongs to another node or cluster, or is damaged
+│   │   ├── MembersChanged      the ``members`` setting contradicts the data
 │   │   └── JournalDamaged      a row is not what was written, and which
 │   ├── BucketFailed            the bucket for large files does not answer, or refuses
 │   └── DiskRefused             full, or failing: nothing was promised
 │       ├── DiskFull            it works again once there is space
 │       ├── DiskFailed          what was written before may be lost as well
+│       ├── OutOfResources      no memory, descriptors or processes are left
+│       ├── PermissionDenied    a file has the wrong owner or mode
 │       └── WrongKind           the disk works, but a folder is where a file should be, or the other way round
 ├── PackRefused                 the client's objects, in git's own words
 ├── FileRefused                 bytes that are not the large file that they are said to be
@@ -30,6 +34,7 @@ NodeError
         └── NotAMember          this node may not speak for any repository now
 """
 
+from collections.abc import Sequence
 from enum import Enum
 
 from node.access.rules import Decision
@@ -62,6 +67,20 @@ class DataDirectoryInUse(StorageError):
 
 class JournalRefused(StorageError):
     """The journal belongs to another node or cluster, is of an unknown format, or is damaged."""
+
+
+class UnsupportedEnvironment(StorageError):
+    """The system, Python, SQLite or git is not what a node needs. This says nothing about the data."""
+
+
+class MembersChanged(JournalRefused):
+    """The ``members`` setting does not list the nodes that the cluster was founded with."""
+
+    def __init__(self, configured: Sequence[str], actual: Sequence[str], source: str) -> None:
+        super().__init__(
+            f"members lists {', '.join(configured)}, but {source} has {', '.join(actual)}. Restore that list. To add or remove "
+            "nodes, run gitquorum backup, then gitquorum restore into a new cluster (docs/maintenance.md, Change the members)"
+        )
 
 
 class DamagedPart(Enum):
@@ -111,6 +130,14 @@ class DiskFull(DiskRefused):
 
 class DiskFailed(DiskRefused):
     """An I/O error. After a failed fsync a later one succeeds and proves nothing: the kernel has marked the pages clean."""
+
+
+class OutOfResources(DiskRefused):
+    """No memory, file descriptors or processes are left. This says nothing about the data."""
+
+
+class PermissionDenied(DiskRefused):
+    """A file has the wrong owner or mode. Nothing is lost; the message names the file and the command that fixes it."""
 
 
 class WrongKind(DiskRefused):

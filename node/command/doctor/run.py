@@ -14,8 +14,7 @@ from node.command.output import CommandError, Exit, Output, table
 from node.command.status import node_status
 
 _MACHINE: tuple[Callable[[], list[Check]], ...] = (
-    machine.python_version,
-    machine.git_version,
+    machine.environment,
     machine.broker_available,
     machine.clock_set,
 )

@@ -17,6 +17,8 @@ from node.command.local.init import PORT, init
 from node.command.observability.programs import for_prometheus
 from node.command.output import CommandError, Exit, Output
 from node.command.repos import counted
+from node.ports.errors import UnsupportedEnvironment
+from node.storage.environment import check_environment
 from node.text_files import read_toml
 
 READY_TIMEOUT_S = 60.0
@@ -45,6 +47,10 @@ def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = 
         CommandError: names the port and the process that uses it, the last words of a node that did not start, …
     """
     wanted = brokers.check_wanted(options.broker) if options.broker is not None else None
+    try:
+        check_environment()
+    except UnsupportedEnvironment as error:
+        raise CommandError(str(error)) from error
     with home.locked(make=True):
         fresh = not home.exists
         cluster = _find_or_make(home, options, output)
@@ -198,7 +204,7 @@ def why_not_ready(node: NodePlace) -> str | None:
 
 def _last_words(node: NodePlace) -> str:
     lines = [line.strip() for line in processes.last_lines(node.log) if line.strip()]
-    return lines[-1][:300] if lines else "no output"
+    return lines[-1][:600] if lines else "no output"
 
 
 def next_steps(result: dict[str, Any], program: str) -> str:

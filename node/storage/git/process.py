@@ -30,7 +30,7 @@ from types import TracebackType
 from typing import IO, ParamSpec
 
 from node.counts import Histogram
-from node.ports.errors import ShortOfMemory, StorageError
+from node.ports.errors import ShortOfMemory, UnsupportedEnvironment
 from node.storage.git.memory import MemoryWatch, machine_bytes
 from node.storage.threads import Threads, outlast
 
@@ -80,10 +80,7 @@ class Git:
     """The path of git, and how to start it."""
 
     def __init__(self, home: Path, limits: GitLimits, threads: Threads) -> None:
-        found = shutil.which("git")
-        if found is None:
-            raise StorageError("git is not installed; install it, for example with: apt-get install git")
-        self.version = _checked_version(found)
+        found, self.version = find_git()
         self.seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
         """How long its processes ran, by command."""
         self.home = home
@@ -351,14 +348,17 @@ def _await_exit(pid: int, timeout_s: float) -> None:
         time.sleep(EXIT_LOOK_S)
 
 
-def _checked_version(binary: str) -> str:
-    """Once per start. Raises ``StorageError``."""
+def find_git() -> tuple[str, str]:
+    """Returns git's path and version. Raises ``UnsupportedEnvironment``."""
+    binary = shutil.which("git")
+    if binary is None:
+        raise UnsupportedEnvironment("git is not installed")
     try:
         said = subprocess.run([binary, "--version"], capture_output=True, text=True, timeout=10, check=True).stdout.strip()
     except (OSError, subprocess.SubprocessError) as error:
-        raise StorageError(f"{binary} does not run: {error}") from error
+        raise UnsupportedEnvironment(f"{binary} does not run: {error}") from error
     version = version_of(said)
     if version is None or version < VERSION_MIN:
         wanted = ".".join(map(str, VERSION_MIN))
-        raise StorageError(f"{binary} says {said!r}; a node needs git {wanted} or newer (clients may be older)")
-    return said.split()[2]
+        raise UnsupportedEnvironment(f"{binary} says {said!r}; a node needs git {wanted} or newer (clients may be older)")
+    return binary, said.split()[2]

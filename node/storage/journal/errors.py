@@ -3,9 +3,10 @@
 Reference: https://www.sqlite.org/rescode.html. Foreign exceptions stop here; the messages are for the operator.
 """
 
+import re
 import sqlite3
 
-from node.ports.errors import DamagedPart, DiskFull, JournalDamaged, StorageError
+from node.ports.errors import DamagedPart, DiskFull, JournalDamaged, OutOfResources, StorageError
 
 DAMAGE = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB})
 FATAL = DAMAGE | {sqlite3.SQLITE_IOERR, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_NOMEM}
@@ -13,6 +14,21 @@ FATAL = DAMAGE | {sqlite3.SQLITE_IOERR, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_
 
 NO_TEXT = "its schema is no text any more"
 """SQLite quotes the schema in its message, and Python cannot decode that."""
+
+NO_MEMORY = "there is not enough memory to read the journal"
+_NO_MEMORY = re.compile(rf"out of memory|error code[= ]({sqlite3.SQLITE_NOMEM}|{sqlite3.SQLITE_IOERR_NOMEM})\b")
+
+
+def check_pages(db: sqlite3.Connection, pragma: str) -> str:
+    """Runs ``quick_check`` or ``integrity_check``. Returns the first damage, or an empty string.
+
+    Raises:
+        OutOfResources: SQLite had no memory for a page, which it reports like damage.
+    """
+    verdict: str = db.execute(f"PRAGMA {pragma}(1)").fetchone()[0]
+    if _NO_MEMORY.search(verdict):
+        raise OutOfResources(NO_MEMORY)
+    return "" if verdict == "ok" else verdict
 
 
 def primary_code(error: sqlite3.Error) -> int:

@@ -31,7 +31,7 @@ from weakref import WeakValueDictionary
 
 from node.counts import Histogram
 from node.latest import Latest
-from node.ports.errors import DamagedPart, JournalDamaged, StorageError
+from node.ports.errors import DamagedPart, JournalDamaged, MembersChanged, OutOfResources, StorageError
 from node.ports.journal import Changed, Committed, Identity, Loaded, TransactionRecord
 from node.protocol.acceptor import AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.certificate import Certificate
@@ -47,10 +47,12 @@ from node.storage.journal.beneath import Beneath
 from node.storage.journal.care import SqliteCare
 from node.storage.journal.codec import to_text
 from node.storage.journal.deferred import Deferred, Notes
+from node.storage.journal.errors import NO_MEMORY
 from node.storage.journal.followed import SqliteFollowed
 from node.storage.journal.group_commit import LINGER_S, WAITING_MAX, GroupCommit
 from node.storage.journal.lives import SqliteLives
-from node.storage.journal.lost import open_or_lose
+from node.storage.journal.lost import check_access, open_or_lose
+from node.storage.journal.members import check_members
 from node.storage.journal.place import Place
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
 from node.storage.journal.seal import is_sealed, seal
@@ -123,6 +125,7 @@ class SqliteJournal:
         *,
         node: NodeId,
         cluster: str,
+        members: VoterSet | None = None,
         lost: str = "",
         waiting_max: int = WAITING_MAX,
         linger_s: float = LINGER_S,
@@ -135,13 +138,17 @@ class SqliteJournal:
             DataDirectoryInUse: another process uses it.
             JournalRefused: it belongs to another node or cluster, or has an unknown format. A damaged journal is moved aside
                 instead, and the node has to rejoin (``lost.py``).
-            StorageError: the disk cannot be used.
+            MembersChanged: its repositories have other voters than ``members``.
+            StorageError: the disk or SQLite cannot be used.
         """
+        check_access(data_dir)
         lock = DataDirectoryLock.take(data_dir)
         try:
             untouched = is_sealed(data_dir / FOLDER_NAME / FILE_NAME)
             connection, identity = open_or_lose(data_dir, node, cluster, lost, untouched)
             try:
+                if members is not None:
+                    check_members(connection, members)
                 return cls(
                     data_dir,
                     identity,
@@ -152,9 +159,15 @@ class SqliteJournal:
                     linger_s=linger_s,
                     transactions_max=transactions_max,
                 )
+            except (MembersChanged, MemoryError):
+                abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)
+                raise
             except (OSError, sqlite3.Error) as error:
                 abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)
                 raise StorageError(f"the journal was opened, and is not there: {error}") from error
+        except MemoryError as error:
+            lock.release()
+            raise OutOfResources(NO_MEMORY) from error
         except BaseException:
             lock.release()
             raise

@@ -8,24 +8,33 @@
     files lack something it wrote     kept as they are, with the mark
 
 All three end in a durable mark: the node answers nothing until it has learned everything again from a majority. A journal of
-another node, cluster or format is not damage: it is refused.
+another node, cluster or format is not damage: it is refused. So is one that cannot be read for lack of a feature, a permission
+or memory.
+
+A recovery may be killed between creating the new journal and marking it. So every start marks a journal that is still new if
+its data directory was used before. Otherwise a cluster of such nodes would be founded again, empty.
 """
 
+import os
 import sqlite3
 import time
 from pathlib import Path
 
 import structlog
 
-from node.ports.errors import DamagedPart, JournalDamaged, StorageError
+from node.ports.errors import DamagedPart, JournalDamaged, StorageError, UnsupportedEnvironment
 from node.ports.journal import Identity
 from node.protocol.ids import NodeId, RepoId
+from node.protocol.incarnations import FIRST
+from node.protocol.lives import MemberState
+from node.storage.errors import permission_denied
 from node.storage.journal import lives
 from node.storage.journal.errors import DAMAGE, primary_code, storage_error
 from node.storage.journal.rows import read_record_row
-from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, open_database, sync_directory
-from node.storage.journal.whole import abandon
+from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, check_sqlite, open_database, sync_directory
+from node.storage.journal.whole import CLOSED, abandon, repositories_in, stamp_of
 from node.storage.journal.whole import check as check_whole
+from node.storage.lock import LOCK_NAME
 
 _TABLES = (
     "registers",
@@ -41,19 +50,54 @@ _TABLES = (
     "pack_uses",
 )
 
+_FILES = (FILE_NAME, f"{FILE_NAME}-wal", f"{FILE_NAME}-shm")
+
 log = structlog.get_logger()
 
 
 def open_or_lose(data_dir: Path, node: NodeId, cluster: str, lost: str, untouched: bool) -> tuple[sqlite3.Connection, Identity]:
     """Like ``open_database``, but damage does not raise. ``lost``: why this process knows that writes are missing; or empty."""
     connection, identity = _open_or_lose(data_dir, node, cluster, untouched)
-    if lost:
-        try:
-            lose(connection, lost)
-        except sqlite3.Error as error:
-            abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)
-            raise storage_error(error) from error
+    try:
+        if reason := lost or _earlier_use(connection, data_dir):
+            lose(connection, reason)
+    except sqlite3.Error as error:
+        abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)
+        raise storage_error(error) from error
+    if identity.incarnation == FIRST and (kept := moved_aside(data_dir / FOLDER_NAME)):
+        log.warning("earlier journal found", kept=str(kept[0]), advice="gitquorum doctor tells whether it can be put back")
     return connection, identity
+
+
+def check_access(data_dir: Path) -> None:
+    """Raises ``UnsupportedEnvironment`` or ``PermissionDenied`` if this process could not use a sound journal."""
+    check_sqlite()
+    folder = data_dir / FOLDER_NAME
+    for path in (data_dir, data_dir / LOCK_NAME, folder, *(folder / name for name in _FILES)):
+        needed = os.R_OK | os.W_OK | (os.X_OK if os.path.isdir(path) else 0)
+        if os.path.exists(path) and not os.access(path, needed):
+            if os.statvfs(path).f_flag & os.ST_RDONLY:
+                raise UnsupportedEnvironment(f"{path} is on a read-only file system")
+            raise permission_denied(path, data_dir)
+
+
+def moved_aside(folder: Path) -> list[Path]:
+    """The folders that journals were moved into, oldest first."""
+    return sorted(folder.glob("damaged-*"))
+
+
+def _earlier_use(db: sqlite3.Connection, data_dir: Path) -> str:
+    """Why a new, empty journal must not found a cluster; or an empty string."""
+    if lives.read_member_record(db).state is not MemberState.NEW or db.execute("SELECT 1 FROM registers").fetchone():
+        return ""
+    if kept := moved_aside(data_dir / FOLDER_NAME):
+        reason = f"its journal was moved to {FOLDER_NAME}/{kept[0].name} (gitquorum doctor tells whether it can be put back)"
+    elif repositories := repositories_in(data_dir):
+        reason = f"{FILE_NAME} is new, and there are repositories ({', '.join(repositories)} …)"
+    else:
+        return ""
+    log.error("journal lost", reason=reason, kept=str(kept[0]) if kept else "nothing was left of it")
+    return reason
 
 
 def _open_or_lose(data_dir: Path, node: NodeId, cluster: str, untouched: bool) -> tuple[sqlite3.Connection, Identity]:
@@ -142,10 +186,13 @@ def _move_aside(folder: Path) -> str:
     """Returns the folder to which the files were moved."""
     aside = folder / f"damaged-{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}-{time.time_ns() % 1_000_000:06}"
     try:
-        left = [path for suffix in ("", "-wal", "-shm") if (path := folder / f"{FILE_NAME}{suffix}").exists()]
+        left = [folder / name for name in _FILES if (folder / name).exists()]
         if not left:
             return "nothing was left of it"
-        aside.mkdir()
+        if left[0].name != FILE_NAME:
+            aside = _interrupted_move(folder) or aside
+        aside.mkdir(exist_ok=True)
+        sync_directory(folder)
         for path in left:
             path.rename(aside / path.name)
         sync_directory(aside)
@@ -153,3 +200,11 @@ def _move_aside(folder: Path) -> str:
     except OSError as error:
         raise StorageError(f"the damaged journal cannot be moved aside: {error.strerror}") from error
     return str(aside)
+
+
+def _interrupted_move(folder: Path) -> Path | None:
+    """The folder of a database that was moved without its log. The two are only useful together."""
+    for aside in moved_aside(folder)[-1:]:
+        if stamp_of(aside / FILE_NAME) != CLOSED and not (aside / f"{FILE_NAME}-wal").exists():
+            return aside
+    return None

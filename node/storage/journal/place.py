@@ -45,6 +45,9 @@ class Place:
         try:
             if not self._mount.is_mount() and self._data_dir.resolve().is_relative_to(self._mount):
                 return f"a disk: nothing is mounted at {self._mount}"
+            for path, _ in self._known:  # a file that is merely out of reach must not count as lost
+                with suppress(FileNotFoundError, NotADirectoryError):
+                    identity(path)
             there = next(path for path in (self._data_dir, *self._data_dir.absolute().parents) if path.exists())
         except OSError as error:
             return f"its disk: {error.strerror}"

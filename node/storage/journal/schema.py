@@ -14,18 +14,20 @@ from functools import cache, partial
 from pathlib import Path
 from uuid import uuid4
 
-from node.ports.errors import DamagedPart, JournalDamaged, JournalRefused, StorageError
+from node.ports.errors import DamagedPart, JournalDamaged, JournalRefused, StorageError, UnsupportedEnvironment
 from node.ports.journal import Identity
 from node.protocol.ids import NodeId
 from node.storage.files import fsync
 from node.storage.journal import lives, whole
-from node.storage.journal.errors import DAMAGE, primary_code, storage_error
+from node.storage.journal.errors import DAMAGE, check_pages, primary_code, storage_error
 from node.storage.journal.rows import row_sum
 
 FOLDER_NAME = ".journal"
 FILE_NAME = "journal.sqlite"
 SCHEMA = 10
 BUSY_TIMEOUT_S = 5.0
+SQLITE_MIN = (3, 37)
+"""The first version with STRICT tables."""
 
 TABLES = """
 CREATE TABLE identity (
@@ -172,10 +174,24 @@ def open_database(data_dir: Path, node: NodeId, cluster: str, untouched: bool = 
     except UnicodeDecodeError as error:
         whole.abandon(connection, folder / FILE_NAME)
         raise _no_text() from error
-    except StorageError:
+    except (StorageError, MemoryError):
         whole.abandon(connection, folder / FILE_NAME)
         raise
     return connection, identity
+
+
+def check_sqlite() -> None:
+    """Raises ``UnsupportedEnvironment`` if this SQLite cannot use a journal. It would report a sound one as malformed."""
+    found = sqlite3.sqlite_version
+    if sqlite3.sqlite_version_info < SQLITE_MIN:
+        raise UnsupportedEnvironment(f"a node needs SQLite {SQLITE_MIN[0]}.{SQLITE_MIN[1]} or newer, and Python uses {found}")
+    if not sqlite3.threadsafety:
+        raise UnsupportedEnvironment(f"a node needs threads, and SQLite {found} was built without them")
+    try:
+        with closing(sqlite3.connect(":memory:")) as connection:
+            connection.executescript(TABLES)
+    except sqlite3.Error as error:
+        raise UnsupportedEnvironment(f"SQLite {found} cannot create the journal's tables: {error}") from error
 
 
 def _no_text() -> JournalDamaged:
@@ -222,13 +238,10 @@ def sync_directory(path: Path) -> None:
 def _open(connection: sqlite3.Connection, node: NodeId, cluster: str, untouched: bool) -> Identity:
     (mode,) = connection.execute("PRAGMA journal_mode = WAL").fetchone()
     tables = {name for (name,) in connection.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")}
-    if mode != "wal" and tables:
-        raise JournalDamaged(None, DamagedPart.DATABASE, f"it has the journal mode {mode!r}")
     if mode != "wal":
         raise JournalRefused(f"the journal's file system cannot do write-ahead logging (journal mode {mode!r})")
-    (verdict,) = ("ok",) if untouched else connection.execute("PRAGMA quick_check(1)").fetchone()
-    if verdict != "ok":
-        raise JournalDamaged(None, DamagedPart.DATABASE, str(verdict))
+    if not untouched and (damage := check_pages(connection, "quick_check")):
+        raise JournalDamaged(None, DamagedPart.DATABASE, damage)
     if not tables:
         _create(connection, node, cluster)
     elif "identity" not in tables:

@@ -15,7 +15,7 @@ from node.protocol.ids import ORIGIN, Digest, Position, RepoId
 from node.protocol.set_aside import Cause
 from node.storage.journal import versions
 from node.storage.journal.codec import read_accepted, read_certificate, read_change, read_voters
-from node.storage.journal.errors import DAMAGE, NO_TEXT, primary_code, storage_error
+from node.storage.journal.errors import DAMAGE, NO_TEXT, check_pages, primary_code, storage_error
 from node.storage.journal.rows import HistoryRow, RegisterRow, certificate_sum, pack_sum, read_record_row, use_sum
 from node.storage.journal.values import read_files, read_locks, read_packs, read_refs, unsynced_uses
 
@@ -79,8 +79,7 @@ def verify_database(db: sqlite3.Connection, rest_s: float) -> str:
 
     try:
         db.set_progress_handler(rest, PROGRESS_OPS)
-        (verdict,) = db.execute("PRAGMA integrity_check(1)").fetchone()
-        return _strays(db) if verdict == "ok" else str(verdict)
+        return check_pages(db, "integrity_check") or _strays(db)
     except sqlite3.Error as error:
         if primary_code(error) in DAMAGE:
             return str(error)

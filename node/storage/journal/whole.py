@@ -47,7 +47,7 @@ def check(data_dir: Path, database: Path) -> None:
         what = "is missing" if header is None else "is empty"
         if log.exists() and log.stat().st_size > 0:
             raise _damaged(f"{database.name} {what}, and there is a log of it")
-        if repositories := _repositories(data_dir):
+        if repositories := repositories_in(data_dir):
             raise _damaged(f"{database.name} {what}, and there are repositories ({', '.join(repositories)} …)")
     elif stamp_in(header) != CLOSED and not log.exists():
         raise _damaged(f"{log.name} is missing, and what was acknowledged last is in it")
@@ -158,7 +158,7 @@ def _header(database: Path) -> bytes | None:
         return None
 
 
-def _repositories(data_dir: Path) -> list[str]:
+def repositories_in(data_dir: Path) -> list[str]:
     """The first few."""
     found = (path for path in sorted(data_dir.glob("[!.]*/*.git")) if path.is_dir())
     return [f"{path.parent.name}/{path.stem}" for _, path in zip(range(3), found, strict=False)]

@@ -125,8 +125,11 @@ def command_names(app: typer.Typer, before: str = "") -> Iterator[str]:
         ("?", "problem"),
     ],
 )
-def test_doctor_knows_which_git_is_too_old(said: str, state: str) -> None:
-    assert machine.check_git_version(said).state == state
+def test_doctor_knows_which_git_is_too_old(said, state, tmp_path, monkeypatch):
+    (tmp_path / "git").write_text(f"#!/bin/sh\necho '{said}'\n")
+    (tmp_path / "git").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert {check.check: check.state for check in machine.environment()}["git"] == state
 
 
 def test_doctor_names_each_problem_with_the_command_that_fixes_it(home: Home) -> None:

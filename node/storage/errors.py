@@ -1,0 +1,56 @@
+"""Translates the operating system's errors. Only an I/O error means that the disk has failed."""
+
+import errno
+import os
+import pwd
+import shlex
+from pathlib import Path
+
+from node.ports.errors import DiskFailed, DiskFull, DiskRefused, OutOfResources, PermissionDenied, WrongKind
+
+_FULL = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
+EXHAUSTED = {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN}
+_KIND = {errno.ENOENT, errno.EISDIR, errno.ENOTDIR, errno.ELOOP, errno.EEXIST, errno.ENOTEMPTY}
+
+
+def refusal(error: OSError) -> DiskRefused:
+    """Clients may see the message, so it contains no absolute path."""
+    if error.errno in _FULL:
+        return DiskFull("disk full")
+    if error.errno in EXHAUSTED:
+        return OutOfResources(f"this process has no more: {error.strerror}")
+    if error.errno in _KIND:
+        return WrongKind(f"something else, or nothing, is where a file or a folder should be: {error.strerror}")
+    if isinstance(error, PermissionError) and isinstance(error.filename, str | Path):  # a failed write or fsync names no file
+        return permission_denied(Path(error.filename))
+    return DiskFailed(f"disk failure: {error.strerror or type(error).__name__}")
+
+
+def permission_denied(path: Path, data_dir: Path | None = None) -> PermissionDenied:
+    """Names the file or folder that blocks access to ``path``, and the command that fixes it. Paths are absolute only if
+    ``data_dir`` is given."""
+    blocking = next(each for each in (path, *path.parents) if os.path.lexists(each))
+    if os.access(blocking, os.R_OK | os.W_OK) and not os.access(blocking.parent, os.W_OK):
+        blocking = blocking.parent
+    shown, root = (str(blocking), shlex.quote(str(data_dir))) if data_dir else (_relative(blocking), "DATA_DIR")
+    try:
+        owner = blocking.lstat().st_uid
+    except OSError:
+        return PermissionDenied(f"permission denied: {shown}")
+    if owner == os.geteuid():
+        return PermissionDenied(f"permission denied: {shown}; on the node, run: chmod -R u+rwX {root}")
+    fix = f"chown -R {_user(os.geteuid())} {root}"
+    return PermissionDenied(f"permission denied: {shown} belongs to {_user(owner)}; on the node, run: {fix}")
+
+
+def _relative(path: Path) -> str:
+    """From the repository's owner on; outside of a repository, only the last name."""
+    repository = next((each for each in (path, *path.parents) if each.suffix == ".git"), None)
+    return str(path.relative_to(repository.parent.parent)) if repository else path.name
+
+
+def _user(uid: int) -> str:
+    try:
+        return pwd.getpwuid(uid).pw_name
+    except KeyError:
+        return str(uid)
