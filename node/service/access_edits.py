@@ -38,7 +38,8 @@ from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.refs import Ref
 from node.service.access import Access
-from node.service.push import Pushes, whole
+from node.service.push import Pushes, PushRequest, whole
+from node.service.pusher import InternalPusher
 from node.service.read import Reads
 from node.service.write import Writes
 
@@ -236,7 +237,7 @@ class AccessEdits:
         actor = self._judge_all(by, needed).name
         if not old:
             await self._writes.make(REGISTER, actor, admit)  # REJECTED: it exists
-        return await self._pushes.take(REGISTER, commands, whole(pack), actor=actor, admit=admit, atomic=True)
+        return await self._pushes.take(PushRequest(REGISTER, commands, whole(pack), atomic=True), InternalPusher(actor, admit))
 
     def _judge_all(self, by: Credential, needed: Needed) -> Who:
         """Whether all of them may be changed. Raises ``AccessRefused``."""

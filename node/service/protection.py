@@ -17,7 +17,7 @@ from node.replica.context import Context
 from node.replica.registry import Registry
 from node.service.access import Access
 from node.service.gates import Gate
-from node.service.second_look import SecondLook
+from node.service.revalidation import Revalidation
 
 REWINDS_MAX = 64
 """Git is asked about so many refs of one push."""
@@ -71,22 +71,22 @@ class Protector:
         say: Callable[[str], None],
         updates: Sequence[RefUpdate],
         quarantine: Quarantine,
-        look: SecondLook,
+        revalidation: Revalidation,
     ) -> Judgement:
         """A right or a rule may have changed just now, so only new records say no. ``say`` gets what the program prints."""
-        judged = Judgement({}, None, None) if self._open else await self._by_rules(name, who, updates, quarantine, look)
+        judged = Judgement({}, None, None) if self._open else await self._by_rules(name, who, updates, quarantine, revalidation)
         if judged.refusals:
             if not await self._access.ask():
                 reason = "this node cannot ask the others what protects these refs: push again"
                 raise AccessRefused(Decision(Ruling.UNKNOWN, who, reason))
-            judged = await self._by_rules(name, who, updates, quarantine, look)
+            judged = await self._by_rules(name, who, updates, quarantine, revalidation)
         left = [update for update in updates if update.ref not in judged.refusals]
-        if self._program and left and (reason := await self._by_program(name, who, say, left, quarantine, look)):
+        if self._program and left and (reason := await self._by_program(name, who, say, left, quarantine, revalidation)):
             judged.refusals.update(dict.fromkeys((update.ref for update in left), reason))
         return judged
 
     async def _by_rules(
-        self, name: RepositoryName, who: Who, updates: Sequence[RefUpdate], quarantine: Quarantine, look: SecondLook
+        self, name: RepositoryName, who: Who, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> Judgement:
         head = (await self._registry.get(name.key)).applied_register.head
         grounds = self.grounds(name, who)
@@ -94,10 +94,10 @@ class Protector:
         doubtful = [update for update in updates if update.ref in if_rewound]
         for update in doubtful[:REWINDS_MAX]:
             descends = await quarantine.descends(update.old, update.new)
-            if descends is None and await look.helped("missing necessary objects"):
+            if descends is None and await revalidation.helped("missing necessary objects"):
                 descends = await quarantine.descends(update.old, update.new)
             if not descends:
-                found[update.ref] = f"fetch first{look.excuse}" if descends is None else if_rewound[update.ref]
+                found[update.ref] = f"fetch first{revalidation.excuse}" if descends is None else if_rewound[update.ref]
         too_many = f"more than {REWINDS_MAX} protected refs in one push, push it again"
         return Judgement(found | dict.fromkeys((update.ref for update in doubtful[REWINDS_MAX:]), too_many), grounds, head)
 
@@ -108,10 +108,10 @@ class Protector:
         say: Callable[[str], None],
         updates: Sequence[RefUpdate],
         quarantine: Quarantine,
-        look: SecondLook,
+        revalidation: Revalidation,
     ) -> str:
-        if not await self._here(name) and not (await look.moved() and await self._here(name)):
-            return f"repository does not exist{look.excuse}"
+        if not await self._here(name) and not (await revalidation.moved() and await self._here(name)):
+            return f"repository does not exist{revalidation.excuse}"
         assert self._program is not None
         await (await self._registry.get(name.key)).place()  # F2: the program reads refs
         account = who.name if who.holder == CLUSTER else who.holder

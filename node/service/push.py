@@ -15,12 +15,12 @@ Who may push is decided three times: before anything is read from the client; af
 client likes; and when the push has its turn.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from dataclasses import replace
+from collections.abc import AsyncIterator, Callable, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
 
 from node.access.records import REGISTER
-from node.access.rules import Credential, Decision, Right, Ruling, Who
+from node.access.rules import Credential
 from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused
 from node.ports.objects import Ground, Quarantine
 from node.ports.service import Command
@@ -30,7 +30,7 @@ from node.protocol.ids import Oid, RefName, TxnId
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.register import MARKED_MEANWHILE
+from node.protocol.register import MARKED_MEANWHILE, Register
 from node.replica.context import Context
 from node.replica.distribute import Distributor
 from node.replica.host import ReplicaHost
@@ -40,16 +40,58 @@ from node.service.access import Access
 from node.service.bad_refs import select
 from node.service.disk import Disk
 from node.service.lfs.pointers import OPTION, lacking_files
-from node.service.protection import Judgement, Protector, Refusals
+from node.service.protection import Protector, Refusals
+from node.service.pusher import ClientPusher, Pusher
 from node.service.read import Reads
-from node.service.second_look import SecondLook
-from node.service.write import Admit, Writes
+from node.service.revalidation import Revalidation
+from node.service.write import Writes
 from node.upkeep.healing import Healing
 
 MARKS_MAX = 3
 """How often a push is submitted if sweeps keep beginning before its turn."""
 
-Protect = Callable[[Sequence[RefUpdate], Quarantine, SecondLook], Awaitable[Judgement]]
+
+@dataclass(frozen=True, slots=True)
+class PushRequest:
+    """What the client sent. ``ports.Service.push`` describes the fields."""
+
+    name: RepositoryName
+    commands: Sequence[Command]
+    pack: AsyncIterator[bytes]
+    atomic: bool = False
+    shallow: Sequence[Oid] = ()
+    options: Sequence[bytes] = ()
+    progress: Callable[[str], None] = lambda line: None
+
+
+@dataclass(slots=True)
+class _Push:
+    """The state of one push, which the steps of ``Pushes`` advance."""
+
+    request: PushRequest
+    pusher: Pusher
+    revalidation: Revalidation
+    txn: TxnId
+    updates: Sequence[RefUpdate]
+    """The commands that no step has refused."""
+    refusals: Refusals
+    watch: Stopwatch
+    head: RefName | None = None
+    """The default branch that protection rules were applied with."""
+    deleted_at_version: int = 0
+    """The repository's last deletion when the pack was checked. Another one removes the objects that the pack links to."""
+    marked: int = 0
+    """K3: the repository's last mark at that time."""
+    dropped: int = 0
+    """L5: its last drop of large files at that time."""
+    has_files: bool = False
+    """L4: whether it ever had a large file."""
+    unswept: bool = False
+    """Whether git may have seen objects that a sweep removes."""
+
+    def checked_against(self, register: Register) -> None:
+        self.marked, self.dropped = register.marked, register.dropped
+        self.has_files = register.files.count + register.dropped > 0
 
 
 class Pushes:
@@ -90,94 +132,36 @@ class Pushes:
         say: Callable[[str], None] = lambda text: None,
     ) -> Outcome:
         """See ``ports.Service``."""
+        pusher = ClientPusher(self._access, self._protector, name, by, say)
+        await pusher.admit()
+        return await self.take(PushRequest(name, commands, pack, atomic, shallow, options, progress), pusher)
 
-        judged: Judgement | None = None
-
-        async def admit() -> Who:
-            who = await self._access.require(by, Right.WRITE, name.key)
-            if judged is not None and judged.grounds != self._protector.grounds(name, who):
-                reason = "what protects these refs has changed while the push waited: push again"
-                raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
-            return who
-
-        async def protect(updates: Sequence[RefUpdate], quarantine: Quarantine, look: SecondLook) -> Judgement:
-            nonlocal judged
-            judged = await self._protector.judge(name, who, say, updates, quarantine, look)
-            return judged
-
-        who = await admit()
-        return await self.take(
-            name,
-            commands,
-            pack,
-            actor=who.name,
-            admit=admit,
-            protect=protect,
-            atomic=atomic,
-            shallow=shallow,
-            missing_files=OPTION in options,
-            progress=progress,
-        )
-
-    async def take(
-        self,
-        name: RepositoryName,
-        commands: Sequence[Command],
-        pack: AsyncIterator[bytes],
-        *,
-        actor: str,
-        admit: Admit,
-        protect: Protect | None = None,
-        atomic: bool = False,
-        shallow: Sequence[Oid] = (),
-        missing_files: bool = False,
-        progress: Callable[[str], None] = lambda line: None,
-    ) -> Outcome:
-        """A push of somebody who may. Without ``protect`` no ref is protected."""
+    async def take(self, request: PushRequest, pusher: Pusher) -> Outcome:
+        """Runs a push whose ``pusher`` has been admitted once."""
         txn = self._context.entropy.txn_id()
-        updates, refusals = select(commands)
-        if not updates or (atomic and refusals):
+        updates, refusals = select(request.commands)
+        if not updates or (request.atomic and refusals):
             return _rejected(txn, refusals)
 
-        replica = await self._admit(name)
-        look = SecondLook(self._reads, self._healing, name, replica.applied_register)
-        watch = Stopwatch("judge", 0.0)
+        replica = await self._admit(request.name)
+        revalidation = Revalidation(self._reads, self._healing, request.name, replica.applied_register)
+        push = _Push(request, pusher, revalidation, txn, updates, refusals, Stopwatch("judge", 0.0))
         try:
-            quarantine = await self._receive(name, txn, pack, shallow, look, watch)
+            quarantine = await self._receive(push)
         except PackRefused:
-            await admit()  # git's reason tells which objects exist
+            await pusher.admit()  # git's reason tells which objects exist
             raise
         async with quarantine:
-            await admit()
+            await pusher.admit()
             try:
-                updates, faults, head = await self._examine(quarantine, updates, protect, look)
+                await self._examine(push, quarantine)
             except PackRefused as error:  # git has seen a plain pack only now
-                if not await look.helped(str(error)):
+                if not await revalidation.helped(str(error)):
                     raise
-                updates, faults, head = await self._examine(quarantine, updates, protect, look)
-            refusals |= faults
-            if not updates or (atomic and refusals):
-                return _rejected(txn, refusals)
-
-            for _ in range(MARKS_MAX):
-                if look.unswept:
-                    await self._complete(name, quarantine, updates, look)
-                if (
-                    look.has_files
-                    and not missing_files
-                    and (lacks := await lacking_files(self._registry, name, quarantine, look))
-                ):
-                    return _rejected(txn, refusals | {update.ref: lacks for update in updates})
-                me, at_ms = self._context.config.me, self._context.clock.wall_ms()
-                request = Request(
-                    txn, actor, me, at_ms, tuple(updates), packs=quarantine.packs, marked=look.marked, dropped=look.dropped
-                )
-                outcome = await self._submit(name, request, quarantine, atomic, admit, head, look.judged_after, progress, watch)
-                if outcome.kind is not OutcomeKind.REJECTED or outcome.reason != MARKED_MEANWHILE:
-                    break
-                look.unswept, txn = True, self._context.entropy.txn_id()
-                watch = Stopwatch("judge", self._context.clock.now())
-        return replace(outcome, rejections=(*refusals.items(), *outcome.rejections)) if refusals else outcome
+                await self._examine(push, quarantine)
+            if not push.updates or (request.atomic and push.refusals):
+                return _rejected(txn, push.refusals)
+            return await self._decide(push, quarantine)
 
     async def _admit(self, name: RepositoryName) -> ReplicaHost:
         """Refuses a push that this node cannot take now, before its pack is read."""
@@ -189,86 +173,91 @@ class Pushes:
             raise DiskRefused("disk full: this node accepts no pushes until there is free space")
         return replica
 
-    async def _place(self, name: RepositoryName, look: SecondLook) -> None:
-        """F2: git is about to read the repository's objects."""
+    async def _receive(self, push: _Push) -> Quarantine:
+        """Keeps a small pack, so that git can check it again. A large one cannot be kept, so this node catches up first."""
+        pack, clock = push.request.pack, self._context.clock
+        start, small = await _beginning(pack)
+        push.watch.since = clock.now()
+        if not small:
+            await push.revalidation.moved()
+        try:
+            return await self._quarantine(push, start, None if small else _Arriving(pack, push.watch, clock))
+        except PackRefused as error:
+            if not await push.revalidation.helped(str(error)):
+                raise PackRefused(f"{error}{push.revalidation.excuse}") from error
+            if not small:
+                raise PackRefused(f"{error} (this node lacked something that it has by now: push again)") from error
+        return await self._quarantine(push, start, None)
+
+    async def _quarantine(self, push: _Push, start: bytes, rest: AsyncIterator[bytes] | None) -> Quarantine:
+        name, shallow = push.request.name, push.request.shallow
         replica = await self._registry.get(name.key)
-        look.placed = await replica.place_objects()
-        look.judged_after = min(look.judged_after, replica.placed_register.deleted_at_version)
+        register = replica.register
+        push.deleted_at_version = register.deleted_at_version
+        push.checked_against(register)
+        ground = Ground(replica.recent_packs, partial(self._place, push))
+        return await self._context.store.receive(name, push.txn, start, rest, shallow, urgent=name == REGISTER, ground=ground)
+
+    async def _place(self, push: _Push) -> None:
+        """F2: git is about to read the repository's objects."""
+        replica = await self._registry.get(push.request.name.key)
+        await push.revalidation.place_objects(replica)
+        push.deleted_at_version = min(push.deleted_at_version, replica.placed_register.deleted_at_version)
         if replica.placed_register.exists:
             await self._healing.whole(replica.placed_register, lately=True)
         if not await replica.is_swept():
-            look.unswept = True
+            push.unswept = True
 
-    async def _complete(
-        self, name: RepositoryName, quarantine: Quarantine, updates: Sequence[RefUpdate], look: SecondLook
-    ) -> None:
+    async def _examine(self, push: _Push, quarantine: Quarantine) -> None:
+        """Refuses updates with a bad target or a protected ref. If it raises, it has refused none and may be repeated."""
+        fitting, faults = await quarantine.examine(push.updates)
+        if faults and await push.revalidation.helped("; ".join(faults.values())):
+            fitting, faults = await quarantine.examine(push.updates)
+        refusals = {ref: f"{reason}{push.revalidation.excuse}" for ref, reason in faults.items()}
+        if fitting:
+            barred, _, push.head = await push.pusher.protect(fitting, quarantine, push.revalidation)
+            refusals |= barred
+        push.updates = [update for update in fitting if update.ref not in refusals]
+        push.refusals |= refusals
+
+    async def _decide(self, push: _Push, quarantine: Quarantine) -> Outcome:
+        """Submits the push, and again if a sweep began while it waited."""
+        for _ in range(MARKS_MAX):
+            if push.unswept:
+                await self._complete(push, quarantine)
+            needs_files = push.has_files and OPTION not in push.request.options
+            if needs_files and (lacks := await lacking_files(self._registry, push.request.name, quarantine, push.revalidation)):
+                return _rejected(push.txn, push.refusals | {update.ref: lacks for update in push.updates})
+            outcome = await self._submit(push, quarantine)
+            if outcome.kind is not OutcomeKind.REJECTED or outcome.reason != MARKED_MEANWHILE:
+                break
+            push.unswept, push.txn = True, self._context.entropy.txn_id()
+            push.watch = Stopwatch("judge", self._context.clock.now())
+        return replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections)) if push.refusals else outcome
+
+    async def _complete(self, push: _Push, quarantine: Quarantine) -> None:
         """K3: what the refs reach after a mark stays, and the push gets everything else."""
-        replica = await self._registry.get(name.key)
+        replica = await self._registry.get(push.request.name.key)
         register = replica.register
         await replica.place_objects()
         try:
-            await quarantine.complete({update.new for update in updates if not update.deletes}, register.refs)
+            await quarantine.complete({update.new for update in push.updates if not update.deletes}, register.refs)
         except PackRefused as error:
             raise PackRefused(f"{error} (the repository is being swept: fetch, and push again)") from error
-        look.marked, look.dropped, look.has_files = register.marked, register.dropped, bool(register.files or register.dropped)
+        push.checked_against(register)
 
-    async def _receive(
-        self,
-        name: RepositoryName,
-        txn: TxnId,
-        pack: AsyncIterator[bytes],
-        shallow: Sequence[Oid],
-        look: SecondLook,
-        watch: Stopwatch,
-    ) -> Quarantine:
-        """Keeps a small pack, so that git can check it again. A large one cannot be kept, so this node catches up first."""
-
-        async def receive(rest: AsyncIterator[bytes] | None) -> Quarantine:
-            replica = await self._registry.get(name.key)
-            register = replica.register
-            look.judged_after, look.marked, look.dropped = register.deleted_at_version, register.marked, register.dropped
-            look.has_files = register.files.count + register.dropped > 0
-            ground = Ground(replica.recent_packs, partial(self._place, name, look))
-            return await self._context.store.receive(name, txn, head, rest, shallow, urgent=name == REGISTER, ground=ground)
-
-        head, small = await _beginning(pack)
-        watch.since = self._context.clock.now()
-        if not small:
-            await look.moved()
-        try:
-            return await receive(None if small else _Arriving(pack, watch, self._context.clock))
-        except PackRefused as error:
-            if not await look.helped(str(error)):
-                raise PackRefused(f"{error}{look.excuse}") from error
-            if not small:
-                raise PackRefused(f"{error} (this node lacked something that it has by now: push again)") from error
-        return await receive(None)
-
-    async def _examine(
-        self, quarantine: Quarantine, updates: Sequence[RefUpdate], protect: Protect | None, look: SecondLook
-    ) -> tuple[Sequence[RefUpdate], Refusals, RefName | None]:
-        """The updates that may go on, why the others may not, and the default branch by which they were judged."""
-        fitting, faults = await quarantine.examine(updates)
-        if faults and await look.helped("; ".join(faults.values())):
-            fitting, faults = await quarantine.examine(updates)
-        refusals = {ref: f"{reason}{look.excuse}" for ref, reason in faults.items()}
-        if not (fitting and protect):
-            return fitting, refusals, None
-        barred, _, head = await protect(fitting, quarantine, look)
-        return [update for update in fitting if update.ref not in barred], refusals | barred, head
-
-    async def _submit(
-        self,
-        name: RepositoryName,
-        request: Request,
-        quarantine: Quarantine,
-        atomic: bool,
-        admit: Admit,
-        head: RefName | None,
-        after: int,
-        progress: Callable[[str], None],
-        watch: Stopwatch,
-    ) -> Outcome:
+    async def _submit(self, push: _Push, quarantine: Quarantine) -> Outcome:
+        name, atomic, watch = push.request.name, push.request.atomic, push.watch
+        request = Request(
+            push.txn,
+            push.pusher.actor,
+            self._context.config.me,
+            self._context.clock.wall_ms(),
+            tuple(push.updates),
+            packs=quarantine.packs,
+            marked=push.marked,
+            dropped=push.dropped,
+        )
         watch.enter("stage", self._context.clock.now())
         small = {pack.sha256: pack for pack in quarantine.inline}
         large = tuple(pack for pack in request.packs if pack.sha256 not in small)
@@ -279,7 +268,7 @@ class Pushes:
             await quarantine.promote()
             await self._context.store.stage_inline([(pack, small[pack.sha256]) for pack in request.packs if pack not in large])
             if large:
-                problem = await self._distributor.on_peers(name, large, progress)
+                problem = await self._distributor.on_peers(name, large, push.request.progress)
             if not problem:
                 size = sum(len(pack.pack) + len(pack.index) for pack in small.values())
                 watch.enter("queue", self._context.clock.now())
@@ -287,11 +276,11 @@ class Pushes:
                     ChangeKind.UPDATE,
                     name,
                     request,
-                    admit,
+                    push.pusher.admit,
                     atomic=atomic,
                     inline_bytes=size,
-                    after=after,
-                    judged_head=head,
+                    after=push.deleted_at_version,
+                    judged_head=push.head,
                     watch=watch,
                 )
         except (Busy, AccessRefused):

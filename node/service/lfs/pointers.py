@@ -3,19 +3,19 @@
 from node.ports.objects import Quarantine
 from node.protocol.names import RepositoryName
 from node.replica.registry import Registry
-from node.service.second_look import SecondLook
+from node.service.revalidation import Revalidation
 
 OPTION = b"missing-files"
 """``git push -o missing-files`` lets such a push through."""
 
 
-async def lacking_files(registry: Registry, name: RepositoryName, quarantine: Quarantine, look: SecondLook) -> str:
+async def lacking_files(registry: Registry, name: RepositoryName, quarantine: Quarantine, revalidation: Revalidation) -> str:
     """Why the push is refused, or empty. A pointer that the repository has already is no news: git adds the sources of deltas
     to a pack."""
     pointers = await quarantine.pointers()
     register = (await registry.get(name.key)).register
     if any(file not in register.files for file in pointers.values()):
-        await look.moved()
+        await revalidation.moved()
         register = (await registry.get(name.key)).register
     lacking = {oid: file for oid, file in pointers.items() if file not in register.files}
     if lacking:
@@ -24,5 +24,5 @@ async def lacking_files(registry: Registry, name: RepositoryName, quarantine: Qu
         if files := {file for oid, file in lacking.items() if oid not in known}:
             what = f"large file {min(files)[:10]} " + (f"and {len(files) - 1:,} more were" if len(files) > 1 else "was")
             advice = f"run git lfs install, and push again; if a file is lost for good, push with -o {OPTION.decode()}"
-            return f"{what} not uploaded: {advice}{look.excuse}"
+            return f"{what} not uploaded: {advice}{revalidation.excuse}"
     return ""

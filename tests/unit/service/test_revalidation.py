@@ -18,8 +18,8 @@ from node.protocol.messages import INLINE_PACK_BYTES_MAX, Commit, Message, Pong,
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
 from node.replica.applier import SYNC_DELAY_S
-from node.service import second_look
-from node.service.second_look import SecondLook
+from node.service import revalidation
+from node.service.revalidation import Revalidation
 from node.storage.git.quarantine import ReceivedObjects
 from tests.kit.asgi import Answer, ask
 from tests.kit.git_node import GitNode, git
@@ -123,7 +123,7 @@ async def test_a_push_that_misses_what_this_node_has_lost_is_judged_again_after_
 async def test_a_plain_pack_that_git_refuses_late_is_judged_again_after_the_repair(
     node: Behind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """[git sees a plain pack only if a tag, a hook or a protected ref needs files; that refusal had no second look]"""
+    """[git sees a plain pack only if a tag, a hook or a protected ref needs files; that refusal had no revalidation]"""
     examine, refusals = ReceivedObjects.examine, [PackRefused(f"did not receive expected object {node.seen}")]
 
     async def late(self: ReceivedObjects, updates: Any) -> Any:
@@ -185,7 +185,7 @@ async def test_what_is_missing_everywhere_is_refused_after_one_question_each(nod
 
 async def test_a_node_whose_disk_is_behind_says_so(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.replica.host.PLACE_S", 0.05)
-    monkeypatch.setattr(second_look, "LOOK_S", 30.0)
+    monkeypatch.setattr(revalidation, "CATCH_UP_S", 30.0)
     monkeypatch.setattr(node.cluster[C].runtime.healing, "failed", lambda *_: asyncio.sleep(0, False))
     monkeypatch.setattr(node.cluster[C].runtime.healing, "whole", lambda *_, **__: asyncio.sleep(0))  # it may wait for still()
     async with (await node.cluster[C].replica()).still():
@@ -221,18 +221,18 @@ async def test_what_a_failed_look_brought_all_the_same_counts(node: Behind, monk
 @simulated
 @pytest.mark.alone
 async def test_peers_that_say_nothing_cost_one_look_in_all() -> None:
-    """One ref whose pack fails, once more at the look at its tip: the second look has no time left."""
+    """One ref whose pack fails, once more at the look at its tip: the revalidation has no time left."""
     async with Cluster() as cluster:
         await cluster.create(A)
         register = await cluster.read(A)
         cluster.network.rule = lambda sender, to, message: None
         runtime = cluster[A].runtime
-        look = SecondLook(runtime.service.reads, runtime.healing, NAME, register)
+        check = Revalidation(runtime.service.reads, runtime.healing, NAME, register)
         began_at = asyncio.get_running_loop().time()
-        assert not await look.moved()
-        assert not await look.moved()
-        assert asyncio.get_running_loop().time() - began_at == pytest.approx(second_look.LOOK_S)
-        assert look.excuse == " (this node could not compare itself with the others: not within 1 s; try again)"
+        assert not await check.moved()
+        assert not await check.moved()
+        assert asyncio.get_running_loop().time() - began_at == pytest.approx(revalidation.CATCH_UP_S)
+        assert check.excuse == " (this node could not compare itself with the others: not within 1 s; try again)"
 
 
 @pytest.mark.parametrize("more", [0, 1])
