@@ -21,9 +21,7 @@ x-node: &node
   image: ${GITQUORUM_IMAGE:-gitquorum:latest}
   # The user that may read the keys; group 0 may write to /data, whoever the user is.
   user: "${GITQUORUM_UID:?run: gitquorum init --compose}:0"
-  depends_on:
-    rabbitmq:
-      condition: service_healthy
+  # Nodes do not wait for RabbitMQ: their messages go over HTTP until it serves.
   restart: unless-stopped
   # Longer than a node takes to let requests under way finish (10 s) and to close its journal.
   stop_grace_period: 30s
@@ -140,8 +138,6 @@ services:
   node-2:
     <<: *node
     depends_on: &after-the-build
-      rabbitmq:
-        condition: service_healthy
       node-1:
         condition: service_started
     hostname: node-2

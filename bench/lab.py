@@ -116,8 +116,11 @@ class Lab:
 
     def _well(self) -> bool:
         for number, node in enumerate(self.nodes, start=1):
-            peers = self.local(number, "/health").get("peers", [])
+            health = self.local(number, "/health")
+            peers = health.get("peers", [])
             if why_not_ready(node) or len(peers) != len(self.nodes) - 1 or any(peer["state"] != "alive" for peer in peers):
+                return False
+            if health["broker"].get("fallback"):
                 return False
         return True
 

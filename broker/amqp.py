@@ -75,7 +75,8 @@ class AmqpTransport:
         try:
             await self._consumer.renew_inspect(empty=empty)
         except LinkLost as error:
-            raise PeerUnreachable(f"{self._consumer.link.place}: {error}") from error
+            cause = f"{self._consumer.link.place}: {error}"
+            raise PeerUnreachable(f"the broker keeps copies of recent pushes, and cannot be reached: {cause}") from error
 
     def post(self, to: NodeId, letters: Sequence[Letter]) -> None:
         if not self.up:

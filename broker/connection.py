@@ -31,8 +31,9 @@ CALL_TIMEOUT_S = 5.0
 CLOSE_TIMEOUT_S = 2.0
 HEARTBEAT_S = 6
 """A broker that is paused or cut off is noticed within two heartbeats. Requests have their own deadlines meanwhile."""
-BLOCKED_TIMEOUT_S = 30.0
-"""How long a broker with a memory or disk alarm may block this node before the connection is given up."""
+PROBE_S = 5.0
+"""Interval between probes. Heartbeats come from the connection's own process in the broker, so they continue while a channel or
+a queue hangs, for example on a frozen member of a RabbitMQ cluster. A probe has ``CALL_TIMEOUT_S``."""
 DELIVERY_BYTES_MAX = 512 * 1024**2
 """The most that RabbitMQ carries. pika hangs up on a larger delivery, which then comes again instead of being dead-lettered."""
 BACKOFF_FIRST_S = 0.1
@@ -164,9 +165,16 @@ class Session:
 class Link:
     """Keeps a ``Session`` open. ``up`` is true from the return of ``set_up`` until the session is lost or blocked."""
 
-    def __init__(self, url: str, name: str, set_up: Callable[[Session], Awaitable[None]], turned: asyncio.Event) -> None:
+    def __init__(
+        self,
+        url: str,
+        name: str,
+        set_up: Callable[[Session], Awaitable[None]],
+        turned: asyncio.Event,
+        probe: Callable[[Session], Awaitable[None]] | None = None,
+    ) -> None:
         """``name`` is shown for the connection in RabbitMQ's management UI. ``url``: one broker, or several with commas.
-        ``turned`` is set whenever ``up`` may have changed."""
+        ``turned`` is set whenever ``up`` may have changed. ``probe`` makes a call that a working broker answers."""
         self.name = name
         self.reconnects = 0
         self.callback_errors = 0
@@ -176,6 +184,7 @@ class Link:
         self._turn = 0
         self._place = self._brokers[0][0]
         self._set_up = set_up
+        self._probe = probe
         self._turned = turned
         self._problem = "not started"
         self._blocked = ""
@@ -242,28 +251,41 @@ class Link:
         """Runs one session from begin to end. Returns how long it was up."""
         loop = asyncio.get_running_loop()
         since: float | None = None
+        why = "disconnected"
         self.session = session = Session(self._brokers[self._turn][1], lambda reason: self._say(blocked=reason))
         try:
             await session.opened()
             await self._set_up(session)
             since = loop.time()
             self._say(problem="", blocked="")
-            why = await asyncio.shield(session.lost)
+            why = await self._watch(session)
         except LinkLost as error:
             why = str(error)
         except AMQPError as error:
             # pika's exception for a connection that broke during a call. This task must survive: no other one reconnects.
             why = _describe(error)
         finally:
-            self._say(problem="disconnected")
+            self._say(problem=why)
             await session.close()
             self.callback_errors += session.callback_errors
         if since is None:
             _log.info("%s to %s was not made: %s", self.name, self.place, why)
         else:
             _log.warning("%s to %s is lost: %s", self.name, self.place, why)
-        self._say(problem=why)
         return 0.0 if since is None else loop.time() - since
+
+    async def _watch(self, session: Session) -> str:
+        """Returns why the session is lost. A broker reads nothing from a blocked connection, so that is not probed."""
+        while True:
+            await asyncio.wait({session.lost}, timeout=PROBE_S)
+            if session.lost.done():
+                return session.lost.result()
+            if self._probe is not None and not self._blocked:
+                try:
+                    await self._probe(session)
+                except LinkLost as error:
+                    if not self._blocked:
+                        return str(error)
 
     def _say(self, *, problem: str | None = None, blocked: str | None = None) -> None:
         if problem is not None:
@@ -287,7 +309,8 @@ def place_of(url: str) -> str:
 def _parameters(url: str, name: str) -> pika.URLParameters:
     parameters = pika.URLParameters(url)
     parameters.heartbeat = HEARTBEAT_S
-    parameters.blocked_connection_timeout = BLOCKED_TIMEOUT_S
+    # An alarm blocks all brokers of a cluster, and a new connection would look healthy until it publishes.
+    parameters.blocked_connection_timeout = None
     parameters.max_inbound_message_body_size = DELIVERY_BYTES_MAX
     parameters.connection_attempts = 1
     parameters.retry_delay = 0

@@ -34,10 +34,11 @@ class Consumer:
     short."""
 
     def __init__(self, url: str, topology: Topology, me: NodeId, take: Take, turned: asyncio.Event) -> None:
-        self.link = Link(url, f"gitquorum {me} consume", self._set_up, turned)
+        self.link = Link(url, f"gitquorum {me} consume", self._set_up, turned, self._probe)
         self._me = me
         self._topology = topology
         self._take = take
+        self._channel: Any = None
         self._taken: dict[Any, int] = {}
         """By channel: the last delivery that is taken and not acknowledged yet."""
         self._count = 0
@@ -56,7 +57,7 @@ class Consumer:
         await self._declare_inspect(self.link.session)
 
     async def _set_up(self, session: Session) -> None:
-        channel = await session.channel()
+        self._channel = channel = await session.channel()
         channel.add_on_cancel_callback(session.guard(lambda _frame: session.lose("a queue was deleted")))
         await declare(session, channel, self._topology)
         await self._declare_dead_letters(session)
@@ -64,6 +65,12 @@ class Consumer:
         await session.call(lambda done: channel.basic_qos(0, PREFETCH, False, done), what="basic.qos")
         for queue, name in ((replies(self._me), "replies"), (inbox(self._me), "inbox")):
             await self._consume(session, channel, queue, f"{self._me} {name}")
+
+    async def _probe(self, session: Session) -> None:
+        """Asks this node's queues, which may live on another broker of the cluster."""
+        for queue in self._topology.queues:
+            if not queue.shared:
+                await session.call(partial(_declare_queue, queue, self._channel, passive=True), what="the broker's answer")
 
     async def _consume(self, session: Session, channel: Any, queue: str, tag: str) -> None:
         def on_message(_channel: Any, method: Any, properties: Any, body: bytes) -> None:
@@ -162,11 +169,16 @@ def _put_away(channel: Any) -> None:
 
 
 async def _make_missing(session: Session, act: Callable[[Any, Any, bool], None], what: str) -> None:
-    """Declares it only if it does not exist; every user may check that. On spare channels: "not found" closes one."""
+    """Declares it only if it does not exist. On spare channels: "not found" closes one.
+
+    RabbitMQ 4.2.6 and 4.3.0 refuse even the check to a user without ``configure``. Such a user could not declare it either,
+    and the binding that follows fails if it is missing."""
     try:
         channel = await session.channel(spare=True)
         await session.call(lambda done: act(channel, done, True), what=f"looking for {what}", channel=channel)
     except LinkLost as error:
+        if not session.lost.done() and "ACCESS_REFUSED" in str(error):
+            return
         if session.lost.done() or "NOT_FOUND" not in str(error):
             raise
         channel = await session.channel(spare=True)

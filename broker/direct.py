@@ -1,7 +1,7 @@
 """The client half of direct HTTP: envelopes by ``POST {url}/replicate/{kind}``.
 
 ``HttpPeers`` carries questions, staging and packs with every transport; the reply's envelope comes in the response.
-``DirectTransport`` adds mail for a cluster without a broker. The server half is ``direct_server.py``, behind the front end's
+``DirectTransport`` adds mail, if there is no working broker. The server half is ``direct_server.py``, behind the front end's
 one port.
 
 There are several pools of keep-alive connections: bulk requests take long, and must not keep a ping or a prepare waiting for a

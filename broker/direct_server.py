@@ -43,7 +43,7 @@ class DirectServer:
     """``ports.DirectEndpoint``."""
 
     def __init__(self, codec: Codec, respondent: Respondent, *, transport: DirectTransport | None) -> None:
-        """``transport`` is ``None`` if a broker carries the mail: it is refused here."""
+        """Without a ``transport``, only questions are served."""
         self._codec = codec
         self._transport = transport
         self._respondent = respondent

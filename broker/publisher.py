@@ -33,14 +33,14 @@ VERSIONED = ("position", "base", "committed")
 NAMED_MAX = 10
 """Repositories that the headers of one envelope name."""
 UNSENT_BYTES_MAX = 64 * 1024 * 1024
-"""A broker that is paused or cut off reads nothing for 12 s, until its connection is given up."""
+"""A broker that is paused or cut off reads nothing for several seconds, until its connection is given up."""
 
 
 class Publisher:
     """Publishes while ``link.up``. Calls ``on_return(receiver)`` for messages that could not be routed."""
 
     def __init__(self, url: str, me: NodeId, on_return: Callable[[str], None], turned: asyncio.Event) -> None:
-        self.link = Link(url, f"gitquorum {me} publish", self._set_up, turned)
+        self.link = Link(url, f"gitquorum {me} publish", self._set_up, turned, self._probe)
         self._me = me
         self._on_return = on_return
         self._channel: Any = None
@@ -51,6 +51,10 @@ class Publisher:
             session.guard(lambda _channel, _method, properties, _body: self._on_return(properties.headers["receiver"]))
         )
         self._channel = channel
+
+    async def _probe(self, session: Session) -> None:
+        """Has no effect on a channel without consumers. The answer comes after all earlier messages are routed."""
+        await session.call(lambda done: self._channel.basic_qos(0, 1, False, done), what="the broker's answer")
 
     def publish(self, sealed: Sealed) -> None:
         """Hands one envelope to the broker. There is no confirmation.

@@ -85,6 +85,7 @@ class Runtime:
         direct: Direct,
         lives: SeenLives,
         hooks: HookEdges,
+        fallback: Transport | None = None,
         budget: RetryBudget | None = None,
         certificate: ServerCertificate | None = None,
         host_keys: HostKeys | None = None,
@@ -99,7 +100,7 @@ class Runtime:
         self.parted = asyncio.Event()
         """The journal is gone, and nothing speaks for it any more: ``serve.py`` starts over with another one."""
         self._disk = disk = Disk(config, journal, store)
-        peers = Peers(config, clock, direct, transport, journal, lives, budget or RetryBudget(clock), lasting)
+        peers = Peers(config, clock, direct, transport, journal, lives, budget or RetryBudget(clock), lasting, fallback)
         report = Report(debug=config.log_level == "debug")
         self._context = context = Context(
             config,

@@ -148,10 +148,12 @@ async def _live(
     budget = RetryBudget(clock)
     http_peers = HttpPeers(codec, config.urls, budget)
     peers: Direct = http_peers
-    carrier = transport = _transport(config, codec, http_peers)
+    over_http = DirectTransport(codec, http_peers)
+    transport, fallback = _transports(config, codec, over_http)
     isolation = Isolation() if config.drills else None
     if isolation is not None:
         transport, peers = GatedTransport(transport, isolation), GatedPeers(peers, isolation)
+        fallback = fallback and GatedTransport(fallback, isolation)
     runtime = Runtime(
         config,
         clock=clock,
@@ -160,6 +162,7 @@ async def _live(
         journal=journal,
         store=store,
         transport=transport,
+        fallback=fallback,
         direct=peers,
         lives=lives,
         hooks=HookEdges(hook_key, HttpReceivers(), SqliteMarks(config.data_dir)),
@@ -168,9 +171,7 @@ async def _live(
         host_keys=host_keys,
         bucket=_bucket(config),
     )
-    direct: DirectEndpoint = DirectServer(
-        codec, runtime.serving, transport=carrier if isinstance(carrier, DirectTransport) else None
-    )
+    direct: DirectEndpoint = DirectServer(codec, runtime.serving, transport=over_http)
     if isolation is not None:
         direct = GatedEndpoint(direct, isolation)
     workers = Workers(store.git_environment)
@@ -277,17 +278,19 @@ def _bucket(config: Config) -> Bucket | None:
     return S3Bucket(config)
 
 
-def _transport(config: Config, codec: Codec, peers: HttpPeers) -> Transport:
+def _transports(config: Config, codec: Codec, over_http: Transport) -> tuple[Transport, Transport | None]:
+    """The configured transport, and its fallback."""
     if config.transport == "amqp":
         assert config.amqp_url is not None, "checked by Config"
-        return AmqpTransport(
+        broker = AmqpTransport(
             codec,
             url=config.amqp_url,
             members=config.voters.nodes,
             inspect_length=config.inspect_length,
             queue_type=config.queue_type,
         )
-    return DirectTransport(codec, peers)
+        return broker, over_http
+    return over_http, None
 
 
 def _limits(config: Config) -> GitLimits:

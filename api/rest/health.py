@@ -84,7 +84,12 @@ class HealthRoutes:
             memory_percent=sample.memory_percent,
             peer_count=len(peers),
             peers=peers,
-            broker=Broker(name=state.transport, state="up" if state.transport_up else "down", detail=state.transport_detail),
+            broker=Broker(
+                name=state.transport,
+                state="up" if state.transport_up else "down",
+                detail=state.transport_detail,
+                fallback=list(state.on_fallback),
+            ),
             cluster=state.cluster,
             incarnation=state.incarnation,
             quorum=state.quorum,
@@ -105,6 +110,7 @@ class HealthRoutes:
             history_whole=state.history_whole,
             lfs_missing=state.lfs_missing,
             lfs_store=state.lfs_store,
+            lfs_store_problem=state.lfs_store_problem,
         )
         return answer(shown)
 

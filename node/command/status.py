@@ -114,6 +114,9 @@ def _human(state: dict[str, Any]) -> Group:
         parts += ["maintenance since each node started:", *done, ""]
     broker = state["broker"]
     down = "" if broker["running"] in (None, True) else "  NOT RUNNING"
+    lost = [node["id"] for node in state["nodes"] if ((node["health"] or {}).get("broker") or {}).get("state") == "down"]
+    if lost and not down:
+        down = f"  NOT WORKING for {', '.join(lost)}"
     parts.append(f"broker: {broker['title']}{down}")
     if broker["management_url"]:
         parts.append(f"management: {broker['management_url']}  user {OPERATOR}, password in {broker['passwords']}")

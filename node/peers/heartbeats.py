@@ -1,7 +1,7 @@
 """The failure detector: which peers are not worth waiting for (C8). An opinion, never a fact; no safety rule depends on it.
 
 Each peer is asked over direct HTTP at every heartbeat. It is suspected if it does not answer, refuses the connection, has lost
-its broker or is not a member (new, rejoining). Its next good answer clears it. The quorum never shrinks.
+a broker that it needs, or is not a member (new, rejoining). Its next good answer clears it. The quorum never shrinks.
 
 A cluster that is well and idle has a slow pulse. A change, a failed request or a look at ``/health`` ends that at once.
 """
@@ -215,7 +215,7 @@ class Heartbeats:
         if pong.member_record is not None and pong.member_record.state is not MemberState.MEMBER:
             peer.answers = False
             self._suspect(peer, f"it is {pong.member_record.state.value}")
-        elif not pong.transport_up:
+        elif not (pong.transport_up or pong.http_fallback):
             self._suspect(peer, "its broker connection is down")
         elif peer.suspected:
             peer.suspected, peer.reason = False, ""

@@ -6,7 +6,7 @@ one journal transaction wakes all its writers in one turn.
 
 A reply finds its request by id, and the machine by the repository that it names. No task or future waits for it. If there is no
 reply, the machine sends its request again. This module only notices how long a peer is silent while a reply is due, and tells
-the circuit breakers.
+the circuit breakers. ``router.py`` chooses between the broker and HTTP.
 
 Rules M1–M6 are about this module. It keeps nothing that a crash may not lose.
 """
@@ -23,9 +23,10 @@ from node.peers.breaker import Breakers
 from node.peers.heartbeats import Heartbeats
 from node.peers.lives import SeenLives
 from node.peers.retry_budget import RetryBudget
+from node.peers.router import Router
 from node.ports.errors import PeerUnreachable
 from node.ports.surroundings import Clock
-from node.ports.transport import Letter, Transport
+from node.ports.transport import Letter
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.messages import (
     Abort,
@@ -85,7 +86,7 @@ class Mail:
     def __init__(
         self,
         clock: Clock,
-        transport: Transport,
+        router: Router,
         lives: SeenLives,
         breakers: Breakers,
         budget: RetryBudget,
@@ -94,7 +95,7 @@ class Mail:
         self.counters: Counter[str] = Counter()
         """Messages that were dropped: late, unexpected, refused, overload."""
         self._clock = clock
-        self._transport = transport
+        self._router = router
         self._lives = lives
         self._breakers = breakers
         self._budget = budget
@@ -114,7 +115,7 @@ class Mail:
 
     async def start(self, addressee: Addressee) -> None:
         self._addressee = addressee
-        await self._transport.start(self)
+        await self._router.start(self)
 
     async def stop(self) -> None:
         """Ignore new requests, answer those that are being handled, disconnect."""
@@ -129,7 +130,7 @@ class Mail:
         if self._timer is not None:
             self._timer.cancel()
         self._empty()
-        await self._transport.stop()
+        await self._router.stop()
 
     # ------------------------------------------------------------ sending
 
@@ -181,7 +182,7 @@ class Mail:
         for boxes in (requests, replies):
             for to, letters in boxes.items():
                 try:
-                    self._transport.post(to, letters)
+                    self._router.post(to, letters)
                 except PeerUnreachable as error:
                     asyncio.get_running_loop().call_soon(self.undeliverable, to, str(error))
 
@@ -258,6 +259,7 @@ class Mail:
         for number, request in list(self._waiting.items()):
             if now >= request.deadline_at:
                 del self._waiting[number]
+                self._router.forget(request.to, number)
                 if request.failed:
                     continue
                 self._breakers.ended(request.to)
@@ -266,8 +268,9 @@ class Mail:
                 continue
             request.doubted = True
             self._heartbeats.doubt(request.to)
+        self._router.hedge(now)
         self._watch()
 
     def _failed(self, node: NodeId, reason: str, began_at: float) -> None:
-        if self._transport.up:  # otherwise it is this node that is cut off
+        if node not in self._router.unroutable:  # otherwise it is this node that is cut off
             self._breakers.failed(node, reason, began_at, self._clock.now())

@@ -9,6 +9,7 @@ Two sets say which nodes to leave out. The vote of a ``suspected`` node is not w
 """
 
 import asyncio
+import re
 from collections.abc import AsyncGenerator, Callable, Collection, Iterator
 from contextlib import aclosing, contextmanager
 from dataclasses import replace
@@ -22,6 +23,7 @@ from node.peers.heartbeats import Heartbeats
 from node.peers.lives import SeenLives
 from node.peers.mail import Mail
 from node.peers.retry_budget import RetryBudget
+from node.peers.router import Router
 from node.ports.errors import PeerUnreachable, TransportError
 from node.ports.journal import Journal
 from node.ports.service import PeerState
@@ -81,10 +83,12 @@ class Peers:
         lives: SeenLives,
         budget: RetryBudget,
         lasting: Lasting,
+        fallback: Transport | None = None,
     ) -> None:
         others = [(node, url) for node, url in config.urls.items() if node != config.me]
         self.others = frozenset(node for node, _ in others)
         self.transport = transport
+        self.router = Router(clock, sorted(self.others), transport, fallback)
         self.lives = lives
         self.on_change: Callable[[], None] = lambda: None
         """Called when ``suspected`` has changed."""
@@ -94,7 +98,10 @@ class Peers:
         self._direct = direct
         self._budget = budget
         self._breakers = Breakers(
-            self.others, needed=config.write_quorum, suspected=lambda: self.heartbeats.suspected, on_change=self._changed
+            self.others,
+            needed=config.write_quorum,
+            suspected=lambda: self.heartbeats.suspected | self.router.unroutable,
+            on_change=self._changed,
         )
         self.heartbeats = Heartbeats(
             self,
@@ -105,18 +112,23 @@ class Peers:
             heartbeat_s=config.heartbeat_s,
             suspect_after_s=config.suspect_after_s,
             on_change=self._changed,
-            on_pong=lambda peer, pong: self.on_pong(peer, pong),
+            on_pong=self._on_pong,
             lasting=lasting,
-            well=lambda: self._breakers.closed and transport.up,
+            well=lambda: self._breakers.closed and not self.router.without_broker,
         )
-        self.mail = Mail(clock, transport, lives, self._breakers, budget, self.heartbeats)
+        self.mail = Mail(clock, self.router, lives, self._breakers, budget, self.heartbeats)
 
     # ------------------------------------------------------------ which to wait for
 
     @property
     def suspected(self) -> frozenset[NodeId]:
-        """Peers whose votes are not waited for (C8); all peers while this node's transport is down."""
-        return self.heartbeats.suspected | self._breakers.open if self.transport.up else self.others
+        """Peers whose votes are not waited for (C8)."""
+        return self.heartbeats.suspected | self._breakers.open | self.router.unroutable
+
+    @property
+    def on_fallback(self) -> tuple[NodeId, ...]:
+        """Peers that get messages over HTTP, because they or this node have lost the broker."""
+        return tuple(sorted(self.router.without_broker - self.suspected))
 
     @property
     def silent(self) -> frozenset[NodeId]:
@@ -144,6 +156,26 @@ class Peers:
             else peer
             for peer in self.heartbeats.states()
         )
+
+    def explain(self, refusal: str) -> str:
+        """Adds the cause wherever a refusal calls a peer unreachable although it answers heartbeats."""
+        heartbeats = self.heartbeats
+        for node in self.suspected.intersection(heartbeats.heard):
+            if node in heartbeats.unanswering:
+                cause = "it is up, but not a voting member yet"
+            elif node in heartbeats.suspected | self.router.unroutable:
+                cause = "the broker is down, and its version has no HTTP fallback"
+            else:
+                cause = "it is up, but requests to it fail or are slow"
+            refusal = re.sub(rf"(?<!\S){re.escape(node)} (no answer: )?unreachable", rf"\g<0> ({cause})", refusal)
+        return refusal
+
+    def _on_pong(self, peer: NodeId, pong: Pong) -> None:
+        unroutable = self.router.unroutable
+        self.router.on_pong(peer, pong)
+        if self.router.unroutable != unroutable:
+            self._changed()
+        self.on_pong(peer, pong)
 
     def _changed(self) -> None:
         log.info("suspected peers changed", suspected=sorted(self.suspected))

@@ -102,6 +102,10 @@ class NodeState:
     """L6: large files that are not on this node's disk yet. ``None``: it has not counted them."""
     lfs_store: str = ""
     """The bucket; empty without one."""
+    lfs_store_problem: str = ""
+    """Why the bucket does not work, as of its last check."""
+    on_fallback: tuple[NodeId, ...] = ()
+    """Peers that get messages over HTTP, because they or this node have lost the broker."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -237,7 +237,7 @@ class Pong:
     incarnation: int
     sequence: int
     transport_up: bool
-    """Whether the answering node can send prepares (its broker is reachable)."""
+    """Whether the answering node is connected to its broker, or needs none."""
     life: Life | None = None
     """Where the answering node's journal stands."""
     seen: Life | None = None
@@ -256,6 +256,8 @@ class Pong:
     """On the answering node's disk, at its last look. For people."""
     host_keys: tuple[str, ...] = ()
     """The fingerprints of its SSH host keys (S8)."""
+    http_fallback: bool = False
+    """Whether it accepts the protocol's messages over HTTP as well as through its broker."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -64,7 +64,7 @@ class Distributor:
         suspected = self._peers.suspected
         peers = [node for node in self._config.voters.others(self._config.me) if node not in suspected]
         needed = self._config.write_quorum - 1
-        problems: list[str] = [f"{node} unreachable" for node in sorted(suspected)]
+        problems: list[str] = [self._peers.explain(f"{node} unreachable") for node in sorted(suspected)]
         if len(peers) < needed:
             return f"quorum not reachable ({1 + len(peers)}/{needed + 1}): {', '.join(problems)}; nothing was sent"
         size = sum(pack.size_bytes for pack in packs) / 1e6

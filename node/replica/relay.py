@@ -63,7 +63,7 @@ class Relays:
         peers = self._context.peers
         if (alive := len(peers.others - peers.suspected)) >= self._needed:
             return ""
-        gone = ", ".join(f"{node} unreachable" for node in sorted(peers.suspected))
+        gone = ", ".join(peers.explain(f"{node} unreachable") for node in sorted(peers.suspected))
         return f"quorum not reachable ({1 + alive}/{self._needed + 1}): {gone}; nothing was sent"
 
     async def on_quorum(self, repository: RepoId, file: LargeFile, upload: TxnId, pieces: AsyncIterator[bytes]) -> None:

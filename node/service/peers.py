@@ -197,6 +197,7 @@ class PeerService:
             granted=mine.granted,
             at_ms=self._clock.wall_ms(),
             version=VERSION,
+            http_fallback=self._peers.router.has_fallback,
             free_bytes=self._disk.free_bytes,
             host_keys=self._host_keys.fingerprints if self._host_keys else (),
         )

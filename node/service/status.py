@@ -94,6 +94,8 @@ class NodeStatus:
             history_whole=self._backfill.whole,
             lfs_missing=self._keeper.missing,
             lfs_store=config.lfs_store or "",
+            lfs_store_problem=self._bucket.problem if self._bucket else "",
+            on_fallback=peers.on_fallback,
         )
 
     def _problem(self, write_ready: bool) -> str:
@@ -108,10 +110,12 @@ class NodeStatus:
             return "starting: replaying the journal"
         if refusal:
             return refusal
-        if not transport.up:
-            return f"{transport.name} is not in reach: {transport.detail}"
+        broker = "" if transport.up else f"{transport.name} is not in reach: {transport.detail}"
         if not write_ready:
-            return f"a write needs {context.config.write_quorum} nodes, {self._in_reach} are in reach"
+            quorum = f"a write needs {context.config.write_quorum} nodes, {self._in_reach} are in reach"
+            return f"{quorum}; {broker}" if broker else quorum
+        if broker and context.peers.on_fallback:
+            broker += "; messages go over HTTP"
         certificate = self._certificate.problem if self._certificate else ""
         bucket = f"lfs_store is not used: {self._bucket.problem}" if self._bucket and self._bucket.problem else ""
-        return context.alarms.last or self._access.problem or self.ssh.problem or certificate or bucket
+        return context.alarms.last or self._access.problem or self.ssh.problem or certificate or bucket or broker

@@ -3,6 +3,7 @@ outcome."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from functools import partial
 
 from node.access.rules import Credential, Right, Who, client_of
@@ -213,12 +214,13 @@ class Writes:
                 # Not for longer: meanwhile it keeps a place that others wait for, and what it may do was asked before.
                 patient_until = deadline_at + config.prepare_timeout_s
                 replica = await self._registry.get(name.key)  # again: it may have been closed while the request waited
-                return await replica.submit(
+                outcome = await replica.submit(
                     Submitted(kind, request, deadline_at, atomic, created, inline_bytes, patient_until, after, judged_head),
                     watch,
                 )
             finally:
                 self._waves.ended(wave)
+        return replace(outcome, reason=self._context.peers.explain(outcome.reason)) if outcome.reason else outcome
 
     async def stale(self, name: RepositoryName, request: Request, atomic: bool, watch: Stopwatch) -> Outcome | None:
         """The outcome of a large push that cannot succeed on what is committed already; else ``None``. Its pack is then not

@@ -87,6 +87,7 @@ class Readings:
         yield from each("votes_total", counts.votes)
         yield from each("peer_delay_seconds", counts.vote_seconds)
         yield Reading("broker_up", peers.transport.up)
+        yield Reading("fallback_messages_total", peers.router.fallback_messages)
 
     def _trouble(self) -> Iterator[Reading]:
         yield Reading("alarms", len(self.context.alarms) + len(self.access.snapshot.unreadable) + bool(self.status.ssh.problem))

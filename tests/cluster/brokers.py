@@ -6,6 +6,8 @@ comes back (``docker start``) where its clients look for it. ``given_broker.py``
 
 import gc
 import json
+import os
+import subprocess
 import time
 import warnings
 from abc import ABC, abstractmethod
@@ -15,7 +17,7 @@ from urllib.parse import quote
 
 from broker.topology import OPERATOR, VHOST, QueueType, definitions, inbox, replies
 from node.command.local.docker import _CONF
-from node.command.local.rabbitmq import PrivateRabbitmq
+from node.command.local.rabbitmq import PrivateRabbitmq, server_script
 from node.command.local.sockets import free_ports, speaks_amqp
 from node.protocol.ids import NodeId
 from tests.cluster.management import Management, word
@@ -42,6 +44,25 @@ def broker_definitions(queue_type: QueueType = "classic") -> dict[str, Any]:
     data["users"].append({**admin, "tags": ["administrator"], "limits": {}})
     data["permissions"].append({"user": ADMIN, "vhost": VHOST, "configure": ".*", "write": ".*", "read": ".*"})
     return data
+
+
+def rabbitmqctl(folder: Path, *arguments: str) -> str:
+    """Runs ``rabbitmqctl`` on the private broker in ``folder``."""
+    script = server_script()
+    assert script is not None
+    place = json.loads((folder / "place.json").read_text())
+    env = {
+        "PATH": os.environ["PATH"],
+        "LC_ALL": "C.UTF-8",
+        "HOME": str(folder / "home"),
+        "RABBITMQ_CONF_ENV_FILE": str(folder / "rabbitmq-env.conf"),
+        "ERL_EPMD_PORT": str(place["epmd_port"]),
+    }
+    command = [str(script.with_name("rabbitmqctl")), "-q", "-n", place["nodename"], *arguments]
+    done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=60, check=False)
+    if done.returncode:
+        raise RuntimeError(f"rabbitmqctl {' '.join(arguments)}: {done.stdout[-500:]}{done.stderr[-500:]}")
+    return str(done.stdout)
 
 
 class Broker(ABC):

@@ -285,6 +285,8 @@ class Cluster:
                 return False
             if not ready.ok or any(peer["state"] != "alive" for peer in health.body["peers"]):
                 return False
+            if health.body["broker"].get("fallback") and not self._broker_tainted:
+                return False
         return True
 
     def wait_ready(self) -> None:

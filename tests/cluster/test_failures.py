@@ -379,55 +379,35 @@ class Pusher(threading.Thread):
 
 
 @pytest.mark.slow
-def test_a_broker_killed_during_pushes_costs_clean_failures_and_no_acknowledged_push(
-    own_rabbitmq: Cluster, tmp_path: Path
-) -> None:
+def test_a_broker_killed_during_pushes_costs_no_push(own_rabbitmq: Cluster, tmp_path: Path) -> None:
     cluster = own_rabbitmq
     name = cluster.create()
     pushers = [Pusher(cluster, node, name, Work.init(tmp_path / f"work-{node}")) for node in (1, 2)]
+
+    def wait_for_pushes(what):
+        before = {pusher: len(pusher.acknowledged) for pusher in pushers}
+        wait(lambda: all(len(pusher.acknowledged) >= before[pusher] + 3 for pusher in pushers), PATIENCE_S, what)
+
     for pusher in pushers:
         pusher.start()
     try:
-        wait(lambda: all(len(pusher.acknowledged) >= 2 for pusher in pushers), PATIENCE_S, "pushes work")
+        wait_for_pushes("pushes work")
         cluster.broker_kill()
-        killed_at = time.monotonic()
-        time.sleep(2.5)
-        wait(
-            lambda: all(pusher.refused and pusher.refused[-1][0] > killed_at for pusher in pushers),
-            PATIENCE_S,
-            "the broker's death is noticed",
-        )
+        wait_for_pushes("pushes continue without the broker")
         for node in NODES:
-            assert cluster.ls_remote(node, name), "reads need no broker"
-            assert cluster.get(node, f"/repos/{name}").ok
-        created = cluster.post(3, "/repos", {"repo_id": "without/broker"})
-        assert created.status == 503, created
-        assert created.body["type"] == "/problems/quorum-not-reached"
-        assert cluster.get(1, "/readyz?role=write").status == 503
-        assert cluster.get(1, "/readyz").ok
+            assert cluster.ls_remote(node, name)
+            assert cluster.get(node, "/health").body["broker"]["state"] == "down"
+            assert cluster.get(node, "/readyz?role=write").ok
+        cluster.create(3)
         cluster.broker_start()
-        back_at = time.monotonic()
-        wait(
-            lambda: all(pusher.acknowledged and pusher.acknowledged[-1][0] > back_at for pusher in pushers),
-            PATIENCE_S,
-            "pushes work again",
-        )
-        firsts = [min(at for at, _ in pusher.acknowledged if at > back_at) - back_at for pusher in pushers]
-        time.sleep(1)
+        cluster.wait_ready()
+        wait_for_pushes("pushes continue with the broker")
     finally:
         for pusher in pushers:
             pusher.stop()
     cluster.agree(name)
-    counts = [(len(pusher.acknowledged), len(pusher.refused)) for pusher in pushers]
-    print(f"\n(acknowledged, refused) {counts}; first pushes {firsts} s after the broker's return")  # noqa: T201
-    for pusher, first_s in zip(pushers, firsts, strict=True):
-        began = [at - ran.seconds - back_at for at, ran in pusher.refused if at - back_at < first_s]
-        assert max(began) < 5, "a push that begins 5 s after the broker's return is taken"
-        reasons = "quorum not reached|nothing was sent|outcome unknown|not in reach"
-        for _, ran in pusher.refused:
-            assert re.search(reasons, clear(ran)), ran.said
-            if "outcome unknown" in clear(ran):
-                reasons += "|stale: it is at"  # that push may be committed between a later one's two requests
+    for pusher in pushers:
+        assert not pusher.refused
         for node in NODES:
             tip = cluster.refs(node, name)[pusher.branch]
             lost = {oid for _, oid in pusher.acknowledged} - set(pusher.work.git("rev-list", tip).out.split())

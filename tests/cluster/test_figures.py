@@ -71,12 +71,13 @@ def test_every_attempt_counts_for_the_availability() -> None:
     assert case["lost"] == 0
 
 
-def test_every_node_takes_pushes_again_when_the_broker_is_back() -> None:
+def test_no_fault_of_the_broker_refuses_a_push() -> None:
     source = sources().own
     if source is None:
         pytest.skip(sources().missing())
     image = ("--image", source.image) if source.image else ()
-    seen = bench("broker_back", "--rounds", "1", "--broker", source.kind, *image)
-    assert seen["of"] == 3
-    assert seen["refused_meanwhile"] > 0, "the broker was gone"
-    assert seen["lost"] == 0
+    faults = ("kill", "freeze", "alarm") if source.kind == "local" else ("kill",)
+    seen = bench("broker_faults", "--rounds", "1", "--faults", *faults, "--broker", source.kind, *image)
+    for fault in faults:
+        assert seen[fault]["during_fault"] > 0
+        assert (seen[fault]["refused"], seen[fault]["lost"]) == (0, 0)

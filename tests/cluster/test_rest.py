@@ -359,20 +359,20 @@ def test_health_tells_of_lost_peers_and_of_their_return(rabbitmq: Cluster) -> No
 @pytest.mark.slow
 def test_health_and_doctor_tell_of_a_lost_broker_and_the_fix_works(own_rabbitmq: Cluster) -> None:
     own_rabbitmq.broker_kill()
-    wait(lambda: get(own_rabbitmq, 2, "/readyz?role=write").status == 503, 30, "the broker's loss is noticed")
+    own_rabbitmq.kill(2)
+    own_rabbitmq.start(2)
+    own_rabbitmq.wait_ready()
     body = get(own_rabbitmq, 2, "/health").json
-    assert (body["status"], body["broker"]["state"]) == ("degraded", "down")
+    assert (body["status"], body["write_ready"], body["broker"]["state"]) == ("degraded", True, "down")
     assert body["broker"]["detail"]
-    wait(
-        lambda: {peer["reason"] for peer in get(own_rabbitmq, 2, "/health").json["peers"]} == {"its broker connection is down"},
-        30,
-        "it is said that the peers answer, and what they lack",
-    )
-    assert get(own_rabbitmq, 2, "/readyz").status == 200
+    assert body["broker"]["fallback"] == ["node-1", "node-3"]
+    own_rabbitmq.create(2)
+    assert "messages go over HTTP" in own_rabbitmq.status()["nodes"][1]["reason"]
     doctor = own_rabbitmq.cli("doctor", "--json", ok=False)
     assert doctor.code == 1
     fixes = {each["check"]: each["fix"] for each in doctor.json() if each["state"] == "problem"}
     assert fixes["broker in use"] == "gitquorum broker start"
+    assert "broker connection" in fixes
     own_rabbitmq.broker_start()
     wait(lambda: get(own_rabbitmq, 2, "/health").json["status"] == "ok", 60, "it is back")
 

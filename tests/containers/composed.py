@@ -62,11 +62,11 @@ class Composed:
 
         def writable() -> bool:
             try:
-                return all(request(self.url(node), "GET", "/readyz?role=write", timeout_s=15).ok for node in NODES)
+                return all(request(self.url(node), "GET", "/health", timeout_s=15).body["status"] == "ok" for node in NODES)
             except NodeSilent:
                 return False
 
-        wait(writable, UP_TIMEOUT_S, "every node is ready to write", 0.2)
+        wait(writable, UP_TIMEOUT_S, "every node has its peers and the broker", 0.2)
 
     def container(self, service: str) -> str:
         """Its id. Compose v2 and 1 name containers differently."""

@@ -122,14 +122,14 @@ class Containers:
     # ------------------------------------------------------------ its life
 
     def ready(self) -> bool:
-        """Whether every node has a write quorum and every peer in reach."""
+        """Whether every node has a write quorum and reaches every peer through the broker."""
         for node in NODES:
             try:
                 ready = request(self.url(node), "GET", "/readyz?role=write", timeout_s=5)
-                peers = request(self.url(node), "GET", "/health", timeout_s=5).body["peers"]
+                health = request(self.url(node), "GET", "/health", timeout_s=5).body
             except (NodeSilent, ConnectionError):
                 return False
-            if not ready.ok or any(peer["state"] != "alive" for peer in peers):
+            if not ready.ok or health["broker"]["fallback"] or any(peer["state"] != "alive" for peer in health["peers"]):
                 return False
         return True
 

@@ -145,17 +145,15 @@ def test_a_broker_cluster_goes_on_without_a_broker_and_after_a_new_start(
         wait(lambda: replicated(project), 60, "every queue is a quorum queue on three brokers", pause_s=1.0)
         docker("kill", project.container("rabbitmq"))
         tip = work.commit("without the first broker")
-
-        def pushed() -> bool:
-            return work.git("push", project.url(1, name), "HEAD:main", ok=False).code == 0
-
-        wait(pushed, 60, "a push goes through with two brokers of three", pause_s=0.5)
+        work.git("push", project.url(1, name), "HEAD:main")
+        project.wait_writable()
         assert project.refs(3, name)["refs/heads/main"] == tip
 
         project("down")
         project.up()
         work.commit("after all brokers were stopped and started together")
-        wait(pushed, 60, "a push goes through after a new start of everything", pause_s=0.5)
+        project.wait_writable()
+        work.git("push", project.url(1, name), "HEAD:main")
 
 
 def test_a_second_init_changes_nothing_and_completes_what_was_removed(tmp_path: Path) -> None:

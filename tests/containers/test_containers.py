@@ -69,16 +69,13 @@ def test_pushes_go_on_after_rabbitmqs_container_was_restarted(containers: Contai
     work.commit("before")
     work.git("push", containers.url(1, name), "HEAD:main")
     containers.rabbitmq.stop(timeout=2)
-    tip = work.commit("without a broker")
-    refused = work.git("push", containers.url(1, name), "HEAD:main", ok=False)
-    assert refused.code != 0
+    work.commit("without a broker")
+    assert "committed on" in work.git("push", containers.url(1, name), "HEAD:main").err
+    assert not containers.ready(), "the nodes report the broker"
     containers.rabbitmq.start()
     wait(containers.ready, 90, "the nodes found the broker again")
-
-    def pushed() -> bool:
-        return work.git("push", containers.url(1, name), "HEAD:main", ok=False).code == 0
-
-    wait(pushed, 30, "a push goes through")
+    tip = work.commit("with the broker")
+    work.git("push", containers.url(1, name), "HEAD:main")
     assert {containers.refs(node, name)[MAIN] for node in NODES} == {tip}
 
 

@@ -143,6 +143,7 @@ class Box:
             journal=self.journal,
             store=self.store,
             transport=FakeTransport(cluster.network, self.node, lives),
+            fallback=cluster.fallback and FakeTransport(cluster.fallback, self.node, lives),
             direct=FakePeers(cluster.network, self.node, lives),
             lives=lives,
             hooks=HookEdges(KEY, FakeReceivers(cluster.receiver, self.node), self.marks),
@@ -193,6 +194,8 @@ class Cluster:
         self.nodes = nodes
         self.disks = disks
         self.network = Network()
+        self.fallback: Network | None = None
+        """The HTTP fallback of the nodes that start from now on."""
         self.receiver = FakeReceiver()
         self.lives = 0
         keys = {node: Ed25519PrivateKey.generate() for node in nodes}

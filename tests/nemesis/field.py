@@ -30,7 +30,7 @@ from node.command.local.rabbitmq import PrivateRabbitmq, server_script
 from node.command.wallet import Wallet
 from node.host_keys import read_host_keys
 from node.protocol.ids import NodeId
-from tests.cluster.brokers import ADMIN
+from tests.cluster.brokers import ADMIN, rabbitmqctl
 from tests.cluster.harness import free_port_range
 from tests.cluster.management import Management, word
 from tests.kit.ssh import new_key
@@ -318,6 +318,16 @@ class Field:
         _, health = await self.get(number, "/health")
         return int(health["incarnation"]) if health else 0
 
+    async def without_broker(self, patience_s: float) -> list[int]:
+        """Waits until every node uses the broker. Returns those that do not in time: their pushes would not show it."""
+        give_up_at = time.monotonic() + patience_s
+        while True:
+            seen = {number: ((await self.get(number, "/health"))[1] or {}).get("broker") or {} for number in self.nodes}
+            left = [number for number, broker in seen.items() if broker.get("state") != "up" or broker.get("fallback")]
+            if not left or time.monotonic() > give_up_at:
+                return left
+            await asyncio.sleep(0.3)
+
     async def lacking_history(self, numbers: Collection[int], patience_s: float) -> list[int]:
         """Waits until these nodes say that their history is whole. Returns those that do not in time."""
         give_up_at = time.monotonic() + patience_s
@@ -441,21 +451,7 @@ class Field:
 
     async def ctl(self, *arguments: str) -> str:
         """``rabbitmqctl`` on this broker."""
-        script = server_script()
-        assert script is not None
-        place = json.loads((self.rabbit.folder / "place.json").read_text())
-        env = {
-            "PATH": os.environ["PATH"],
-            "LC_ALL": "C.UTF-8",
-            "HOME": str(self.rabbit.folder / "home"),
-            "RABBITMQ_CONF_ENV_FILE": str(self.rabbit.folder / "rabbitmq-env.conf"),
-            "ERL_EPMD_PORT": str(place["epmd_port"]),
-        }
-        command = [str(script.with_name("rabbitmqctl")), "-q", "-n", place["nodename"], *arguments]
-        done = await asyncio.to_thread(subprocess.run, command, env=env, capture_output=True, text=True, timeout=60)
-        if done.returncode:
-            raise RuntimeError(f"rabbitmqctl {' '.join(arguments)}: {done.stdout[-500:]}{done.stderr[-500:]}")
-        return str(done.stdout)
+        return await asyncio.to_thread(rabbitmqctl, self.rabbit.folder, *arguments)
 
     async def api(self, path: str, method: str = "GET", body: Any = None) -> Any:
         """The broker's management API, as its administrator."""

@@ -123,6 +123,8 @@ async def run(wish: Wish, say: Say) -> Summary:
         await _last_words(place, town, recorder)
         names = [each.name for each in town.all]
         unsettled = await replicas.settled(place, names)
+        for number in await place.without_broker(replicas.SETTLED_TIMEOUT_S):
+            summary.bad.append(f"node-{number} has not returned to the broker")
         seen = await replicas.look(place, names)
         for number in NODES:
             if code := await place.stop(number):

@@ -72,7 +72,9 @@ class Scraped:
 
     def no_broker(self, start: int, end: int = FOREVER, **labels: str) -> None:
         self.set("broker_up", 0, start, end, **labels)
-        self.set("ready", 0, start, end, role="write", **labels)
+
+    def no_quorum(self, start: int, end: int = FOREVER) -> None:
+        self.set("ready", 0, start, end, role="write")
 
     def input_series(self) -> Iterator[dict[str, str]]:
         """As ``promtool test rules`` reads them."""

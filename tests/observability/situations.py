@@ -85,9 +85,14 @@ def a_node_starts_with_5_tb(main: Scraped) -> None:
 
 
 @situation(15)
-def the_broker_restarts_in_20_s(main: Scraped) -> None:
+def the_broker_restarts_in_a_minute(main: Scraped) -> None:
+    main.no_broker(6 * MINUTE, 7 * MINUTE)
+
+
+@situation(15)
+def the_network_fails_for_20_s(main: Scraped) -> None:
     start, end = 6 * MINUTE, 6 * MINUTE + 20
-    main.no_broker(start, end)
+    main.no_quorum(start, end)
     main.set("doubt_seconds", lambda time: time - start, start, end)
     main.set("requests_total", 0, start + 1, end + STEP_S, route="push", told="ok")
     for node in NODES:
@@ -96,8 +101,8 @@ def the_broker_restarts_in_20_s(main: Scraped) -> None:
 
 
 @situation(15, busy=False)
-def the_broker_restarts_at_night_while_a_script_tries_forty_times(main: Scraped) -> None:
-    main.no_broker(6 * MINUTE, 6 * MINUTE + 20)
+def the_network_fails_at_night_while_a_script_tries_forty_times(main: Scraped) -> None:
+    main.no_quorum(6 * MINUTE, 6 * MINUTE + 20)
     main.pushes(40, 6 * MINUTE, 6 * MINUTE + 20, told="failed")
     main.pushes(1, 7 * MINUTE)
 
@@ -195,11 +200,14 @@ def a_node_is_cut_off_in_the_middle_of_a_push(main: Scraped) -> None:
         main.set(name, lambda time: time - MINUTE, MINUTE, node="node-3")
 
 
-@situation(4, "NodeCutOff node-3")
+@situation(5, "BrokerDown node-3")
 def a_node_has_a_wrong_password_for_the_broker(main: Scraped) -> None:
-    """It answers heartbeats and catches up, both by HTTP. But it cannot vote."""
-    main.set("broker_up", 0, MINUTE, node="node-3")
-    main.set("ready", 0, MINUTE, node="node-3", role="write")
+    main.no_broker(MINUTE, node="node-3")
+
+
+@situation(5, "BrokerDown node-1", "BrokerDown node-2", "BrokerDown node-3")
+def the_broker_is_frozen(main: Scraped) -> None:
+    main.no_broker(MINUTE)
 
 
 @situation(32, "NotAMember node-3")

@@ -81,12 +81,18 @@ def test_every_metric_has_a_value_that_was_caused(cluster: Cluster, tmp_path: Pa
         expect(watch, {"ready": 6, "peer_up": 6, "broker_up": 3, "repositories": 3 * CLIENTS})
 
         cluster.broker_kill()
-        expect(watch, {"broker_up": 0, 'ready{role="write"}': 0, 'ready{role="read"}': 3})
+        expect(watch, {"broker_up": 0, "ready": 6})
+        cluster.create()
+        cluster.pause(2)
+        cluster.pause(3)
+        wait(lambda: not cluster.get(1, "/readyz?role=write").ok, 60, "node-1 misses its peers")
         works[0].commit()
         for _ in range(2):
             assert "quorum not" in works[0].git("push", cluster.url(1, names[0]), "main", ok=False).err
+        cluster.resume(2)
+        cluster.resume(3)
 
-        writes = CLIENTS * PUSHES + CLIENTS
+        writes = CLIENTS * PUSHES + CLIENTS + 1
         expect(
             watch,
             {

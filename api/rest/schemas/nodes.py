@@ -24,10 +24,13 @@ class Peer(BaseModel):
 class Broker(BaseModel):
     """How nodes talk: RabbitMQ, or directly."""
 
-    model_config = example({"name": "rabbitmq", "state": "up", "detail": "127.0.0.1:5672"})
+    model_config = example({"name": "rabbitmq", "state": "up", "detail": "127.0.0.1:5672", "fallback": []})
     name: str = Field(description="rabbitmq or direct")
-    state: Literal["up", "down"]
+    state: Literal["up", "down"] = Field(description="down: not connected, frozen, or blocked by an alarm.")
     detail: str
+    fallback: list[str] = Field(
+        default=[], description="Peers that get messages over HTTP, because one end has lost the broker."
+    )
 
 
 class Health(BaseModel):
@@ -41,7 +44,7 @@ class Health(BaseModel):
             "memory_percent": 41.7,
             "peer_count": 1,
             "peers": [Peer.model_config["json_schema_extra"]["example"]],  # type: ignore[index]
-            "broker": {"name": "rabbitmq", "state": "up", "detail": "127.0.0.1:5672"},
+            "broker": {"name": "rabbitmq", "state": "up", "detail": "127.0.0.1:5672", "fallback": []},
             "timestamp": TIME,
             "cluster": "gitquorum",
             "incarnation": 1,
@@ -64,6 +67,7 @@ class Health(BaseModel):
             "ssh": "open",
             "history_whole": True,
             "lfs_missing": 0,
+            "lfs_store_problem": "",
             "lfs_store": "",
         }
     )
@@ -102,6 +106,7 @@ class Health(BaseModel):
     ssh: Literal["off", "open", "closed"] = Field(default="off", description="The state of ssh_port.")
     history_whole: bool = Field(default=True, description="false: this disk still lacks a part of the list of past changes.")
     lfs_missing: int | None = Field(default=0, description="Large files that are not on this disk yet. null: not counted yet.")
+    lfs_store_problem: str | None = Field(default=None, description="Why the bucket does not work; empty if it does.")
     lfs_store: str = Field(default="", description="The bucket for new large files; empty without one.")
 
 

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import asdict
 
 from node.command.client import at_once
-from node.command.doctor import alerts, disks, lfs, machine, nodes, running, settings
+from node.command.doctor import alerts, broker, disks, lfs, machine, nodes, running, settings
 from node.command.doctor.check import Check, Statuses
 from node.command.local import compose
 from node.command.local.home import Cluster, Home
@@ -31,6 +31,7 @@ _NODES: tuple[Callable[[Statuses], list[Check]], ...] = (
     disks.disks_encrypted,
     settings.same_program,
     settings.same_hooks,
+    broker.broker_connections,
     nodes.history,
     lfs.large_files,
 )

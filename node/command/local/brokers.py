@@ -3,7 +3,7 @@
 The order of choice: the given URL, the machine's ``rabbitmq-server`` (run privately), a Docker engine, and otherwise no broker
 at all: the direct transport. A choice by ``--broker`` is kept until another one is made. ``auto`` chooses again at every ``up``
 of a cluster that is down. If a broker that was found automatically does not start, the next one is tried, with a warning. If it
-was requested by name, that is an error.
+was requested by name, that is an error, unless the cluster has used it before: its nodes then start without it.
 
 With a URL, all nodes use that URL: RabbitMQ refuses a message whose ``user_id`` is not the connection's user, so the nodes
 share its user, and only the signature identifies a message's sender. The user needs configure, write and read on its vhost:
@@ -13,13 +13,15 @@ cluster.
 
 import json
 import secrets
+import time
 from collections.abc import Iterator, Mapping
 from typing import Any, Protocol
 from urllib.parse import quote, urlsplit
 
 from broker.topology import OPERATOR, VHOST, definitions
+from node.command.client import NodeSilent, at_once, get
 from node.command.local import docker, sockets
-from node.command.local.home import BrokerChoice, Cluster, Home, write_private_text
+from node.command.local.home import BrokerChoice, Cluster, Home, NodePlace, write_private_text
 from node.command.local.init import set_transport
 from node.command.local.rabbitmq import PrivateRabbitmq, RabbitmqRefused, server_script
 from node.command.output import CommandError, Exit, Output
@@ -33,6 +35,9 @@ _WAITING = {
     "url": "looking for the broker …",
     "direct": "using no broker …",
 }
+CONNECT_TIMEOUT_S = 10.0
+"""How long ``up`` waits for the nodes to connect to a running broker."""
+_MEANWHILE = "messages go over HTTP until the broker is back"
 KINDS = ("auto", "local", "docker", "direct")
 
 
@@ -86,13 +91,16 @@ def choose(home: Home, cluster: Cluster, wanted: str, output: Output, image: str
     """Finds a broker, starts it, and points every node's configuration at it. No node may be running.
 
     Raises:
-        CommandError: the broker that was requested by name is not available.
+        CommandError: the broker that was requested by name is new to this cluster, and not available.
     """
     for kind in _candidates(wanted):
         try:
             with output.waiting(_WAITING[kind]):
                 choice = _make(kind, home, cluster, wanted, image).start()
         except CommandError as error:
+            if wanted == cluster.broker.wanted != "auto":
+                output.warning(f"{error}; {_MEANWHILE}")
+                return cluster
             if wanted != "auto":
                 raise
             output.warning(f"{error}; looking for another broker")
@@ -100,6 +108,37 @@ def choose(home: Home, cluster: Cluster, wanted: str, output: Output, image: str
         configure(home, cluster, choice)
         return home.save_broker(cluster, choice)
     raise CommandError("no broker could be started")
+
+
+def restart(broker: ClusterBroker, output: Output) -> bool:
+    """Starts the broker of running nodes again, and returns whether it runs. They work without it."""
+    try:
+        with output.waiting("starting the broker again …"):
+            broker.start()
+    except CommandError as error:
+        output.warning(f"{error}; {_MEANWHILE}")
+        return False
+    return True
+
+
+def wait_connected(cluster: Cluster, output: Output) -> None:
+    """Nodes are ready without their broker, so a wrong password or vhost would otherwise go unnoticed."""
+    give_up_at = time.monotonic() + CONNECT_TIMEOUT_S
+    while True:
+        seen = at_once(_broker_health, cluster.nodes)
+        if time.monotonic() >= give_up_at or not any(each.get("state") == "down" or each.get("fallback") for each in seen):
+            break
+        time.sleep(0.1)
+    for node, each in zip(cluster.nodes, seen, strict=True):
+        if each.get("state") == "down":
+            output.warning(f"{node.id} cannot use RabbitMQ: {each['detail']}; {_MEANWHILE}")
+
+
+def _broker_health(node: NodePlace) -> dict[str, Any]:
+    try:
+        return get(node.url, "/health", timeout_s=3.0).body.get("broker") or {}
+    except NodeSilent:
+        return {}
 
 
 def _candidates(wanted: str) -> Iterator[str]:
@@ -239,7 +278,7 @@ class _Given:
     def start(self) -> BrokerChoice:
         if not self.running():
             where = " or ".join(f"{host}:{port}" for host, port, _ in self._places)
-            raise CommandError(f"no AMQP broker answers at {where}; start it, or leave --broker out", Exit.UNAVAILABLE)
+            raise CommandError(f"no AMQP broker answers at {where}; start it, or use --broker auto", Exit.UNAVAILABLE)
         host, port, _ = self._places[0]
         return BrokerChoice("url", self._url, port, host=host)
 

@@ -124,16 +124,15 @@ def _start_missing(
     shared_keys.complete(node.folder for node in cluster.nodes)  # of a cluster that an older version has made
     broker = brokers.broker_of(home, cluster, image)
     if len(missing) < len(cluster.nodes):
-        if not broker.running():
-            with output.waiting("starting the broker again …"):
-                broker.start()
+        if not broker.running() and brokers.restart(broker, output):
             started.append("broker")
     else:
         before = cluster.broker
         cluster = brokers.choose(home, cluster, wanted or cluster.broker.wanted, output, image)
         if broker.ours and before.kind != cluster.broker.kind:
             broker.stop()
-        if cluster.broker.kind in ("local", "docker"):
+        broker = brokers.broker_of(home, cluster, image)
+        if broker.ours and broker.running():
             started.append("broker")
     output.progress(f"broker: {cluster.broker.title}")
     for node in missing:
@@ -142,6 +141,8 @@ def _start_missing(
     began = time.monotonic()
     with output.waiting(f"starting {', '.join(node.id for node in missing) or 'nothing'}, waiting for a write quorum …"):
         wait_ready(cluster.nodes, ready_timeout_s)
+        if cluster.broker.kind != "direct" and broker.running():
+            brokers.wait_connected(cluster, output)
     output.progress(f"{len(cluster.nodes)} nodes ready to write after {time.monotonic() - began:.1f} s")
     return cluster, started
 

@@ -62,6 +62,8 @@ ROWS = {
         Graph("In touch", "bool_yes_no", "Whether any other node hears this one, and whether it reaches the broker.", {
             "{{peer}} is heard": "max by (peer) (gitquorum_peer_up{C})",
             "{{node}} has the broker": "gitquorum_broker_up{C}"}),
+        Graph("HTTP fallback", "ops", "Messages sent over HTTP because the broker was down or a reply was overdue.",
+              {"{{node}}": "rate(gitquorum_fallback_messages_total{C}[R])"}),
         Graph("Behind and in doubt", "s", "How old a node's data may be, and the age of its oldest undecided change.", {
             "{{node}} behind": "gitquorum_behind_seconds{C}",
             "{{node}} in doubt": "gitquorum_doubt_seconds{C}"}),

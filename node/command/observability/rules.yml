@@ -76,20 +76,26 @@ groups:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} does not answer Prometheus"
           runbook: docs/alerts.md#nodedown
 
-      # A node that alone has lost the broker still answers heartbeats, but it cannot vote.
       - alert: NodeCutOff
         expr: |
           max by (cluster, node) (
               label_replace(max by (cluster, peer) (gitquorum_peer_up) == 0, "node", "$1", "peer", "(.*)")
               and on (cluster, node) up{job="gitquorum"} == 1
-            or
-              gitquorum_broker_up == 0 and on (cluster) gitquorum_broker_up == 1
           )
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} runs, but does not reach the other nodes or the broker"
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} runs, but does not reach the other nodes"
           runbook: docs/alerts.md#nodecutoff
+
+      # Dead, frozen or blocked. Pushes continue over HTTP. The average also catches a connection that is lost again and again.
+      - alert: BrokerDown
+        expr: avg_over_time(gitquorum_broker_up[1m]) < 1
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} cannot use RabbitMQ"
+          runbook: docs/alerts.md#brokerdown
 
       - alert: NotAMember
         expr: gitquorum_member{state=~"rejoining|stopped"} == 1

@@ -14,6 +14,7 @@ from node.peers.heartbeats import Heartbeats
 from node.peers.lives import SeenLives
 from node.peers.mail import DOUBT_S, LOOK_S, OWED_MAX, OWED_S, STOP_S, Mail
 from node.peers.retry_budget import RetryBudget
+from node.peers.router import Router
 from node.ports.errors import PeerUnreachable
 from node.ports.transport import Letter, Mailbox
 from node.protocol.ids import NodeId, RepoId
@@ -82,7 +83,8 @@ class Desk:
         lives: Any = SimpleNamespace(life=Life(1, "journal", 1, "start", 1), incarnations=(), seen={})
         self.breakers = Breakers([TWO, THREE], needed=2, suspected=frozenset, on_change=lambda: None)
         clock, heartbeats = LoopClock(), cast(Heartbeats, SimpleNamespace(stir=lambda: None, doubt=self.doubted.append))
-        self.mail = Mail(clock, self.post, SeenLives(lives), self.breakers, RetryBudget(clock), heartbeats)
+        router = Router(clock, [TWO, THREE], self.post, None)
+        self.mail = Mail(clock, router, SeenLives(lives), self.breakers, RetryBudget(clock), heartbeats)
 
     async def asked(self, *messages: TransportRequest, to: NodeId = TWO, wait_s: float = 2.0) -> list[Letter]:
         """Send these requests, and let the turn end."""

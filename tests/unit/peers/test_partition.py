@@ -126,7 +126,7 @@ async def test_votes_are_lost_at_the_gate_in_both_directions() -> None:
         runtime, replica = cluster[B].runtime, await cluster[B].replica()
         theirs = peers(runtime)
         transport = theirs.transport = GatedTransport(theirs.transport, gate)
-        theirs.mail._transport = transport
+        theirs.router._transport = transport
         await theirs.mail.start(runtime.serving)
         gate.begin(30)
         claim = Claim(NAME.key, replica.register.voters.digest, Ballot(9, B, 0), 1.0)

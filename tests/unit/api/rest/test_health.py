@@ -29,7 +29,7 @@ async def test_health_reports_the_node_its_peers_and_its_broker(app: Any) -> Non
     health = (await ask(app, "GET", "/health")).json
     assert (health["node_id"], health["status"], health["peer_count"]) == ("node-1", "ok", 2)
     assert [(peer["node_id"], peer["state"]) for peer in health["peers"]] == [("node-2", "alive"), ("node-3", "alive")]
-    assert health["broker"] == {"name": "direct", "state": "up", "detail": "no broker"}
+    assert health["broker"] == {"name": "direct", "state": "up", "detail": "no broker", "fallback": []}
     assert 0 <= health["cpu_percent"] <= 100
     assert datetime.fromisoformat(health["timestamp"]).utcoffset() == timedelta(0)
 

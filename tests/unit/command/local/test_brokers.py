@@ -96,6 +96,15 @@ def test_a_broker_asked_for_by_name_is_not_replaced_by_another(
         brokers.choose(home, cluster, "docker", Recorder())
 
 
+def test_a_cluster_starts_without_the_broker_that_it_has_used_before(home, cluster):
+    (port,) = sockets.free_ports(1)
+    url = f"amqp://a:b@127.0.0.1:{port}/"
+    cluster, output = home.save_broker(cluster, BrokerChoice("url", url, port)), Recorder()
+    assert brokers.choose(home, cluster, url, output) == cluster
+    assert not brokers.restart(brokers.broker_of(home, cluster), output)
+    assert sum("messages go over HTTP" in line for line in output.said) == 2
+
+
 def test_nothing_at_all_means_the_direct_transport(home: Home, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(brokers, "server_script", lambda: None)
     no_docker(monkeypatch)

@@ -1,0 +1,219 @@
+"""Chooses the path of each protocol message: the broker, or direct HTTP while the broker does not deliver.
+
+    state of a peer                                        requests go
+    both ends are connected to the broker                  through the broker
+    ... but no reply has come through it for ``HEDGE_S``   over HTTP, with copies through the broker
+    one end is not connected, or is blocked                over HTTP
+
+When a peer leaves the first state, its unanswered requests are repeated over HTTP. A reply takes every path on which its
+request arrived. So the first reply through the broker proves that it works in both directions, and ends the second state. A
+voter that was only slow costs a few duplicates.
+
+Both paths carry the same signed envelopes, which may be lost, late or duplicated anyway (M1 to M6), so no safety rule depends
+on this module. A peer gets messages over HTTP only if its heartbeat says that it accepts them: older versions do not.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+
+from node.latest import Latest
+from node.ports.errors import PeerUnreachable
+from node.ports.surroundings import Clock
+from node.ports.transport import Letter, Mailbox, Transport
+from node.protocol.ids import NodeId
+from node.protocol.messages import Commit, Pong, TransportReply
+
+HEDGE_S = 0.25
+"""How long the broker may be silent while a reply is due. A frozen broker delays a push by about this much."""
+COPY_S = 1.0
+"""A silent broker gets copies of all requests for this long, and then one envelope per ``COPY_S``: it delivers its whole
+backlog when it wakes up."""
+TRACKED_MAX = 4096
+"""Unanswered requests of one peer whose path is remembered. The reply to an older one takes the default path."""
+
+_BROKER, _HTTP = 1, 2
+"""Paths, as bits."""
+
+
+@dataclass(slots=True)
+class _Route:
+    """What is known about the paths to one peer."""
+
+    accepts_http: bool = False
+    has_broker: bool = True
+    replied_at: float = float("-inf")
+    """When its last reply came through the broker."""
+    silent_since: float | None = None
+    copied_at: float = float("-inf")
+    in_flight: dict[str, tuple[float, Letter]] = field(default_factory=dict)
+    """Unanswered requests that went through the broker only, and when; oldest first. ``Router.forget`` bounds it."""
+    arrived_by: Latest[str, int] = field(default_factory=lambda: Latest(TRACKED_MAX))
+
+
+class Router:
+    """The transports of one node. Without a ``fallback``, every message takes ``transport``."""
+
+    def __init__(self, clock: Clock, peers: Iterable[NodeId], transport: Transport, fallback: Transport | None) -> None:
+        self.has_fallback = fallback is not None
+        self.fallback_messages = 0
+        """How many messages were sent over the fallback."""
+        self._clock = clock
+        self._transport = transport
+        self._fallback = fallback
+        self._routes = {peer: _Route() for peer in peers}
+        self._mailbox: Mailbox
+
+    async def start(self, mailbox: Mailbox) -> None:
+        self._mailbox = mailbox
+        if self._fallback is None:
+            await self._transport.start(mailbox)
+        else:
+            await self._fallback.start(_Inbox(self, _HTTP, mailbox.undeliverable))
+            await self._transport.start(_Inbox(self, _BROKER, self._returned))
+
+    async def stop(self) -> None:
+        await asyncio.gather(*(each.stop() for each in (self._transport, self._fallback) if each is not None))
+
+    # ------------------------------------------------------------ the state of the paths
+
+    @property
+    def unroutable(self) -> frozenset[NodeId]:
+        """Peers that need the broker, while this node has lost it."""
+        if self._transport.up:
+            return frozenset()
+        return frozenset(peer for peer, route in self._routes.items() if not route.accepts_http)
+
+    @property
+    def without_broker(self) -> frozenset[NodeId]:
+        """Peers with which this node does not share the broker, because one of the two has lost it."""
+        return frozenset(peer for peer, route in self._routes.items() if not self._connected(route))
+
+    def on_pong(self, peer: NodeId, pong: Pong) -> None:
+        route = self._routes[peer]
+        route.accepts_http, route.has_broker = self.has_fallback and pong.http_fallback, pong.transport_up
+        if not route.accepts_http:
+            route.in_flight.clear()
+        if not (route.accepts_http and self._connected(route)):
+            route.silent_since = None
+
+    def _connected(self, route: _Route) -> bool:
+        return route.has_broker and self._transport.up
+
+    # ------------------------------------------------------------ sending
+
+    def post(self, to: NodeId, letters: Sequence[Letter]) -> None:
+        """As ``Transport.post``: either requests or replies."""
+        if self._fallback is None or to not in self._routes:
+            self._transport.post(to, letters)
+        elif isinstance(letters[0].message, TransportReply):
+            self._post_replies(to, self._routes[to], letters)
+        else:
+            self._post_requests(to, self._routes[to], letters)
+
+    def _post_requests(self, to: NodeId, route: _Route, letters: Sequence[Letter]) -> None:
+        if not route.accepts_http:
+            self._transport.post(to, letters)
+            return
+        now = self._clock.now()
+        requests = {letter.id: (now, letter) for letter in letters if type(letter.message) is not Commit}
+        if route.silent_since is None:
+            if route.has_broker and self._try_broker(to, letters):
+                route.in_flight |= requests
+                return
+        elif now - route.silent_since < COPY_S or (requests and now - route.copied_at >= COPY_S):
+            route.copied_at = now
+            self._try_broker(to, letters)
+        self._post_http(to, letters)
+
+    def _post_replies(self, to: NodeId, route: _Route, letters: Sequence[Letter]) -> None:
+        by_broker: list[Letter] = []
+        by_http: list[Letter] = []
+        for letter in letters:
+            paths = route.arrived_by.pop(letter.id, _BROKER)
+            if paths & _BROKER:
+                by_broker.append(letter)
+            if paths & _HTTP:
+                by_http.append(letter)
+        if by_broker and not self._try_broker(to, by_broker) and route.accepts_http:
+            self._post_http(to, letters)
+        elif by_http:
+            self._post_http(to, by_http)
+
+    def _try_broker(self, to: NodeId, letters: Sequence[Letter]) -> bool:
+        try:
+            self._transport.post(to, letters)
+        except PeerUnreachable:
+            return False
+        return True
+
+    def _post_http(self, to: NodeId, letters: Sequence[Letter]) -> None:
+        assert self._fallback is not None
+        self._fallback.post(to, letters)
+        self.fallback_messages += len(letters)
+
+    # ------------------------------------------------------------ requests in flight
+
+    def hedge(self, now: float) -> None:
+        """Repeats over HTTP what the broker may have lost. Called at short intervals while any reply is due."""
+        for peer, route in self._routes.items():
+            if route.in_flight:
+                sent_at, _ = next(iter(route.in_flight.values()))
+                if now - max(sent_at, route.replied_at) >= HEDGE_S or not self._connected(route):
+                    self._divert(peer, route)
+
+    def forget(self, to: NodeId, number: str) -> None:
+        """The deadline of a request has passed."""
+        if to in self._routes:
+            self._routes[to].in_flight.pop(number, None)
+
+    def _divert(self, peer: NodeId, route: _Route) -> None:
+        if route.silent_since is None and self._connected(route):
+            route.silent_since = self._clock.now()
+        in_flight, route.in_flight = route.in_flight, {}
+        try:
+            self._post_http(peer, [letter for _, letter in in_flight.values()])
+        except PeerUnreachable as error:
+            self._mailbox.undeliverable(peer, str(error))
+
+    def _returned(self, to: NodeId, reason: str, after_s: float) -> None:
+        """The broker has no queue for that peer."""
+        if (route := self._routes.get(to)) is not None and route.accepts_http:
+            self._divert(to, route)
+        else:
+            self._mailbox.undeliverable(to, reason, after_s)
+
+    # ------------------------------------------------------------ receiving
+
+    def receive(self, path: int, sender: NodeId, letters: Sequence[Letter]) -> None:
+        """Delivers messages, except the second copy of a request that is still being handled."""
+        if sender not in self._routes:
+            return
+        route, fresh = self._routes[sender], []
+        for letter in letters:
+            if isinstance(letter.message, TransportReply):
+                route.in_flight.pop(letter.id, None)
+                if path == _BROKER:
+                    route.replied_at, route.silent_since = self._clock.now(), None
+            elif type(letter.message) is not Commit:
+                known = route.arrived_by.get(letter.id, 0)
+                route.arrived_by[letter.id] = known | path
+                if known:
+                    continue
+            fresh.append(letter)
+        self._mailbox.deliver(sender, fresh)
+
+
+@dataclass(frozen=True, slots=True)
+class _Inbox:
+    """The ``ports.Mailbox`` of one path."""
+
+    router: Router
+    path: int
+    on_failure: Callable[[NodeId, str, float], None]
+
+    def deliver(self, sender: NodeId, letters: Sequence[Letter]) -> None:
+        self.router.receive(self.path, sender, letters)
+
+    def undeliverable(self, to: NodeId, reason: str, after_s: float = 0.0) -> None:
+        self.on_failure(to, reason, after_s)

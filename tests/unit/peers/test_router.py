@@ -1,0 +1,127 @@
+"""Whole nodes in simulated time, with one network for the broker and another for the HTTP fallback."""
+
+import asyncio
+
+import pytest
+
+from node.fakes.fakes import LATENCY_S, Network
+from node.peers.router import HEDGE_S
+from node.protocol.messages import Prepare, TransportReply, TransportRequest, Vote
+from tests.kit.runtime import A, B, C, Cluster, simulated
+
+NODES = (A, B, C)
+
+
+def with_fallback():
+    cluster = Cluster()
+    cluster.fallback = Network()
+    return cluster
+
+
+def lose(cluster, when=lambda sender, to, message: True):
+    """The broker swallows these messages, and all connections to it stay open."""
+
+    def rule(sender, to, message):
+        return None if isinstance(message, TransportRequest | TransportReply) and when(sender, to, message) else LATENCY_S
+
+    cluster.network.rule = rule
+
+
+def repair(cluster):
+    cluster.network.rule = lambda *_: LATENCY_S
+    cluster.network.without_broker()
+
+
+async def push(cluster, node=A):
+    """Returns the simulated time that it took."""
+    old, loop = await cluster.main(node), asyncio.get_running_loop()
+    began = loop.time()
+    outcome = await cluster.push(node, old + 1, old)
+    assert outcome.kind.value == "committed", outcome
+    return loop.time() - began
+
+
+FAULTS = {
+    "dead": lambda cluster: cluster.network.without_broker(*NODES),
+    "dead for the coordinator": lambda cluster: cluster.network.without_broker(A),
+    "dead for the voters": lambda cluster: cluster.network.without_broker(B, C),
+    "frozen": lose,
+    "frozen for one sender": lambda cluster: lose(cluster, lambda sender, to, message: sender == A),
+    "one queue frozen": lambda cluster: lose(cluster, lambda sender, to, message: to == A),
+    "votes lost": lambda cluster: lose(cluster, lambda sender, to, message: isinstance(message, Vote)),
+}
+
+
+@pytest.mark.parametrize("after_s", [0, LATENCY_S / 2, 1.5 * LATENCY_S, 3 * LATENCY_S, 6 * LATENCY_S])
+@pytest.mark.parametrize("fault", FAULTS)
+@simulated
+async def test_pushes_continue_over_http_and_return_to_the_broker(fault, after_s):
+    async with with_fallback() as cluster:
+        await cluster.create(A)
+        await push(cluster)
+        assert not cluster.fallback.log, "the broker is the default path"
+        asyncio.get_running_loop().call_later(after_s, FAULTS[fault], cluster)
+        assert max([await push(cluster, node) for node in (A, A, B, C, A)]) < 1
+        assert await push(cluster) < HEDGE_S / 2, "only the first push waits"
+        assert cluster.fallback.log
+        repair(cluster)
+        for _ in range(2):
+            await cluster.settle(2)
+            cluster.fallback.log.clear()
+            for node in NODES:
+                await push(cluster, node)
+        assert not cluster.fallback.log
+
+
+@simulated
+async def test_a_frozen_broker_does_not_collect_a_backlog():
+    async with with_fallback() as cluster:
+        await cluster.create(A)
+        lose(cluster)
+        await push(cluster)
+        await cluster.settle(2)
+        cluster.network.log.clear()
+        for _ in range(20):
+            await push(cluster)
+        assert sorted(to for _, to, message in cluster.network.log if isinstance(message, Prepare)) == [B, C]
+
+
+@simulated
+async def test_copies_that_the_broker_delivers_late_change_nothing():
+    async with with_fallback() as cluster:
+        await cluster.create(A)
+        cluster.network.rule = lambda sender, to, message: 5 if isinstance(message, TransportRequest) else LATENCY_S
+        for node in NODES * 2:
+            await push(cluster, node)
+        await cluster.settle()
+        assert [await cluster.main(node) for node in NODES] == [6, 6, 6]
+        assert len(await cluster.positions()) == 1
+
+
+@simulated
+async def test_nodes_start_without_the_broker_and_report_it():
+    cluster = with_fallback()
+    cluster.network.without_broker(*NODES)
+    async with cluster:
+        assert (await cluster.create(A)).confirmed == 3
+        state = cluster[A].runtime.status.state()
+        assert (state.write_ready, state.transport_up, state.on_fallback) == (True, False, (B, C))
+        assert state.problem.endswith("no broker; messages go over HTTP")
+
+
+@simulated
+async def test_an_older_peer_gets_nothing_over_http_and_the_refusal_says_so():
+    async with with_fallback() as cluster:
+        await cluster.create(A)
+        await cluster.settle(2)
+        await cluster[C].crash()
+        http, cluster.fallback = cluster.fallback, None
+        await cluster[C].start()
+        cluster.network.without_broker(*NODES)
+        await cluster.settle()
+        assert (await cluster.push(A, 1)).confirmed == 2
+        assert {to for _, to, _ in http.log} == {A, B}
+        await cluster[B].crash()
+        await cluster.settle(3)
+        reason = (await cluster.push(A, 2, 1)).reason
+        assert f"{B} unreachable, {C} unreachable (the broker is down, and its version has no HTTP fallback)" in reason
