@@ -20,7 +20,10 @@ def check_host(scope: Scope, config: Config) -> None:
     given = dict(scope["headers"]).get(b"host")
     if given is not None and not _is_known(given, config.hosts):
         said = given.decode("latin-1")[:100]
-        raise problem("wrong-host", f"This node is not known as {said}. If it should be, set public_url in its configuration.")
+        raise problem(
+            "wrong-host",
+            f"This node is not known as {said}. If it should be, set public_url or host_names.",
+        )
 
 
 @lru_cache(maxsize=64)

@@ -330,6 +330,9 @@ def drill(
         list[str] | None,
         typer.Option(help="URL of a node of a remote cluster, once per node. Partitions only.", metavar="URL"),
     ] = None,
+    token: Annotated[
+        str, typer.Option(envvar="GITQUORUM_DRILL_TOKEN", help="The nodes' drill_token. Not needed for a local cluster.")
+    ] = "",
     deadline: Annotated[float, typer.Option(help="prepare_timeout_s of the cluster. Time limits are multiples of it.")] = 2.0,
     recovery: Annotated[float, typer.Option(help="Seconds within which a node must be current again.")] = 30.0,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
@@ -341,7 +344,7 @@ def drill(
 
     home, output = home_of(context), Output(as_json)
     plan = drills.Plan.of(rounds, only, hold, drills.limits_of(deadline, recovery))
-    targets = drills.targets_of(home, url or ())
+    targets = drills.targets_of(home, url or (), token)
     result, code = drills.drill(home, targets, plan, output, lambda question: yes or confirm(question, "drill"))
     output.result(result, None if as_json else human(result))
     if code:

@@ -138,6 +138,9 @@ class Config(BaseSettings):
         description="URL that clients use for this node, if it differs from the one in members (a container's port, a proxy). "
         "Other nodes do not use it.",
     )
+    host_names: tuple[str, ...] = Field(
+        default=(), description="Other host names that clients use for this node, besides those in members and public_url."
+    )
     tls_certificate: Path | None = Field(
         default=None,
         description="File with this node's TLS certificate and those that vouch for it (PEM). Clients and peers then use "
@@ -218,6 +221,10 @@ class Config(BaseSettings):
         default="tokens",
         description="Who may use this cluster. tokens: accounts, with their tokens. open: everybody may do everything, for "
         "tests on one machine only. The same on all nodes.",
+    )
+    open_to_network: bool = Field(
+        default=False,
+        description="Allows open access although other machines can reach the node. For clusters made before accounts existed.",
     )
     access_max_age_s: Positive = Field(
         default=10.0,
@@ -373,6 +380,12 @@ class Config(BaseSettings):
         description="For staging only: lets the cluster's admins cut the node off from its peers, for up to a minute, with "
         "gitquorum drill.",
     )
+    drill_token: str | None = Field(
+        default=None,
+        min_length=16,
+        repr=False,
+        description="Like drills, but the caller must also send this secret (gitquorum drill --token).",
+    )
     anti_entropy_interval_s: Positive = Field(
         default=30.0, description="Interval between full comparisons with one peer, if the two nodes' hash trees differ."
     )
@@ -419,6 +432,14 @@ class Config(BaseSettings):
     @classmethod
     def _public(cls, value: str | None) -> str | None:
         return value and _http_url(value)
+
+    @field_validator("host_names")
+    @classmethod
+    def _host_names(cls, value: tuple[str, ...]) -> tuple[str, ...]:
+        for name in value:
+            if not re.fullmatch(r"([\w-]{1,63}\.)*[\w-]{1,63}", name):
+                raise ValueError(f"{name!r} is not a host name like git.example.org")
+        return value
 
     @field_validator("public_ssh")
     @classmethod
@@ -475,10 +496,10 @@ class Config(BaseSettings):
         if (self.tls_certificate is None) != (self.tls_key is None):
             raise ValueError("tls_certificate and tls_key need each other: set both or neither")
         elsewhere = list(self._reached_from_elsewhere())
-        if self.access == "open" and elsewhere:
+        if self.access == "open" and elsewhere and not self.open_to_network:
             raise ValueError(
                 f'access = "open" lets everybody do everything, so it is for one machine only, and {elsewhere[0][0]} is not: '
-                'set access = "tokens"'
+                'set access = "tokens", or accept that with open_to_network = true'
             )
         unprotected = [what for what, tls in (*elsewhere, *self._brokers_elsewhere(), *self._receiver_elsewhere()) if not tls]
         if unprotected and not self.plaintext:
@@ -519,6 +540,11 @@ class Config(BaseSettings):
                 yield f"{name} = {url}", parts.scheme == "https"
 
     @property
+    def is_local(self) -> bool:
+        """Whether all addresses of the cluster are on loopback, including the one for clients."""
+        return not any(self._reached_from_elsewhere()) and _is_loopback(urlsplit(self.client_url).hostname)
+
+    @property
     def me(self) -> NodeId:
         return NodeId(self.node_id)
 
@@ -542,7 +568,7 @@ class Config(BaseSettings):
     @cached_property
     def hosts(self) -> frozenset[str]:
         """The names by which clients may call this node, besides IP addresses."""
-        urls = (*self.urls.values(), self.client_url, "http://localhost")
+        urls = (*self.urls.values(), self.client_url, *(f"http://{name}" for name in ("localhost", *self.host_names)))
         names = {urlsplit(url).hostname or "" for url in urls}
         return frozenset(names | {name.encode("idna").decode() for name in names})
 

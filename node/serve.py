@@ -55,6 +55,7 @@ from node.storage.git.store import DiskObjects
 from node.storage.hook_marks import SqliteMarks
 from node.storage.journal.anew import Open, another
 from node.storage.journal.journal import SqliteJournal
+from node.storage.journal.migration_settings import STAYS_OPEN, migrate_settings
 from node.system import VERSION, SystemClock, SystemEntropy
 from node.telemetry.port import MetricsPort
 from node.telemetry.readings import each, of_gate
@@ -84,8 +85,11 @@ def serve(config_path: Path, log_file: Path | None = None) -> None:
     take_descriptors()
     try:
         check_environment()
+        opened = migrate_settings(config_path)
         config = Config.from_file(config_path)
         configure(config.log_level, log_file)
+        if opened:
+            log.warning("access stays open", reason=STAYS_OPEN)
         asyncio.run(_serve(config))
     except ValidationError as error:
         sys.stderr.write(f"gitquorum: {config_path}: {plain(error)}\n")
@@ -150,7 +154,7 @@ async def _live(
     peers: Direct = http_peers
     over_http = DirectTransport(codec, http_peers)
     transport, fallback = _transports(config, codec, over_http)
-    isolation = Isolation() if config.drills else None
+    isolation = Isolation() if config.drills or config.drill_token else None
     if isolation is not None:
         transport, peers = GatedTransport(transport, isolation), GatedPeers(peers, isolation)
         fallback = fallback and GatedTransport(fallback, isolation)

@@ -1,15 +1,17 @@
 """``/drill/isolation``: cuts this node off from its peers for a while, to see how the cluster reacts.
 
-The path exists only if the setting ``drills`` is on. It is not part of the public API, so it is not in its document.
+The path exists only if the setting ``drills`` or ``drill_token`` is set. It is not in the OpenAPI document.
 ``node/peers/partition.py`` says what is cut, and that it ends by itself.
 """
 
+import hmac
 from typing import Annotated
 
 import msgspec
-from fastapi import APIRouter, Request, Response
+from fastapi import APIRouter, Depends, Request, Response
 from pydantic import BaseModel
 
+from api.problems import problem
 from api.rest.answers import answer
 from api.rest.bodies import check_media_type, decode_json, read_body
 from node.config import Config
@@ -34,7 +36,7 @@ class DrillRoutes:
     def __init__(self, isolation: Isolation, config: Config) -> None:
         self._isolation = isolation
         self._config = config
-        self.router = APIRouter()
+        self.router = APIRouter(dependencies=[Depends(self._check_token)])
         for method, handler in (("PUT", self.begin), ("DELETE", self.end), ("GET", self.show)):
             self.router.add_api_route("/drill/isolation", handler, methods=[method], include_in_schema=False)
 
@@ -53,6 +55,11 @@ class DrillRoutes:
     async def show(self) -> Response:
         """How much longer the isolation lasts."""
         return self._state()
+
+    async def _check_token(self, request: Request) -> None:
+        wanted, given = self._config.drill_token, request.headers.get("X-Gitquorum-Drill", "")
+        if wanted and not hmac.compare_digest(given.encode(), wanted.encode()):
+            raise problem("no-such-path")
 
     def _state(self) -> Response:
         return answer(Isolated(isolated_for_s=round(self._isolation.left_s, 3)))

@@ -106,6 +106,7 @@ class HealthRoutes:
             version=VERSION,
             hook_key=state.hook_key,
             hook_targets=list(state.hook_targets),
+            open_to_network=state.open_to_network,
             ssh=state.ssh,
             history_whole=state.history_whole,
             lfs_missing=state.lfs_missing,

@@ -328,11 +328,13 @@ class RepositoryRoutes:
         """One repository."""
         register = await self._read(request, name, fresh)
         size = await self._service.size_bytes(name)
+        path = self._config.data_dir / f"{register.name}.git"
         shown = Repository(
             repo_id=register.name,
             head=register.head,
             version=register.position.version,
             digest=register.position.digest,
+            path=str(path) if is_admin(self._service.access, request) else "",
             size=size,
             large_files=len(register.files),
             large_files_size=register.files.size_bytes,

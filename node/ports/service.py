@@ -93,6 +93,7 @@ class NodeState:
     hook_key: str = ""
     """Its fingerprint; empty without ``hook_targets``."""
     hook_targets: tuple[str, ...] = ()
+    open_to_network: bool = False
     ssh: Literal["off", "open", "closed"] = "off"
     host_keys: tuple[str, ...] = ()
     """SSH's public keys, as ``known_hosts`` has them."""

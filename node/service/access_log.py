@@ -31,6 +31,7 @@ class AccessLogReader:
             register = await self._reads.read(REGISTER, consistency, at_least)
         except RepositoryAbsent:
             return AccessLogPage((), None)
+        since = max(since, register.deleted_at_version)  # release c5eb477 allowed an ordinary repository of this name
         changes, updates = [], 0
         for entry in await self._context.journal.history(REGISTER.key, since, limit):
             if updates >= UPDATES_PER_PAGE or entry.change.position.version > register.position.version:

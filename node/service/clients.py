@@ -71,8 +71,8 @@ class ClientService:
         self.overview = overview
         self.reads = reads = Reads(context, registry, healing)
         self.read, self.look = reads.read, reads.look
-        self.snapshots = NodeSnapshots(context, registry, reads)
         self.writes = writes = Writes(context, registry, records, disk, healing, reads, access)
+        self.snapshots = NodeSnapshots(context, registry, reads, writes)
         self.set_head, self.mark, self.check_push = writes.set_head, writes.mark, writes.check
         pushes = Pushes(context, registry, distributor, disk, healing, reads, writes, access)
         self.push = pushes.push

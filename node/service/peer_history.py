@@ -46,7 +46,7 @@ class PeerHistory:
         register = replica.register
         if replica.aside:
             return HistoryPage(repository, (), ORIGIN, 0)
-        far = question.to_catch_up and is_shorter(register, question.since)
+        far = question.to_catch_up and is_shorter(register, question.since) and await self._has_proof(register)
         entries: tuple[HistoryEntry, ...] = ()
         with suppress(HistorySkipped):  # the peer takes a snapshot, or asks another node
             entries = await self._context.journal.history(repository, question.since, 1 if far else question.limit)
@@ -56,6 +56,11 @@ class PeerHistory:
         if question.to_catch_up and _are_gone(register, wanted, packs):
             entries, packs, far = entries[:1], (), True
         return HistoryPage(repository, entries, register.position, register.deleted_at_version, packs, far)
+
+    async def _has_proof(self, register: Register) -> bool:
+        """Changes of release c5eb477 have no ``value``, so they prove no snapshot."""
+        entries = await self._context.journal.history(register.repository, register.position.version - 1, 1)
+        return bool(entries and entries[0].change.value)
 
     async def snapshot(self, sender: NodeId, question: SnapshotWanted) -> SnapshotPage:
         key = sender, question.repository
@@ -76,7 +81,7 @@ class PeerHistory:
         if replica.aside or register.position.version <= question.since:
             return None
         entries = await self._context.journal.history(question.repository, register.position.version - 1, 1)
-        return Snapshot(register, entries[0]) if entries else None
+        return Snapshot(register, entries[0]) if entries and entries[0].change.value else None
 
     async def _riding_along(self, register: Register, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
         """The small ones, sent inline to save two requests each. The peer downloads any pack that is left out."""

@@ -89,6 +89,7 @@ class NodeStatus:
             maintenance=context.report.maintenance,
             hook_key=self._hook_key,
             hook_targets=config.hook_targets,
+            open_to_network=config.access == "open" and not config.is_local,
             ssh=self.ssh.word,
             host_keys=self._host_keys.public if self._host_keys else (),
             history_whole=self._backfill.whole,

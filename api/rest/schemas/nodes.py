@@ -64,6 +64,7 @@ class Health(BaseModel):
             "version": "0.1.0",
             "hook_key": "5b8e01c7d2a4f963",
             "hook_targets": ["https://ci.example.org"],
+            "open_to_network": False,
             "ssh": "open",
             "history_whole": True,
             "lfs_missing": 0,
@@ -103,6 +104,7 @@ class Health(BaseModel):
     version: str = Field(default="", description="Of the program.")
     hook_key: str = Field(default="", description="Fingerprint of the key of webhooks; empty without hook_targets.")
     hook_targets: list[str] = Field(default=[], description="Where webhooks may send.")
+    open_to_network: bool = Field(default=False, description="Warning: other machines can read and write without a token.")
     ssh: Literal["off", "open", "closed"] = Field(default="off", description="The state of ssh_port.")
     history_whole: bool = Field(default=True, description="false: this disk still lacks a part of the list of past changes.")
     lfs_missing: int | None = Field(default=0, description="Large files that are not on this disk yet. null: not counted yet.")

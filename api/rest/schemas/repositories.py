@@ -36,6 +36,7 @@ class Repository(BaseModel):
             "head": "refs/heads/main",
             "version": 42,
             "digest": DIGEST,
+            "path": "/var/lib/gitquorum/alice/project.git",
             "size": 123456,
             "large_files": 1,
             "large_files_size": 48000000,
@@ -47,6 +48,7 @@ class Repository(BaseModel):
     head: str
     version: int = Field(description="Number of committed changes.")
     digest: str = Field(description="Chained over all of them; equal digests, equal repositories.")
+    path: str = Field(default="", description="The bare repository on this node's disk. Empty except for cluster admins.")
     size: int = Field(description="Bytes on this node's disk, without large files.")
     large_files: int = Field(description="Files of Git LFS.")
     large_files_size: int = Field(description="Their bytes together.")

@@ -83,14 +83,14 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
     rights, flaws = Rights(), 0
     rows = chain(proofs.changes(db), gaps(db))
     while page := list(islice(rows, PAGE)):
-        records = [row.change for row in page if row.change and row.repository == REGISTER.key]
+        records = [row.change for row in page if row.change and _changes_rights(row.change)]
         oids = set().union(*map(blobs_of, records))
         blobs = read(oids) if oids else {}
         for row in page:
             if row.change is None:
                 flaws += 1
                 writer.line(_flawed(row))
-            elif row.repository == REGISTER.key and row.change.kind is ChangeKind.UPDATE:
+            elif _changes_rights(row.change):
                 changes = list(changes_of(row.change, blobs))
                 rights.take(changes)
                 flaws += sum(1 for change in changes if change.problem)
@@ -104,6 +104,11 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
                             writer.line(line)
     writer.end(rights.accounts(), rights.tokens(time.time_ns() // 1_000_000), disk)
     return flaws
+
+
+def _changes_rights(change: Change) -> bool:
+    """A change without a ``value`` is from release c5eb477, where anyone could create a repository of this name."""
+    return change.repository == REGISTER.key and change.kind is ChangeKind.UPDATE and bool(change.value)
 
 
 def _of_request(change: Change, request: Request) -> Iterator[Line]:

@@ -93,7 +93,7 @@ class Rights:
     def _named(self) -> set[str]:
         """Every record that this cluster has ever had. One that an admin has removed since the last try must stay away."""
         found = self._source.snapshot(REGISTER.key)
-        changes = self._source.changes(REGISTER.key, 0, found[0].position.version) if found else ()
+        changes = self._source.changes(REGISTER.key, found[0].deleted_at_version, found[0].position.version) if found else ()
         tags = {update.ref for each in changes for request in each.requests for update in request.updates}
         return set(map(name_of, tags - {KEYS_TAG}))
 

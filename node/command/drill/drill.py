@@ -25,7 +25,7 @@ from node.command.drill.interrupts import Interrupts
 from node.command.drill.proof import prove
 from node.command.drill.push import Pushed
 from node.command.drill.round import DrillLimits, Round, all_equal, run_round
-from node.command.drill.targets import KINDS, Fault, Kill, Partition, Pause, Target, why_not
+from node.command.drill.targets import KINDS, Fault, Kill, Partition, Pause, Target, token_of, why_not
 from node.command.local.home import Home
 from node.command.output import CommandError, Exit, Output
 
@@ -59,11 +59,11 @@ class Plan:
         return cls(rounds, kinds, hold_s, limits)
 
 
-def targets_of(home: Home, urls: Sequence[str]) -> list[Target]:
+def targets_of(home: Home, urls: Sequence[str], token: str = "") -> list[Target]:
     """The nodes at ``urls``, or else those of the cluster in ``home``."""
     if not urls:
-        return [Target(node.id, node.url, node) for node in home.load().nodes]
-    return [Target(_id_at(url.rstrip("/")), url.rstrip("/")) for url in urls]
+        return [Target(node.id, node.url, node, token or token_of(node)) for node in home.load().nodes]
+    return [Target(_id_at(url.rstrip("/")), url.rstrip("/"), token=token) for url in urls]
 
 
 def drill(

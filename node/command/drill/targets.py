@@ -8,6 +8,7 @@ One node at a time: a cluster of three survives one.
 """
 
 import os
+import tomllib
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Protocol
@@ -34,6 +35,8 @@ class Target:
     id: str
     url: str
     place: NodePlace | None = None
+    token: str = ""
+    """The node's ``drill_token``, if it has one."""
 
 
 class Fault(Protocol):
@@ -129,6 +132,17 @@ def environment(process: psutil.Process) -> dict[str, str]:
         return dict(os.environ)
 
 
+def token_of(place: NodePlace) -> str:
+    """Returns the ``drill_token`` of a local node, from its environment or its settings."""
+    process = processes.running(place)
+    if process is not None and (token := environment(process).get("GITQUORUM_DRILL_TOKEN")):
+        return token
+    try:
+        return str(tomllib.loads(place.config.read_text()).get("drill_token", ""))
+    except (OSError, ValueError):
+        return ""
+
+
 def _process(target: Target) -> psutil.Process:
     process = processes.running(target.place) if target.place is not None else None
     if process is None:
@@ -138,10 +152,11 @@ def _process(target: Target) -> psutil.Process:
 
 def _isolation(target: Target, method: str, body: Mapping[str, float] | None = None) -> str:
     """Empty, or why it failed."""
+    headers = {"X-Gitquorum-Drill": target.token} if target.token else {}
     try:
-        answer = request(target.url, method, "/drill/isolation", body=body, timeout_s=ASK_TIMEOUT_S)
+        answer = request(target.url, method, "/drill/isolation", body=body, headers=headers, timeout_s=ASK_TIMEOUT_S)
     except NodeSilent as error:
         return str(error)
     if answer.status == 404:
-        return f"{target.id} runs without drills = true ({HOW_TO_ALLOW})"
+        return f"{target.id} runs without drills = true ({HOW_TO_ALLOW}), or --token is not its drill_token"
     return "" if answer.ok else answer.reason

@@ -36,6 +36,7 @@ from node.command.local import shared_keys
 from node.command.local.brokers import passwords
 from node.command.local.home import SSH_ABOVE, BrokerChoice, Cluster, Home, write_private_text
 from node.command.local.init import check_name, toml_string
+from node.command.local.migration import missing_in_compose
 from node.command.observability import containers as watchers
 from node.command.observability.receiver import Receiver
 from node.command.output import CommandError, Exit, Output
@@ -137,6 +138,7 @@ class _Project:
             keys = {place.id: public_text(_key(place.key)) for place in self._cluster.nodes}
             for place in self._cluster.nodes:
                 self._write(place.config, self._node_toml(place.id, keys, kind))
+            self.notes += missing_in_compose(self._cluster)
             self._make_broker(kind)
             self._make_observability(kind)
             self._give_to_nodes()

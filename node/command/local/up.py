@@ -14,6 +14,7 @@ from node.command.client import NodeSilent, at_once, get
 from node.command.local import account, brokers, docker, processes, shared_keys, sockets
 from node.command.local.home import SSH_ABOVE, Cluster, Home, NodePlace
 from node.command.local.init import PORT, init
+from node.command.local.migration import prepare_migration
 from node.command.observability.programs import for_prometheus
 from node.command.output import CommandError, Exit, Output
 from node.command.repos import counted
@@ -54,6 +55,7 @@ def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = 
     with home.locked(make=True):
         fresh = not home.exists
         cluster = _find_or_make(home, options, output)
+        prepare_migration(cluster, output)
         started: list[str] = []
         if fresh or not _is_up(home, cluster, wanted, options.image):
             cluster, started = _start_missing(home, cluster, wanted, options.image, output, ready_timeout_s)

@@ -22,6 +22,7 @@ from node.protocol.ids import Oid, RefName
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.refs import Ref
 from node.protocol.register import Register
+from node.storage.files import fsync
 from node.storage.git.imprint import FOREIGN
 from node.storage.git.layout import CONFIG, usable
 from node.storage.git.multi_pack_index import beside_index, trailed
@@ -35,6 +36,9 @@ FATAL = 128
 """git's exit code if it gave up. A lower code means that fsck has reported its findings."""
 PACKED_HEADER = b"# pack-refs with: peeled fully-peeled sorted "
 _OID = re.compile(rb"[0-9a-f]{40}")
+_ANY, _REACHABLE = b"\tallowAnySHA1InWant = false\n", b"\tallowReachableSHA1InWant = true\n"
+_OLD_CONFIG = CONFIG.replace(_ANY + _REACHABLE, _REACHABLE + _ANY)
+"""As release c5eb477 wrote it. That is not damage: it is replaced without a finding."""
 
 
 def verify_refs(repositories: Repositories, register: Register) -> list[Finding]:
@@ -58,7 +62,10 @@ def verify_refs(repositories: Repositories, register: Register) -> list[Finding]
 def _head_and_config(folder: Path, register: Register) -> Iterator[Finding]:
     if _content(folder / "HEAD") != f"ref: {register.head}\n".encode():
         yield Finding("HEAD", f"it does not say {register.head}")
-    if _content(folder / "config") != CONFIG:
+    config = _content(folder / "config")
+    if config == _OLD_CONFIG:
+        _replace_config(folder)
+    elif config != CONFIG:
         yield Finding("config", "it is not the one that was written")
     for name in FOREIGN:
         if os.path.lexists(folder / name):
@@ -66,6 +73,14 @@ def _head_and_config(folder: Path, register: Register) -> Iterator[Finding]:
     for name in ("objects/pack", "refs"):
         if not usable(folder / name):
             yield Finding("repository", f"its folder {name} is missing, or closed to this node")
+
+
+def _replace_config(folder: Path) -> None:
+    temporary = folder / "config.lock"
+    with suppress(OSError):  # the old file still works, and the next scrub tries again
+        temporary.write_bytes(CONFIG)
+        fsync(temporary)
+        temporary.replace(folder / "config")
 
 
 def _content(path: Path) -> bytes | None:

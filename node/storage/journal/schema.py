@@ -20,6 +20,7 @@ from node.protocol.ids import NodeId
 from node.storage.files import fsync
 from node.storage.journal import lives, whole
 from node.storage.journal.errors import DAMAGE, check_pages, primary_code, storage_error
+from node.storage.journal.migration import migrate
 from node.storage.journal.rows import row_sum
 
 FOLDER_NAME = ".journal"
@@ -157,6 +158,7 @@ def open_database(data_dir: Path, node: NodeId, cluster: str, untouched: bool = 
     except UnicodeDecodeError as error:
         raise _no_text() from error
     try:
+        migrate(connection, folder / FILE_NAME, stamp, (node, cluster), _expected())
         whole.check_pair(connection, stamp)
         identity = _open(connection, node, cluster, untouched)
         lives.count_start(connection)

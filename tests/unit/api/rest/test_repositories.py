@@ -141,10 +141,11 @@ async def test_the_head_asked_for_is_the_head_made(app: Any) -> None:
     assert (await ask(app, "GET", "/repos/a/b")).json["head"] == "refs/heads/trunk"
 
 
-async def test_a_repository_is_shown_with_version_digest_and_size(app: Any, service: FakeService) -> None:
+async def test_a_repository_is_shown_with_version_digest_and_size(app: Any, service: FakeService, tmp_path) -> None:
     await create(app)
     answer = await ask(app, "GET", "/repos/alice/project")
     assert answer.json == {
+        "path": str(tmp_path / "alice/project.git"),
         "repo_id": "alice/project",
         "exists": True,
         "head": "refs/heads/main",

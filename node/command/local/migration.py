@@ -1,0 +1,47 @@
+"""Prepares a local cluster of release c5eb477 before any of its nodes starts and migrates its journal."""
+
+import tomllib
+
+from pydantic import ValidationError
+
+from node.access.records import REGISTER
+from node.command.local import processes
+from node.command.local.home import Cluster
+from node.command.output import CommandError, Output
+from node.config import plain
+from node.ports.errors import JournalRefused
+from node.storage.journal.migration import ACCESS_REPOSITORY_EXISTS, OLD_FORMAT
+from node.storage.journal.migration_settings import STAYS_OPEN, journal_format, keep_open
+
+
+def prepare_migration(cluster: Cluster, output: Output) -> None:
+    """Does nothing unless a node has a journal of format 4. Raises ``CommandError``."""
+    formats = {node: journal_format(node.config) for node in cluster.nodes}
+    old = [node for node, number in formats.items() if number == OLD_FORMAT]
+    if not old:
+        return
+    for node in old:
+        if processes.running(node) is not None:
+            raise CommandError(f"{node.id} still runs the old release. To upgrade, run: gitquorum down, then gitquorum up")
+        if any(f"{path.parent.name}/{path.stem}".lower() == REGISTER.key for path in node.data.glob("*/*.git")):
+            raise CommandError(ACCESS_REPOSITORY_EXISTS)
+    try:  # a node that has lost its journal needs the same setting as its peers
+        opened = [keep_open(node.config) for node, number in formats.items() if number in (OLD_FORMAT, None)]
+    except (JournalRefused, ValidationError) as error:
+        raise CommandError(plain(error)) from error
+    output.progress(f"migrating the data of {', '.join(node.id for node in old)} from an earlier release")
+    if any(opened):
+        output.warning(STAYS_OPEN)
+
+
+def missing_in_compose(cluster: Cluster) -> list[str]:
+    """Returns advice for Compose settings of the old release. The data is in volumes, so its format is not known here."""
+    needed = {"access", "plaintext", "tls_certificate"}
+    old = [str(node.config) for node in cluster.nodes if needed.isdisjoint(tomllib.loads(node.config.read_text()))]
+    if not old:
+        return []
+    return [
+        f"these files are from an earlier release: {', '.join(old)}",
+        'add at the top of each: plaintext = true, and either access = "tokens", or, for clients without a token, '
+        'access = "open" and open_to_network = true',
+    ]
