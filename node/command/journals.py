@@ -16,15 +16,17 @@ LOG_HEADER_BYTES = 32
 
 
 @contextmanager
-def copied(data: Path) -> Iterator[sqlite3.Connection]:
+def copied(data: Path, kept_in: Path | None = None) -> Iterator[sqlite3.Connection]:
     """A connection to the copy, which goes at the end. It takes as much room in the temporary folder as the journal has.
+    ``kept_in`` is the folder of a journal that was moved aside.
 
     Raises:
         OSError, StorageError, sqlite3.Error: the journal is missing, incomplete or damaged.
     """
-    whole.check(data, data / FOLDER_NAME / FILE_NAME)
+    database = (kept_in or data / FOLDER_NAME) / FILE_NAME
+    whole.check(data, database)
     with tempfile.TemporaryDirectory(prefix="gitquorum-journal-") as folder:
-        _copy(data / FOLDER_NAME / FILE_NAME, Path(folder))
+        _copy(database, Path(folder))
         with closing(connect_reader(Path(folder) / FILE_NAME)) as db:
             yield db
 

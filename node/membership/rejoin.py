@@ -12,7 +12,7 @@ import structlog
 
 from node.membership.restore import Restoring
 from node.membership.roll_call import call_roll
-from node.ports.errors import DamagedPart, StorageError, TransportError
+from node.ports.errors import DamagedPart, MembersChanged, StorageError, TransportError
 from node.protocol.effects import Note, Wake
 from node.protocol.events import Tick
 from node.protocol.ids import NodeId
@@ -75,10 +75,11 @@ class Rejoining:
         self._tasks: set[asyncio.Task[None]] = set()
         self._restores: set[asyncio.Task[None]] = set()
         self._wake_at: float | None = None
+        self._contradiction = ""
 
     @property
     def waits_for(self) -> str:
-        return self._machine.waits_for
+        return self._contradiction or self._machine.waits_for
 
     async def run(self) -> None:
         """Returns when the mark is removed."""
@@ -130,8 +131,20 @@ class Rejoining:
         except TransportError as error:
             log.debug("no answer to a rejoining node", peer=to, error=str(error))
             return
+        if isinstance(message, AcceptorRecords) and isinstance(answer, AcceptorPage) and not message.after:
+            self._contradiction = self._other_members(to, answer)
+            if self._contradiction:
+                return
         if self._counts(to, answer):
             self._events.put_nowait(Answered(to, answer))
+
+    def _other_members(self, sender: NodeId, page: AcceptorPage) -> str:
+        """This node has no data to compare its ``members`` with, so it uses the first page of a peer's."""
+        voters = self._context.config.voters
+        stored = [record.voters for record in page.records if record.committed.version]
+        if not stored or voters in stored:
+            return ""
+        return f"an operator: {MembersChanged(voters.nodes, stored[0].nodes, f'the data of {sender}')}"
 
     def _counts(self, sender: NodeId, answer: Enrolment | AcceptorPage) -> bool:
         """Whether the answer counts. What its sender has seen of the others is learned first: this node may have been the only

@@ -20,6 +20,11 @@ class Alarms:
         else:
             self._reasons.pop(repository, None)
 
+    def withdraw(self, repository: RepoId, reason: str) -> None:
+        """Clears the alarm unless another one has replaced it."""
+        if self._reasons.get(repository) == reason:
+            del self._reasons[repository]
+
     def newest_first(self) -> list[tuple[RepoId, str]]:
         return list(reversed(self._reasons.items()))
 

@@ -22,7 +22,7 @@ from typing import Protocol
 
 import structlog
 
-from node.ports.errors import DiskFailed, DiskFull, NodeError, StorageError
+from node.ports.errors import DiskFailed, DiskFull, NodeError, OutOfResources, PermissionDenied, StorageError
 from node.ports.journal import Loaded
 from node.protocol.acceptor import AcceptorRecord, WriteVerdict
 from node.protocol.change import LFS, REPLACING, Change, ChangeKind
@@ -110,6 +110,7 @@ class Applier:
         self._placing = False
         self._refusals = 0
         """How often in a row the disk has refused."""
+        self._denied = ""
         self._gave_up = False
         self._loaded = loaded.register
         """Where the gap ends."""
@@ -323,8 +324,10 @@ class Applier:
         log.error("change not applied", repository=self._repository, version=version, tries=tries, error=said, exc_info=ours)
         if self._context.journal.failed and self._unwritten:
             return True  # the next start replays
-        if isinstance(error, DiskFull | NotHere | ObjectsMissing):
-            pass  # space, a peer or the journal is missing; nothing is wrong with the replica
+        if isinstance(error, DiskFull | OutOfResources | NotHere | ObjectsMissing):
+            pass  # space, memory, a peer or the journal is missing; nothing is wrong with the replica
+        elif isinstance(error, PermissionDenied):
+            self._report_denied(error)
         elif tries < APPLY_TRIES:
             self._context.damage_signs.tell(self.placed_register, f"version {version} cannot be applied: {said}")
         else:
@@ -333,6 +336,12 @@ class Applier:
             return True
         await asyncio.sleep(min(APPLY_PAUSE_S * 2 ** min(tries - 1, 10), APPLY_PAUSE_S_MAX))
         return False
+
+    def _report_denied(self, error: PermissionDenied) -> None:
+        """Raises an alarm until the next sync. A repair can reset the mode of the node's own files; others need an operator."""
+        self._denied = str(error)
+        self._context.alarms.tell(self._repository, self._denied)
+        self._context.damage_signs.tell(self.placed_register, f"a change cannot be applied: {error}")
 
     async def _stage_again(self) -> None:
         """After a failure: packs of the next change may be gone from the stage. Another node has them.
@@ -430,9 +439,14 @@ class Applier:
             except Exception as error:
                 ours = not isinstance(error, NodeError | OSError)
                 log.error("sync failed", repository=self._repository, error=repr(error) if ours else str(error), exc_info=ours)
+                if isinstance(error, PermissionDenied):
+                    self._report_denied(error)
                 pause_s, self._place_first = min(pause_s * 2, SYNC_PAUSE_S_MAX), True
                 continue
             pause_s, self._place_first, self._synced = SYNC_DELAY_S, False, version
+            if self._denied and not self._refusals:
+                self._context.alarms.withdraw(self._repository, self._denied)
+                self._denied = ""
             if self._placed == version and not self._waiting:
                 return
 

@@ -22,7 +22,7 @@ from contextlib import aclosing, asynccontextmanager, suppress
 import structlog
 
 from node.config import Config
-from node.ports.errors import JournalDamaged, WrongKind
+from node.ports.errors import JournalDamaged, PermissionDenied, WrongKind
 from node.ports.journal import Journal, Loaded
 from node.ports.objects import ObjectStore
 from node.protocol.ids import RepoId
@@ -41,7 +41,7 @@ async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
     lost = journal.lives.member_record.state is MemberState.REJOINING
     swept = await _sweep_all(config, journal, store) if lost else Counter[str]()
     for repository in dict.fromkeys((*dict(unsynced), *in_doubt)):
-        with suppress(JournalDamaged, WrongKind):  # met again below, and reported there
+        with suppress(JournalDamaged, WrongKind, PermissionDenied):  # met again below, and reported there
             swept.update(await _sweep_one(store, await journal.load(repository, config.voters)))
     swept.update(await store.remove_leftovers(await _packs_in_use(journal)))
     for repository, synced in unsynced:
@@ -68,6 +68,9 @@ async def _aside_if_damaged(journal: Journal, repository: RepoId) -> AsyncIterat
         yield
     except JournalDamaged as error:
         log.error("not replayed, the journal is damaged", repository=repository, error=str(error))
+        await set_aside(journal, repository, error)
+    except PermissionDenied as error:  # the scrub takes it back once it can be written
+        log.error("not replayed, permission denied", repository=repository, error=str(error))
         await set_aside(journal, repository, error)
     except WrongKind as error:
         log.error("not replayed, the repository is damaged", repository=repository, error=str(error))

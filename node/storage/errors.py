@@ -9,7 +9,7 @@ from pathlib import Path
 from node.ports.errors import DiskFailed, DiskFull, DiskRefused, OutOfResources, PermissionDenied, WrongKind
 
 _FULL = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
-EXHAUSTED = {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN}
+_EXHAUSTED = {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN}
 _KIND = {errno.ENOENT, errno.EISDIR, errno.ENOTDIR, errno.ELOOP, errno.EEXIST, errno.ENOTEMPTY}
 
 
@@ -17,13 +17,23 @@ def refusal(error: OSError) -> DiskRefused:
     """Clients may see the message, so it contains no absolute path."""
     if error.errno in _FULL:
         return DiskFull("disk full")
-    if error.errno in EXHAUSTED:
+    if error.errno in _EXHAUSTED:
         return OutOfResources(f"this process has no more: {error.strerror}")
     if error.errno in _KIND:
         return WrongKind(f"something else, or nothing, is where a file or a folder should be: {error.strerror}")
     if isinstance(error, PermissionError) and isinstance(error.filename, str | Path):  # a failed write or fsync names no file
         return permission_denied(Path(error.filename))
     return DiskFailed(f"disk failure: {error.strerror or type(error).__name__}")
+
+
+def is_environmental(error: OSError) -> bool:
+    """Whether a failed read says nothing about the file's content."""
+    return isinstance(error, PermissionError) or error.errno in _EXHAUSTED
+
+
+def mentions_environment(stderr: str) -> bool:
+    """``is_environmental`` for git's messages."""
+    return any(os.strerror(code) in stderr for code in (errno.EACCES, *_EXHAUSTED)) or "out of memory" in stderr.lower()
 
 
 def permission_denied(path: Path, data_dir: Path | None = None) -> PermissionDenied:

@@ -9,7 +9,6 @@ for each; this takes 20 and two.
 
 import asyncio
 import contextlib
-import errno
 from collections.abc import Callable
 from functools import partial
 from queue import SimpleQueue
@@ -18,15 +17,12 @@ from typing import Any, ParamSpec, TypeVar
 
 import structlog
 
-from node.ports.errors import DiskFailed, DiskFull, DiskRefused, WrongKind
+from node.ports.errors import DiskRefused
+from node.storage.errors import refusal
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
-_FULL = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
-_SPENT = {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN}
-"""No descriptors, memory or processes left: the disk was not asked, and nothing on it was lost."""
-_KIND = {errno.ENOENT, errno.EISDIR, errno.ENOTDIR, errno.ELOOP, errno.EEXIST, errno.ENOTEMPTY}
 
 _Work = tuple[Callable[[], Any], "asyncio.Future[Any] | None"]
 
@@ -155,14 +151,3 @@ async def outlast(work: "asyncio.Future[T]") -> None:
             await asyncio.wait([work])
     if not work.cancelled():
         work.exception()
-
-
-def refusal(error: OSError) -> DiskRefused:
-    """A message without any path of this machine."""
-    if error.errno in _FULL:
-        return DiskFull("disk full")
-    if error.errno in _SPENT:
-        return DiskRefused(f"this process has no more: {error.strerror}")
-    if error.errno in _KIND:
-        return WrongKind(f"something else, or nothing, is where a file or a folder should be: {error.strerror}")
-    return DiskFailed(f"disk failure: {error.strerror or type(error).__name__}")

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager
 
-from node.ports.errors import JournalDamaged, StorageError
+from node.ports.errors import JournalDamaged, PermissionDenied, StorageError
 from node.ports.objects import Finding, Spend
 from node.ports.surroundings import Clock
 from node.protocol.change import PackRef
@@ -88,6 +88,8 @@ class Examiner:
         if not broken and not found:
             try:
                 wrong = await store.verify_index(register.name) or (await store.verify_objects(register.name) if fsck else None)
+            except PermissionDenied:
+                raise
             except StorageError as error:
                 raise TooMuchForGit(str(error)) from error
             broken += [wrong] if wrong is not None else []

@@ -24,7 +24,7 @@ from weakref import WeakValueDictionary
 import structlog
 
 from node.latest import Latest
-from node.ports.errors import NodeError, ReadUnavailable
+from node.ports.errors import NodeError, PermissionDenied, ReadUnavailable
 from node.ports.objects import Suspicion
 from node.ports.surroundings import Clock
 from node.protocol.ids import RepoId
@@ -219,7 +219,7 @@ class Healing:
             if problem is None:
                 return  # no result: git will report damage, if there is any
             if problem:
-                raise ReadUnavailable(f"{register.name} is damaged on this node, and not repaired yet: {problem}")
+                raise ReadUnavailable(f"{register.name} {problem}")
 
     async def _compared(self, register: Register) -> Suspicion:
         """The result of a comparison that began after this call. Requests that wait for the same one share it."""
@@ -256,9 +256,13 @@ class Healing:
         return problem
 
     async def _examined(self, register: Register, packs: Collection[str] | None, *, lengths: bool = True) -> tuple[str, bool]:
-        """(why the repository is still damaged, whether anything was found). See ``Examiner.glance``."""
+        """(why the repository cannot be used, whether anything was found). See ``Examiner.glance``."""
         repository = register.repository
-        findings = await self._examiner.glance(repository, packs, lengths=lengths)
+        try:
+            findings = await self._examiner.glance(repository, packs, lengths=lengths)
+        except PermissionDenied as error:
+            self._scrub.denied(repository, error)
+            return f"cannot be read on this node: {error}", False
         if not findings:
             return "", False
         while await self._scrub.repaired(repository):  # another check had found damage too: see what is left
@@ -266,7 +270,7 @@ class Healing:
             if not findings:
                 return "", True
         report = await self._scrub.repair_findings(repository, findings)
-        return report.problem, True
+        return report.problem and f"is damaged on this node, and not repaired yet: {report.problem}", True
 
     async def _joined(self, key: tuple[RepoId, Pauses | None], look: Callable[[], Coroutine[Any, Any, str]]) -> str | None:
         """The result of the running check, or of a new one."""

@@ -8,7 +8,7 @@ from contextlib import aclosing, suppress
 
 import structlog
 
-from node.ports.errors import JournalDamaged, WrongKind
+from node.ports.errors import JournalDamaged, PermissionDenied, WrongKind
 from node.protocol.names import RepositoryName
 from node.replica.context import Context
 from node.replica.registry import Registry
@@ -21,7 +21,7 @@ async def look_at_folders(context: Context, registry: Registry) -> None:
     """Raises ``StorageError``; ``NotAMember`` if the node begins to rejoin."""
     async with aclosing(context.store.folders()) as names:
         async for name in names:
-            with suppress(JournalDamaged, WrongKind):  # the scrub repairs both, and the next pass comes here again
+            with suppress(JournalDamaged, WrongKind, PermissionDenied):  # the scrub reports these; the next pass tries again
                 await _look(context, registry, name)
 
 

@@ -19,7 +19,7 @@ from weakref import WeakValueDictionary
 
 import structlog
 
-from node.ports.errors import DamagedPart, JournalDamaged, NodeError, StorageError
+from node.ports.errors import DamagedPart, JournalDamaged, NodeError, PermissionDenied, StorageError
 from node.ports.objects import Finding
 from node.ports.upkeep import RepairPlan, RepairReport, ScrubState
 from node.protocol.ids import RepoId
@@ -76,6 +76,7 @@ class Scrub:
         self._wake = asyncio.Event()
         self._locks: WeakValueDictionary[RepoId, asyncio.Lock] = WeakValueDictionary()
         """One check or repair at a time for each repository."""
+        self._denied: dict[RepoId, str] = {}
         self._again: dict[RepoId, tuple[float, float]] = {}
         """Repositories whose check or repair failed: (time of the next try, the pause after it)."""
 
@@ -130,6 +131,13 @@ class Scrub:
         report = await self._repair.run(repository, (), findings)
         self._note(repository, report)
         return report
+
+    def denied(self, repository: RepoId, error: PermissionDenied) -> None:
+        """A check could not read a file. That is no damage: raises an alarm, and checks again until it is fixed."""
+        log.warning("not scrubbed", repository=repository, reason=str(error))
+        self._denied[repository] = str(error)
+        self._context.alarms.tell(repository, str(error))
+        self._later(repository)
 
     def repairing(self, repository: RepoId) -> bool:
         return self._repair.running(repository)
@@ -308,6 +316,8 @@ class Scrub:
                 if files and repository not in self._again:
                     await self._large_files(repository)
             looked = True
+        except PermissionDenied as error:
+            self.denied(repository, error)
         except (NotLooked, StorageError) as error:
             log.warning("not scrubbed", repository=repository, reason=str(error))
             # Each try reads the whole repository again, and git will probably fail again.
@@ -350,6 +360,7 @@ class Scrub:
 
     def _clean(self, repository: RepoId) -> None:
         """The reported damage is gone: it was repaired, or only a page in memory was damaged."""
+        self._context.alarms.withdraw(repository, self._denied.pop(repository, ""))
         self._again.pop(repository, None)
         for damage in self._context.journal.damages:
             if damage.repository == repository:

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import asdict
 
 from node.command.client import at_once
-from node.command.doctor import alerts, broker, disks, lfs, machine, migration, nodes, running, settings
+from node.command.doctor import alerts, broker, disks, journals, lfs, machine, migration, nodes, running, settings
 from node.command.doctor.check import Check, Statuses
 from node.command.local import compose
 from node.command.local.home import Cluster, Home
@@ -60,7 +60,7 @@ def doctor(home: Home, output: Output) -> list[Check]:
         findings += [disks.writable(home.folder)]
         cluster = None
     if cluster is not None:
-        findings += settings.copies_of_messages(cluster) + alerts.alerts_heard(home)
+        findings += settings.copies_of_messages(cluster) + alerts.alerts_heard(home) + journals.journals_moved_aside(cluster)
         statuses = dict(zip(cluster.nodes, at_once(node_status, cluster.nodes), strict=True))
         findings += [finding for look in _NODES for finding in look(statuses)]
     rows = [(f.state.upper() if f.state == "problem" else f.state, f.check, f.detail, f.fix) for f in findings]

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import IO
 
 from node.counts import Histogram, Load
-from node.ports.errors import DiskFailed, DiskRefused, StorageError
+from node.ports.errors import DiskFailed, StorageError, WrongKind
 from node.ports.objects import NEW_GROUND, Export, Finding, Ground, RemoteArchive, Spend, Suspicion
 from node.ports.packing import GIT_VERSION_MIN
 from node.protocol.change import Change, ChangeKind, Needs, PackRef
@@ -271,12 +271,12 @@ class DiskObjects:
     async def _hashed(self, path: Path, spend: Spend) -> str:
         try:
             hashing = await self._threads.run(verify.Hashing, path)
-        except DiskRefused:
+        except (DiskFailed, WrongKind):
             return ""
         try:
             while count := await self._threads.finish(hashing.step):
                 await spend(count)
-        except DiskRefused:
+        except (DiskFailed, WrongKind):
             return ""  # a file that cannot be read is as damaged as one with wrong content
         finally:
             hashing.close()

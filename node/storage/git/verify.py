@@ -22,6 +22,7 @@ from node.protocol.ids import Oid, RefName
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.refs import Ref
 from node.protocol.register import Register
+from node.storage.errors import is_environmental, mentions_environment
 from node.storage.files import fsync
 from node.storage.git.imprint import FOREIGN
 from node.storage.git.layout import CONFIG, usable
@@ -56,6 +57,8 @@ def verify_refs(repositories: Repositories, register: Register) -> list[Finding]
     try:
         return [*_head_and_config(folder, register), *_refs(folder, register)]
     except OSError as error:
+        if is_environmental(error):
+            raise
         return [Finding("repository", f"it cannot be read: {error.strerror}")]
 
 
@@ -140,7 +143,7 @@ def _packed(folder: Path) -> dict[RefName, Ref] | None:
 
 
 def _loose(folder: Path) -> Iterator[tuple[RefName, Oid | None]]:
-    for here, folders, files in os.walk(folder / "refs"):
+    for here, folders, files in os.walk(folder / "refs", onerror=_raise_environmental):
         for name in [*files, *(name for name in folders if Path(here, name).is_symlink())]:
             path = Path(here, name)
             if name.endswith(".lock"):
@@ -148,6 +151,12 @@ def _loose(folder: Path) -> Iterator[tuple[RefName, Oid | None]]:
             content = _content(path) or b""
             whole = len(content) == 41 and content.endswith(b"\n") and _OID.fullmatch(content[:-1])
             yield RefName(str(path.relative_to(folder))), Oid(content[:-1].decode()) if whole else None
+
+
+def _raise_environmental(error: OSError) -> None:
+    """A folder whose own mode closes it is left to the repair, which resets the mode."""
+    if is_environmental(error) and usable(Path(error.filename)):
+        raise error
 
 
 def pack_files(repositories: Repositories, name: str, pack: PackRef) -> list[tuple[Path, str, str]]:
@@ -247,6 +256,6 @@ def verify_objects(git: Git, repositories: Repositories, name: str) -> Finding |
     if code == 0:
         return None
     words = (errors + said.decode("utf-8", "replace")).strip().splitlines() or [f"git fsck ended with {code}"]
-    if not 0 < code < FATAL:
+    if not 0 < code < FATAL or mentions_environment(errors):
         raise StorageError(f"git fsck could not look at {name}: {words[0][:200]}")
     return Finding("objects", words[0][:200])

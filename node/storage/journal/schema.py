@@ -19,7 +19,7 @@ from node.ports.journal import Identity
 from node.protocol.ids import NodeId
 from node.storage.files import fsync
 from node.storage.journal import lives, whole
-from node.storage.journal.errors import DAMAGE, check_pages, primary_code, storage_error
+from node.storage.journal.errors import DAMAGE, NO_MEMORY, check_pages, primary_code, storage_error
 from node.storage.journal.migration import migrate
 from node.storage.journal.rows import row_sum
 
@@ -194,6 +194,8 @@ def check_sqlite() -> None:
             connection.executescript(TABLES)
     except sqlite3.Error as error:
         raise UnsupportedEnvironment(f"SQLite {found} cannot create the journal's tables: {error}") from error
+    except MemoryError as error:
+        raise UnsupportedEnvironment(NO_MEMORY) from error
 
 
 def _no_text() -> JournalDamaged:

@@ -159,9 +159,9 @@ def _header(database: Path) -> bytes | None:
 
 
 def repositories_in(data_dir: Path) -> list[str]:
-    """The first few."""
-    found = (path for path in sorted(data_dir.glob("[!.]*/*.git")) if path.is_dir())
-    return [f"{path.parent.name}/{path.stem}" for _, path in zip(range(3), found, strict=False)]
+    """The first few, including those that an earlier recovery has taken out of service."""
+    found = [*sorted(data_dir.glob("[!.]*/*.git")), *sorted(data_dir.glob(".rescued/*.git-*"))]
+    return [f"{path.parent.name}/{path.stem}" for path in found if path.is_dir()][:3]
 
 
 def _damaged(reason: str) -> JournalDamaged:

@@ -20,6 +20,7 @@ from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
 from node.protocol.register import Register
 from node.storage import files
+from node.storage.errors import refusal
 from node.storage.files import write_all, write_anew
 from node.storage.git import repositories
 from node.storage.git import stage as stage_module
@@ -27,7 +28,6 @@ from node.storage.git import store as store_module
 from node.storage.git.packfile import describe
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
-from node.storage.threads import refusal
 from node.system import SystemClock
 from tests.kit.runtime import A, B, C, Cluster, simulated
 from tests.kit.storage import MAIN, NAME, change_of, created, git, history, moved, pack_of, pushed, receive

@@ -1,0 +1,53 @@
+"""Finds sound journals that were moved aside. Release bc91165 did that when it was started with SQLite older than 3.37."""
+
+import sqlite3
+from pathlib import Path
+
+from node.command.doctor.check import Check
+from node.command.journals import copied
+from node.command.local.home import Cluster
+from node.ports.errors import StorageError
+from node.protocol.incarnations import FIRST
+from node.protocol.lives import MemberState
+from node.storage.journal.errors import check_pages
+from node.storage.journal.lives import read_member_record
+from node.storage.journal.lost import moved_aside
+from node.storage.journal.schema import FOLDER_NAME
+
+WAY_BACK = "docs/troubleshooting.md, A sound journal was moved aside"
+_UNREADABLE = (OSError, StorageError, sqlite3.Error, ValueError, TypeError)
+
+
+def journals_moved_aside(cluster: Cluster) -> list[Check]:
+    return [check for node in cluster.nodes for check in sound_journals(node.data)]
+
+
+def sound_journals(data: Path) -> list[Check]:
+    folders = moved_aside(data / FOLDER_NAME)
+    if not folders or _has_rejoined(data):
+        return []
+    return [
+        Check("journal", "problem", f"{folder} has a sound journal (repositories: {count}) that can be put back", WAY_BACK)
+        for folder in folders
+        if (count := _repositories(data, folder))
+    ]
+
+
+def _has_rejoined(data: Path) -> bool:
+    """A node that has recovered from its peers has no use for an earlier journal."""
+    try:
+        with copied(data) as db:
+            return bool(db.execute("SELECT 1 FROM identity WHERE incarnation > ?", (FIRST,)).fetchone())
+    except _UNREADABLE:
+        return False
+
+
+def _repositories(data: Path, folder: Path) -> int:
+    """The number of repositories in a member's journal; 0 if it is damaged."""
+    try:
+        with copied(data, folder) as db:
+            if check_pages(db, "quick_check") or read_member_record(db).state is not MemberState.MEMBER:
+                return 0
+            return int(db.execute("SELECT count(*) FROM registers WHERE present").fetchone()[0])
+    except _UNREADABLE:
+        return 0

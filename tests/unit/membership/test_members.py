@@ -1,0 +1,69 @@
+"""A node whose ``members`` contradict the cluster's data does not become ready."""
+
+import sqlite3
+from contextlib import closing
+from dataclasses import replace
+
+import pytest
+
+from node.ports.errors import MembersChanged
+from node.protocol.lives import MemberState
+from node.protocol.quorum import VoterSet
+from node.storage.journal.journal import SqliteJournal
+from tests.kit.journal_values import ME, MEMBERS, commit, create
+from tests.kit.runtime import A, B, C, Cluster, simulated
+
+FIVE = VoterSet.of([*MEMBERS.nodes, "node-4", "node-5"])
+CREATED = replace(create(), voters=MEMBERS)
+
+
+async def start(data, members, *changes):
+    journal = SqliteJournal.open(data, node=ME, cluster="test", members=members)
+    for change in changes:
+        await journal.write(commit(change), at_ms=1)
+    await journal.close()
+    return journal
+
+
+@pytest.mark.parametrize("edited", [FIVE, VoterSet.of([A]), VoterSet.of([A, B, "node-9"])])
+async def test_an_edited_list_is_refused_until_it_is_restored(tmp_path, edited):
+    await start(tmp_path, MEMBERS, CREATED)
+    with pytest.raises(MembersChanged, match=r"data has node-1, node-2, node-3\. .*gitquorum backup"):
+        await start(tmp_path, edited)
+    journal = await start(tmp_path, MEMBERS)
+    assert journal.sequence == 1
+    assert journal.lives.member_record.state is not MemberState.REJOINING
+
+
+@pytest.mark.parametrize("members", [MEMBERS, FIVE])
+async def test_data_that_an_earlier_release_wrote_under_two_lists_opens_with_either(tmp_path, members):
+    await start(tmp_path, None, CREATED, replace(create("t-2", repository="bob/late"), voters=FIVE))
+    assert (await start(tmp_path, members)).sequence == 2
+
+
+async def test_a_damaged_row_is_no_contradiction(tmp_path):
+    await start(tmp_path, MEMBERS, CREATED)
+    with closing(sqlite3.connect(tmp_path / ".journal/journal.sqlite")) as db, db:
+        db.execute("UPDATE registers SET voters = replace(voters, 'node-3', 'node-7')")
+    assert (await start(tmp_path, MEMBERS)).sequence == 1
+
+
+@simulated
+async def test_added_nodes_do_not_join_peers_that_run_with_an_edited_list():
+    """Earlier releases start with such a list, as the in-memory journal does."""
+    cluster = Cluster(FIVE.nodes)
+    five, cluster.members = cluster.members, cluster.members[:3]
+    for node in (A, B, C):
+        await cluster[node].start()
+    await cluster.settle(2)
+    await cluster.create(A)
+    await cluster.settle(2)
+    for node in (A, B, C):
+        await cluster[node].crash()
+    cluster.members = five
+    async with cluster:
+        await cluster.settle(20)
+        for node in ("node-4", "node-5"):
+            state = cluster[node].service.state()
+            assert not state.write_ready
+            assert "has node-1, node-2, node-3. Restore that list" in state.waits_for
