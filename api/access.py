@@ -85,6 +85,8 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/snapshots/{owner}/{repo}/files/{sha256}"): ADMIN,
     ("GET", "/-/bucket/unneeded/{prefix}"): ADMIN,
     ("DELETE", "/-/bucket/unneeded/{prefix}"): ADMIN,
+    ("GET", "/-/upgrade"): ADMIN,
+    ("POST", "/-/upgrade/finalize"): ADMIN,
     ("GET", "/scrub"): ADMIN,
     ("POST", "/scrub"): ADMIN,
     ("POST", "/scrub/{owner}/{repo}"): ADMIN,

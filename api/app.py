@@ -34,6 +34,7 @@ from api.rest.repositories import RepositoryRoutes
 from api.rest.snapshots import SnapshotRoutes
 from api.rest.ssh import SshRoutes
 from api.rest.transactions import TransactionRoutes
+from api.rest.upgrade import UpgradeRoutes
 from api.server.edge import Edge, explained
 from api.visits import Visits
 from api.web.app import Web
@@ -86,6 +87,7 @@ def create_app(
         HookRoutes(service, config).router,
         SnapshotRoutes(service, config).router,
         BucketRoutes(service).router,
+        UpgradeRoutes(service, config).router,
     ]
     if care is not None:
         routers.append(RepairRoutes(care).router)

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from broker.codec import LETTERS_BYTES_MAX, LETTERS_MAX, VERSION, Envelope, Item
+from broker.codec import LETTERS_BYTES_MAX, LETTERS_MAX, VERSION, VERSIONS, Envelope, Item
 from broker.kinds import MANY, REPLIES, REQUESTS, TRANSPORT_REPLIES, TRANSPORT_REQUESTS, Kind
 from broker.publisher import EXPIRATION_MS, NAMED_MAX, VERSIONED
 from broker.topology import DEAD_QUEUE, EXCHANGE, INSPECT_QUEUE, VHOST, Queue, Topology, inbox, replies, whole
@@ -277,7 +277,7 @@ def _payload(letters: dict[str, Any]) -> dict[str, Any]:
         "contentEncoding": "base64",
         "description": "Ed25519, by the sender, of all bytes before it.",
     }
-    return _described(Envelope, v={"const": VERSION}, letters=letters, signature=signature)
+    return _described(Envelope, v={"enum": list(VERSIONS.values())}, letters=letters, signature=signature)
 
 
 def _letter(kind: Kind) -> dict[str, Any]:

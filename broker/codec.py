@@ -1,6 +1,6 @@
 """Letters ⇄ envelope: versioned, signed JSON that people can read and only its sender can have made.
 
-    {"v":3,"cluster":…,"sender":…,"receiver":…,"life":{…},"incarnations":[…],"sent_at_ms":…,
+    {"v":4,"cluster":…,"sender":…,"receiver":…,"life":{…},"incarnations":[…],"sent_at_ms":…,
      "letters":[{"kind":"gitquorum.prepare.v1","id":…,"body":{…}}],"signature":"base64"}
 
 The signature is the last field, and covers every byte before it. Nothing is canonicalised, and no letter is parsed before the
@@ -11,6 +11,9 @@ is refused for being late.
 Each letter is judged alone (M3): one that cannot be sealed or opened is logged and left out. Only a bad signature or a wrong
 header refuses all of them. ``life`` and ``incarnations`` say who speaks (R4); they are read when the envelope is sealed (M5),
 and one place decides whether they count: ``ports.Origins``.
+
+``v`` gives the cluster level of the content: 3 is level 1, 4 is level 2. ``protocol/levels.py`` decides which versions a node
+sends and accepts.
 
 ``amqp.py`` and ``direct.py`` move the bytes. The signatures of votes are made by the runtime.
 """
@@ -29,15 +32,21 @@ import msgspec
 
 from broker.kinds import BY_MESSAGE, BY_NAME, ENVELOPE_BYTES_MAX, Kind
 from node.ports.errors import NodeError
+from node.ports.levels import LevelState
 from node.ports.lives import Origin, Origins
 from node.ports.surroundings import Signer
 from node.ports.transport import Letter
 from node.protocol.ids import NodeId
 from node.protocol.incarnations import Incarnations
+from node.protocol.levels import HIGHEST, LOWEST
 from node.protocol.lives import Life
-from node.protocol.messages import Message
+from node.protocol.messages import Message, Ping, Pong
 
-VERSION = 3
+VERSIONS = {level: level + 2 for level in range(LOWEST, HIGHEST + 1)}
+"""The envelope version of each cluster level."""
+VERSION = VERSIONS[HIGHEST]
+_LEVELS = {version: level for level, version in VERSIONS.items()}
+_HEARTBEATS = frozenset(BY_MESSAGE[message].name for message in (Ping, Pong))
 _DOMAIN = b"gitquorum-envelope-v2\n"
 _ID = pattern(r"[A-Za-z0-9._-]{1,64}")
 
@@ -118,14 +127,17 @@ class Codec:
         origins: Origins,
         *,
         members: Collection[NodeId] | None = None,
+        levels: LevelState | None = None,
         wall_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
     ) -> None:
-        """``members``, if given, are the only senders whose signature is checked at all."""
+        """``members``, if given, are the only senders whose signature is checked at all. Without ``levels``, the codec works
+        at the highest level."""
         self.cluster = cluster
         self.me = me
         self.origins = origins
         self.refused: Counter[str] = Counter()
         self._signer = signer
+        self._levels = levels or LevelState()
         self._members = None if members is None else frozenset(members)
         self._wall_ms = wall_ms
         self._last: tuple[Message | None, bytes] = (None, b"")
@@ -178,7 +190,8 @@ class Codec:
         origin, sent_at_ms = self.origins.own, self._wall_ms()
         sealed, encoded = zip(*items, strict=True)
         letters = msgspec.Raw(b"[%b]" % b",".join(encoded))
-        envelope = Envelope(VERSION, self.cluster, self.me, to, origin.life, origin.incarnations, sent_at_ms, letters, "")
+        version = VERSIONS[self._levels.current.sending]
+        envelope = Envelope(version, self.cluster, self.me, to, origin.life, origin.incarnations, sent_at_ms, letters, "")
         signed = _encoder.encode(envelope).removesuffix(_UNSIGNED)
         data = signed + _ending(self._signer.sign(_DOMAIN + signed))
         return Sealed(to, sealed, sent_at_ms, data)
@@ -196,10 +209,20 @@ class Codec:
             items = _decode(_items_decoder(), envelope.letters, "malformed")
             if not 0 < len(items) <= LETTERS_MAX:
                 raise EnvelopeRefused("malformed", f"{len(items)} letters")
+            if _LEVELS[envelope.v] != self._levels.current.active:
+                self._check_level(envelope, items)
         except EnvelopeRefused as refusal:
             self.refused[refusal.reason] += 1
             raise
         return self._opened(envelope, items)
+
+    def _check_level(self, envelope: Envelope, items: Sequence[Item]) -> None:
+        level, own = _LEVELS[envelope.v], self._levels.current
+        if all(item.kind in _HEARTBEATS for item in items):
+            return
+        if not own.accepts(level):
+            raise EnvelopeRefused("wrong version", f"{envelope.sender} is at cluster level {level}, {self.me} at {own.active}")
+        self._levels.current = own.received(level)
 
     def _opened(self, envelope: Envelope, items: Sequence[Item]) -> Opened:
         sender, letters, refused = NodeId(envelope.sender), [], []
@@ -221,7 +244,7 @@ class Codec:
         if len(data) > ENVELOPE_BYTES_MAX:
             raise EnvelopeRefused("oversize", f"{len(data)} bytes")
         envelope: Envelope = _decode(_envelope_decoder(), data, "malformed")
-        if envelope.v != VERSION:
+        if envelope.v not in _LEVELS:
             raise EnvelopeRefused("wrong version", f"{envelope.v}")
         if envelope.cluster != self.cluster:
             raise EnvelopeRefused("wrong cluster", repr(envelope.cluster[:64]))

@@ -13,8 +13,9 @@ from typing import Annotated, Any, Literal
 
 import typer
 
+from node import __version__
 from node.command import client
-from node.command.line import access, backup, broker, group, hook, key, lfs, repo, ssh, token, tx, user
+from node.command.line import access, backup, broker, group, hook, key, lfs, repo, ssh, token, tx, upgrade, user
 from node.command.line.options import At, Json, NodeName, RepoName, Settings, Yes, confirm, confirm_on_terminal, home_of, url_of
 from node.command.line.sections import SectionedGroup
 from node.command.local.home import FOLDER, Home
@@ -33,7 +34,7 @@ app = typer.Typer(
     pretty_exceptions_enable=False,
     rich_markup_mode="rich",
 )
-for each in (repo, user, group, token, key, ssh, lfs, access, hook, tx, broker, backup):
+for each in (repo, user, group, token, key, ssh, lfs, access, hook, tx, broker, backup, upgrade):
     app.add_typer(each.app, name=each.__name__.rpartition(".")[2])
 app.command()(backup.restore)
 
@@ -44,9 +45,7 @@ Access = Annotated[Literal["tokens", "open"], typer.Option(envvar="GITQUORUM_ACC
 
 def _print_version(asked: bool) -> None:
     if asked:
-        from importlib.metadata import version
-
-        typer.echo(f"gitquorum {version('gitquorum')}")
+        typer.echo(f"gitquorum {__version__}")
         raise typer.Exit
 
 

@@ -152,7 +152,19 @@ class Runtime:
         usage = Usage(context, self._tasks)
         self._overview = overview = NodeOverview(context, registry, records, disk, usage)
         self.service = ClientService(
-            context, registry, records, distributor, disk, self.healing, access, status, sender, overview, relays, bucket
+            context,
+            registry,
+            records,
+            distributor,
+            disk,
+            self.healing,
+            access,
+            status,
+            sender,
+            overview,
+            relays,
+            bucket,
+            self.membership.upgrade,
         )
         replacing = Replacing(context, registry, distributor)
         self._packing = packing = Packing(context, registry, replacing, self.service.writes.gate, self._tasks)
@@ -207,6 +219,7 @@ class Runtime:
         spawn(lasting("the look at the disk", self._watch_disk))
         spawn(lasting("the look at the journal's place", self._watch_place))
         spawn(lasting("the look at signs of damage", self.healing.run))
+        spawn(lasting("the cluster level", self.membership.upgrade.run))
         spawn(lasting("the scrub", self.care.run))
         spawn(lasting("the repairs", self.care.run_repairs))
         spawn(lasting("the download of skipped history", self._backfill.run))

@@ -147,7 +147,7 @@ async def _live(
     """Run the node as long as this journal lasts. Returns the next one, or ``None`` if the process was told to stop."""
     store = await asyncio.to_thread(DiskObjects, config.data_dir, _limits(config))
     lives = SeenLives(journal.lives)
-    codec = Codec(config.signed_cluster, config.me, signer, lives, members=config.voters.nodes)
+    codec = Codec(config.signed_cluster, config.me, signer, lives, members=config.voters.nodes, levels=journal.levels)
     clock = SystemClock()
     budget = RetryBudget(clock)
     http_peers = HttpPeers(codec, config.urls, budget)

@@ -2,12 +2,12 @@
 
 import secrets
 import time
-from importlib.metadata import version
 from random import SystemRandom
 
+from node import __version__
 from node.protocol.ids import TxnId
 
-VERSION = version("gitquorum")
+VERSION = __version__
 """Of this program."""
 
 

@@ -9,15 +9,15 @@ git orders refs by the bytes of their names. In UTF-8 that is the order of ``sor
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from importlib.metadata import version
 
 from api.git.fetch_request import LsRefs
 from api.git.pkt import FLUSH_PKT, pkt, pkt_lines
+from node import __version__
 from node.protocol.ids import ZERO_OID, RefName
 from node.protocol.refs import Ref
 from node.protocol.register import Register
 
-AGENT = f"agent=gitquorum/{version('gitquorum')}".encode()
+AGENT = f"agent=gitquorum/{__version__}".encode()
 
 UPLOAD_PACK = (
     b"multi_ack thin-pack side-band side-band-64k ofs-delta shallow deepen-since deepen-not deepen-relative no-progress "

@@ -8,6 +8,7 @@ of a cluster must be visible even without a majority.
 from typing import Any
 
 from rich.console import Group
+from rich.text import Text
 
 from broker.topology import OPERATOR
 from node.command.client import NodeSilent, at_once, get
@@ -15,6 +16,7 @@ from node.command.local import brokers, processes
 from node.command.local.home import Cluster, Home, NodePlace
 from node.command.output import Output, table
 from node.command.repos import list_repos
+from node.command.upgrade import summarize
 
 ASK_TIMEOUT_S = 3.0
 REPOSITORIES_MAX = 50
@@ -26,10 +28,12 @@ def status(home: Home, output: Output, *, repositories_max: int = REPOSITORIES_M
     nodes = at_once(node_status, cluster.nodes)
     broker = broker_status(home, cluster)
     repositories, more = _repositories([node["url"] for node in nodes if node["serving"]], repositories_max)
+    versions = summarize(node["health"] for node in nodes)
     state = {
         "cluster": cluster.name,
         "directory": str(home.folder),
         "ready": all(node["ready"] for node in nodes),
+        "level": versions.level if versions else None,
         "nodes": nodes,
         "broker": broker,
         "repositories": repositories,
@@ -112,6 +116,8 @@ def _human(state: dict[str, Any]) -> Group:
         parts += ["damage found on disk and repaired:", *repairs, ""]
     if done := [f"{node['id']}: {said}" for node in state["nodes"] if (said := (node["health"] or {}).get("maintenance"))]:
         parts += ["maintenance since each node started:", *done, ""]
+    if versions := summarize(node["health"] for node in state["nodes"]):
+        parts.append(Text(f"{versions.detail}: {versions.fix}" if versions.fix else versions.detail))
     broker = state["broker"]
     down = "" if broker["running"] in (None, True) else "  NOT RUNNING"
     lost = [node["id"] for node in state["nodes"] if ((node["health"] or {}).get("broker") or {}).get("state") == "down"]

@@ -13,6 +13,7 @@ from itertools import takewhile
 
 from node.fakes.care import MemoryCare
 from node.fakes.comparing import MemoryFollowed, MemoryTree
+from node.fakes.levels import MemoryLevels
 from node.fakes.lives import MemoryLives
 from node.fakes.rows import Row
 from node.ports.errors import DamagedPart, DiskRefused, HistorySkipped, JournalDamaged, StorageError
@@ -52,6 +53,7 @@ class MemoryJournal:
     ) -> None:
         """``journal`` is its uuid, which distinguishes two journals of one node."""
         self._identity = Identity(node, cluster, journal or f"journal-of-{node}", 1)
+        self.levels = MemoryLevels(self._turn)
         self.lives = MemoryLives(self._identity.journal, self._records, self._turn, self._forget)
         self.failure: StorageError | None = None
         self.gone = ""
@@ -93,6 +95,7 @@ class MemoryJournal:
     def crash(self) -> None:
         """The process is killed: notes that no later write has included are gone. The next process counts its start."""
         self.lives.next_start()
+        self.levels.current = self.levels.current.restarted()
         self._queue.clear()
         self._deferred.take()
         self._deferred.written()
@@ -110,6 +113,7 @@ class MemoryJournal:
         other._packs, other._transactions = dict(self._packs), dict(self._transactions)
         other.damaged = dict(self.damaged)
         self.lives.copy_to(other.lives)
+        other.levels.current = self.levels.current.restarted()
         return other
 
     def write(

@@ -23,6 +23,7 @@ from typing import Literal
 import structlog
 
 from node.membership.rejoin import Rejoining
+from node.membership.upgrade import Upgrade
 from node.ports.errors import RejoinRefused, StorageError, TransportError
 from node.protocol.ids import NodeId
 from node.protocol.lives import Found, Life, Lost, MemberRecord, MemberState, founding
@@ -57,6 +58,7 @@ class Membership:
     def __init__(self, context: Context, registry: Registry, tasks: Tasks) -> None:
         context.voice.decider = self
         self._context = context
+        self.upgrade = Upgrade(context)
         self._seen = context.peers.lives
         self._registry = registry
         self._tasks = tasks
@@ -119,6 +121,7 @@ class Membership:
 
     def met(self, peer: NodeId, message: Ping | Pong) -> None:
         """A peer said where it stands, and what it has seen of this node."""
+        self.upgrade.observe(peer, message.levels)
         if message.seen is not None:
             self._told(peer, self._lives.life.behind(message.seen))
         if message.granted > self._lives.life.incarnation:
@@ -168,6 +171,7 @@ class Membership:
 
     async def _found(self, founders: tuple[str, ...]) -> None:
         try:
+            await self.upgrade.found(first=all(record.state is MemberState.NEW for _, record in self._heard.values()))
             await self._lives.found(founders, self._context.clock.wall_ms())
         except StorageError as error:
             log.error("founding of the cluster not recorded", error=str(error))

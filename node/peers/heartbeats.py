@@ -144,7 +144,9 @@ class Heartbeats:
         """The heartbeat for a peer: where this node stands, and what it has seen of that peer (R4)."""
         lives, gone = self._journal.lives, self._journal.gone
         record = replace(lives.member_record, state=MemberState.REJOINING, reason=gone) if gone else lives.member_record
-        return Ping(lives.life, self._seen.of(peer), record, newest(lives.incarnations, peer))
+        return Ping(
+            lives.life, self._seen.of(peer), record, newest(lives.incarnations, peer), levels=self._journal.levels.current
+        )
 
     def doubt(self, node: NodeId) -> None:
         """A request to ``node`` failed: ask it at once instead of at the next heartbeat."""

@@ -8,6 +8,7 @@ from typing import NamedTuple, Protocol
 from node.ports.care import JournalCare
 from node.ports.comparing import Followed, Tree
 from node.ports.errors import JournalDamaged
+from node.ports.levels import LevelStore
 from node.ports.lives import Lives
 from node.protocol.acceptor import AcceptorRecord, Op, WriteVerdict
 from node.protocol.certificate import Certificate
@@ -102,6 +103,9 @@ class Journal(Protocol):
 
     @property
     def lives(self) -> Lives: ...
+
+    @property
+    def levels(self) -> LevelStore: ...
 
     @property
     def sequence(self) -> int:

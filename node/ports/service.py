@@ -14,11 +14,13 @@ from node.access.tokens import Token
 from node.ports.contents import Contents
 from node.ports.hooks import Hooks
 from node.ports.journal import TransactionRecord
+from node.ports.levels import Upgrades
 from node.ports.lfs import Forked, LargeFiles, Locks
 from node.ports.objects import Stored
 from node.ports.overview import Overview
 from node.ports.snapshots import Snapshots
 from node.protocol.ids import ZERO_OID, NodeId, Oid, Position, RefName, RepoId, TxnId
+from node.protocol.levels import FINAL, Levels
 from node.protocol.messages import HistoryEntry
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Base, Outcome
@@ -107,6 +109,7 @@ class NodeState:
     """Why the bucket does not work, as of its last check."""
     on_fallback: tuple[NodeId, ...] = ()
     """Peers that get messages over HTTP, because they or this node have lost the broker."""
+    levels: Levels = FINAL
 
 
 @dataclass(frozen=True, slots=True)
@@ -255,6 +258,9 @@ class Service(Protocol):
 
     @property
     def overview(self) -> Overview: ...
+
+    @property
+    def upgrade(self) -> Upgrades: ...
 
     @property
     def snapshots(self) -> Snapshots: ...

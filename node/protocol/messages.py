@@ -17,6 +17,7 @@ from node.protocol.change import Change, PackRef
 from node.protocol.hash_tree import PREFIXES_MAX, Subtree, check_prefix
 from node.protocol.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.incarnations import Incarnations
+from node.protocol.levels import UNAWARE, Levels
 from node.protocol.lfs import LargeFile, ListedFile, Lock
 from node.protocol.lives import Life, MemberRecord
 from node.protocol.names import check_repo_id, check_txn_id
@@ -227,6 +228,7 @@ class Ping:
     member_record: MemberRecord | None = None
     granted: int = 1
     """The newest incarnation of the receiver that the sender knows. Answers from an older one no longer count."""
+    levels: Levels = UNAWARE
 
 
 @dataclass(frozen=True, slots=True)
@@ -258,6 +260,7 @@ class Pong:
     """The fingerprints of its SSH host keys (S8)."""
     http_fallback: bool = False
     """Whether it accepts the protocol's messages over HTTP as well as through its broker."""
+    levels: Levels = UNAWARE
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,7 @@ from node.counts import Load
 from node.hooks.sender import Sender
 from node.ports.errors import FetchBroke, ReadUnavailable, RepositoryAbsent, TransportError
 from node.ports.large_files import Bucket
+from node.ports.levels import Upgrades
 from node.ports.objects import Stored
 from node.ports.service import ReplicaView, Waiting, Wanted
 from node.protocol.ids import NodeId, RepoId
@@ -60,6 +61,7 @@ class ClientService:
         overview: NodeOverview,
         relays: Relays,
         bucket: Bucket | None,
+        upgrade: Upgrades,
     ) -> None:
         config, store = context.config, context.store
         self._context = context
@@ -69,6 +71,7 @@ class ClientService:
         self.contents = RepositoryContents(context, registry, healing, self._fetches)
         self.state = status.state
         self.overview = overview
+        self.upgrade = upgrade
         self.reads = reads = Reads(context, registry, healing)
         self.read, self.look = reads.read, reads.look
         self.writes = writes = Writes(context, registry, records, disk, healing, reads, access)

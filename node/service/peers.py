@@ -195,6 +195,7 @@ class PeerService:
             mine.member_record,
             root=self._anti_entropy.root() if self._registry.open else "",
             granted=mine.granted,
+            levels=mine.levels,
             at_ms=self._clock.wall_ms(),
             version=VERSION,
             http_fallback=self._peers.router.has_fallback,

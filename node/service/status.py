@@ -92,6 +92,7 @@ class NodeStatus:
             open_to_network=config.access == "open" and not config.is_local,
             ssh=self.ssh.word,
             host_keys=self._host_keys.public if self._host_keys else (),
+            levels=context.journal.levels.current,
             history_whole=self._backfill.whole,
             lfs_missing=self._keeper.missing,
             lfs_store=config.lfs_store or "",

@@ -158,6 +158,9 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
         optional(counter("machine_disk_bytes_total", "Bytes of all disks of the machine.", direction=("read", "write"))),
         optional(counter("machine_disk_operations_total", "Their operations.", direction=("read", "write"))),
         optional(counter("machine_network_bytes_total", "Bytes of all its network interfaces.", direction=("in", "out"))),
+        gauge(
+            "level", "The cluster level that this node has reached in each stage.", stage=("supported", "prepared", "active")
+        ),
         gauge("build_info", "Always 1.", version=FOUND, git=FOUND, transport=FOUND),
     ),
 }

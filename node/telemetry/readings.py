@@ -66,6 +66,8 @@ class Readings:
         ready = self.status.ready("read")
         yield from each("ready", {"read": ready, "write": self.status.ready("write")})
         yield Reading("member", 1, (self.membership.view().standing,))
+        levels = self.context.journal.levels.current
+        yield from each("level", {"supported": levels.supported, "prepared": levels.prepared, "active": levels.active})
         yield Reading("behind_seconds", self._behind_s() if ready else 0)
         yield Reading("doubt_seconds", self.registry.doubt_s)
         yield Reading("clock_seconds", time.time())

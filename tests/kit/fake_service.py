@@ -21,11 +21,13 @@ from node.access.tokens import Token, sha256_of
 from node.config import Config, Member
 from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReached
 from node.ports.journal import TransactionRecord
+from node.ports.levels import MemberLevels, UpgradeState
 from node.ports.lfs import Forked
 from node.ports.service import AccessControl, AccessLogPage, Consistency, NewToken, NodeState, PeerState, ReplicaView, TokenWish
 from node.protocol.certificate import Certificate, SignedVote
 from node.protocol.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.ids import Ballot, NodeId, Position, RefName, RepoId, TxnId, digest_of
+from node.protocol.levels import FINAL
 from node.protocol.messages import HistoryEntry
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Base, Outcome, OutcomeKind, VoterReport
@@ -57,6 +59,16 @@ def make_config(tmp_path: Path, **settings: Any) -> Config:
     )
 
 
+class FakeUpgrades:
+    """A cluster that is already at the highest level."""
+
+    async def survey(self) -> UpgradeState:
+        return UpgradeState(FINAL, tuple(MemberLevels(node, "1.2.3", FINAL) for node in VOTERS.nodes))
+
+    async def finalize(self, level: int) -> UpgradeState:
+        return await self.survey()
+
+
 @dataclass
 class FakeService:
     """See the module's docstring. ``fate`` is what becomes of the next writes; ``reads_fail`` takes the majority away."""
@@ -75,6 +87,7 @@ class FakeService:
     outcomes_at: dict[tuple[TxnId, Base], TransactionRecord] = field(default_factory=dict)
     access_changes: list[RecordChange] = field(default_factory=list)
     access: AccessControl = field(default_factory=lambda: FakeAccess())
+    upgrade: FakeUpgrades = field(default_factory=FakeUpgrades)
     hooks: FakeHooks = field(default_factory=FakeHooks)
     _numbers: "count[int]" = field(default_factory=lambda: count(1))
 

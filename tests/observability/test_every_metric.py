@@ -23,6 +23,7 @@ ELSEWHERE = {
     "tests/unit/telemetry/test_readings.py": """access_age_seconds alarms behind_seconds certificate_end_timestamp_seconds
         disk_failed doubt_seconds gate_refused_total gate_waiting repository_bytes""",
     "tests/cluster/test_metrics.py": "dropped_total",
+    "tests/unit/membership/test_upgrade.py": "level",
     "tests/cluster/test_lfs.py": "lfs_missing",
     "tests/unit/replica/test_snapshots.py": "history_whole",
     "tests/unit/node/test_logs.py": "fault_timestamp_seconds",

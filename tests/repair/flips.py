@@ -38,7 +38,7 @@ FAST = {"GITQUORUM_SCRUB_BYTES_PER_S": "1000000000"}
 KINDS = {"journal": 5, "pack": 3, "idx": 3, "loose ref": 3, "packed-refs": 3, "HEAD": 1, "config": 1, "multi-pack-index": 1}
 """How often each kind of file is chosen, against the others."""
 
-FORGETTABLE = ("transactions", "seen", "followed", "tree", "tree_sums", "tree_leaves")
+FORGETTABLE = ("transactions", "seen", "level", "followed", "tree", "tree_sums", "tree_leaves")
 DROPPED_BY_MARKS = ("inline_packs", "pack_uses")
 
 LOOKED_S = 60.0

@@ -6,6 +6,7 @@ from typing import Literal
 from pydantic import BaseModel, Field
 
 from api.rest.schemas.common import TIME, example
+from node import __version__
 
 
 class Peer(BaseModel):
@@ -61,7 +62,10 @@ class Health(BaseModel):
             "maintenance": "",
             "encrypted": True,
             "pre_receive": "",
-            "version": "0.1.0",
+            "version": __version__,
+            "level": 2,
+            "prepared_level": 2,
+            "supported_level": 2,
             "hook_key": "5b8e01c7d2a4f963",
             "hook_targets": ["https://ci.example.org"],
             "open_to_network": False,
@@ -102,6 +106,9 @@ class Health(BaseModel):
     )
     pre_receive: str = Field(default="", description="SHA-256 of the program that may refuse pushes, or why it cannot be read.")
     version: str = Field(default="", description="Of the program.")
+    level: int = Field(default=1, description="The cluster level that this node works at.")
+    prepared_level: int = Field(default=1, description="Only programs that support this level can open this node's data.")
+    supported_level: int = Field(default=1, description="The highest cluster level that the program supports.")
     hook_key: str = Field(default="", description="Fingerprint of the key of webhooks; empty without hook_targets.")
     hook_targets: list[str] = Field(default=[], description="Where webhooks may send.")
     open_to_network: bool = Field(default=False, description="Warning: other machines can read and write without a token.")

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import asdict
 
 from node.command.client import at_once
-from node.command.doctor import alerts, broker, disks, journals, lfs, machine, migration, nodes, running, settings
+from node.command.doctor import alerts, broker, disks, journals, lfs, machine, migration, nodes, running, settings, versions
 from node.command.doctor.check import Check, Statuses
 from node.command.local import compose
 from node.command.local.home import Cluster, Home
@@ -33,6 +33,7 @@ _NODES: tuple[Callable[[Statuses], list[Check]], ...] = (
     settings.same_hooks,
     broker.broker_connections,
     migration.open_to_network,
+    versions.cluster_level,
     nodes.history,
     lfs.large_files,
 )

@@ -8,7 +8,7 @@ SECTIONS = {
     "Get started": ("up", "env", "open", "status", "down"),
     "Work with repositories": ("repo", "lfs", "hook", "tx"),
     "Manage access": ("user", "group", "token", "key", "access", "audit"),
-    "Deploy and upgrade": ("init", "serve", "node-key", "ssh"),
+    "Deploy and upgrade": ("init", "serve", "upgrade", "node-key", "ssh"),
     "Diagnose": ("doctor", "logs", "selfcheck", "verify"),
     "Back up and recover": ("backup", "restore", "repair", "dataloss", "rejoin"),
     "Test fault tolerance": ("kill", "start", "broker", "drill"),

@@ -50,6 +50,7 @@ from node.storage.journal.deferred import Deferred, Notes
 from node.storage.journal.errors import NO_MEMORY
 from node.storage.journal.followed import SqliteFollowed
 from node.storage.journal.group_commit import LINGER_S, WAITING_MAX, GroupCommit
+from node.storage.journal.levels import SqliteLevels
 from node.storage.journal.lives import SqliteLives
 from node.storage.journal.lost import check_access, open_or_lose
 from node.storage.journal.members import check_members
@@ -87,6 +88,7 @@ class SqliteJournal:
         self._identity = identity
         self._lock = lock
         self.lives = SqliteLives(identity.journal, connection)
+        self.levels = SqliteLevels(connection)
         self._sequence = reads.sequence(connection)
         self._transactions_max = transactions_max
         self._kept = transactions_max  # records since the last trim; this value makes the first notes cause one
@@ -112,6 +114,7 @@ class SqliteJournal:
             waiting_max=waiting_max,
             linger_s=linger_s,
         )
+        self.levels.begin(self._writer.submit)
         self.lives.begin(self._writer.submit, self._ask_history)
 
         self._care = SqliteCare(self._file, self._writer.submit, self._alone, self._beneath.erase, untouched=untouched)

@@ -20,12 +20,14 @@ from node.protocol.ids import NodeId
 from node.storage.files import fsync
 from node.storage.journal import lives, whole
 from node.storage.journal.errors import DAMAGE, NO_MEMORY, check_pages, primary_code, storage_error
+from node.storage.journal.levels import FORMATS, apply_steps, format_of
 from node.storage.journal.migration import migrate
 from node.storage.journal.rows import row_sum
 
 FOLDER_NAME = ".journal"
 FILE_NAME = "journal.sqlite"
 SCHEMA = 10
+"""The format of a new journal. ``levels.py`` has the later ones."""
 BUSY_TIMEOUT_S = 5.0
 SQLITE_MIN = (3, 37)
 """The first version with STRICT tables."""
@@ -257,7 +259,7 @@ def _open(connection: sqlite3.Connection, node: NodeId, cluster: str, untouched:
 
 
 def has_its_tables(connection: sqlite3.Connection) -> bool:
-    return _schema(connection) == _expected()
+    return _schema(connection) == _expected(format_of(connection))
 
 
 def _schema(connection: sqlite3.Connection) -> list[tuple[object, ...]]:
@@ -265,10 +267,11 @@ def _schema(connection: sqlite3.Connection) -> list[tuple[object, ...]]:
 
 
 @cache
-def _expected() -> list[tuple[object, ...]]:
-    """The schema that SQLite stores for a new journal. A flipped letter in it renames a column."""
+def _expected(number: int = SCHEMA) -> list[tuple[object, ...]]:
+    """The schema that SQLite stores for a journal of this format. A flipped letter in it renames a column."""
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as connection:
         _make_tables(connection)
+        apply_steps(connection, SCHEMA, number)
         return _schema(connection)
 
 
@@ -289,8 +292,10 @@ def _create(connection: sqlite3.Connection, node: NodeId, cluster: str) -> None:
 
 def _identity(connection: sqlite3.Connection, node: NodeId, cluster: str) -> Identity:
     (schema,) = connection.execute("SELECT schema FROM identity").fetchone() or (None,)
-    if schema != SCHEMA and not _flipped(connection):
-        raise JournalRefused(f"the journal has format {schema}, this program knows {SCHEMA} only; start the matching version")
+    if schema not in FORMATS and not _flipped(connection):
+        raise JournalRefused(
+            f"the journal has format {schema}, this program knows up to {max(FORMATS)}; start a matching version"
+        )
     *row, kept_sum = connection.execute("SELECT schema, node, cluster, journal, incarnation, sum FROM identity").fetchone()
     if row_sum("identity", *row) != kept_sum:
         raise JournalDamaged(None, DamagedPart.DATABASE, "it is not known whose it is")
@@ -308,4 +313,4 @@ def _flipped(connection: sqlite3.Connection) -> bool:
         *row, kept_sum = connection.execute("SELECT schema, node, cluster, journal, incarnation, sum FROM identity").fetchone()
     except (sqlite3.Error, TypeError):
         return False  # a format without these columns
-    return bool(row_sum("identity", SCHEMA, *row[1:]) == kept_sum)
+    return any(row_sum("identity", number, *row[1:]) == kept_sum for number in FORMATS)

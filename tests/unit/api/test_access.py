@@ -112,6 +112,8 @@ TABLE = {
     ("GET", "/snapshots/{owner}/{repo}/files/{sha256}"): ROOTS,
     ("GET", "/-/bucket/unneeded/{prefix}"): ROOTS,
     ("DELETE", "/-/bucket/unneeded/{prefix}"): ROOTS,
+    ("GET", "/-/upgrade"): ROOTS,
+    ("POST", "/-/upgrade/finalize"): ROOTS,
     ("GET", "/scrub"): ROOTS,
     ("POST", "/scrub"): ROOTS,
     ("POST", "/scrub/{owner}/{repo}"): ROOTS,

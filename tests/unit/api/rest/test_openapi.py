@@ -27,6 +27,8 @@ def test_every_path_of_the_issue_is_there_and_no_internal_one() -> None:
     assert found == {
         ("GET", "/health"),
         ("GET", "/-/ssh"),
+        ("GET", "/-/upgrade"),
+        ("POST", "/-/upgrade/finalize"),
         ("GET", "/livez"),
         ("GET", "/readyz"),
         ("GET", "/problems/{slug}"),

@@ -339,7 +339,7 @@ async def test_an_unknown_format_is_refused(tmp_path: Path) -> None:
     await open_(tmp_path).close()
     db = sqlite3.connect(tmp_path / FILE)
     _, *row, _ = db.execute("SELECT schema, node, cluster, journal, incarnation, sum FROM identity").fetchone()
-    other = journal_schema.SCHEMA + 1
+    other = max(journal_schema.FORMATS) + 1
     db.execute("UPDATE identity SET schema = ?, sum = ?", (other, row_sum("identity", other, *row)))
     db.commit()
     db.close()

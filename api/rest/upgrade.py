@@ -1,0 +1,102 @@
+"""``/-/upgrade``: shows and raises the cluster level, for admins of the cluster."""
+
+from typing import Annotated, Literal
+
+import msgspec
+from fastapi import APIRouter, Depends, Request, Response
+
+from api.problems import problem
+from api.rest.answers import answer
+from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, body_of, documented
+from api.rest.parameters import only
+from api.rest.schemas.upgrade import UpgradeMember, UpgradeStatus
+from node.config import Config
+from node.ports.levels import MemberLevels, UpgradeRefused, UpgradeState
+from node.ports.service import Service
+from node.protocol.levels import HIGHEST, LOWEST
+
+PATH = "/-/upgrade"
+LEVEL_MAX = 1000
+
+
+class _FinalizeBody(msgspec.Struct, forbid_unknown_fields=True):
+    level: Annotated[int, msgspec.Meta(ge=LOWEST, le=LEVEL_MAX)]
+
+
+FINALIZE_BODY = {
+    "title": "FinalizeUpgrade",
+    "type": "object",
+    "additionalProperties": False,
+    "required": ["level"],
+    "properties": {
+        "level": {"type": "integer", "minimum": LOWEST, "maximum": LEVEL_MAX, "description": "A level is never lowered."}
+    },
+    "example": {"level": HIGHEST},
+}
+
+
+class UpgradeRoutes:
+    """The routes; ``router`` is what the application includes."""
+
+    def __init__(self, service: Service, config: Config) -> None:
+        self._service = service
+        self._config = config
+        self.router = APIRouter(tags=["upgrade"], dependencies=[Depends(only())])
+        refusals = ("upgrade-blocked", "storage-failed", *BODY_PROBLEMS, *COMMON_PROBLEMS)
+        add = self.router.add_api_route
+        add(
+            PATH,
+            self.status,
+            methods=["GET"],
+            operation_id="upgradeStatus",
+            responses=documented({200: UpgradeStatus}, COMMON_PROBLEMS),
+        )
+        add(
+            f"{PATH}/finalize",
+            self.finalize,
+            methods=["POST"],
+            operation_id="finalizeUpgrade",
+            openapi_extra=body_of(FINALIZE_BODY),
+            responses=documented({200: UpgradeStatus, 202: UpgradeStatus}, refusals),
+        )
+
+    async def status(self) -> Response:
+        """Ask every member for its version and level."""
+        return answer(_status(await self._service.upgrade.survey()))
+
+    async def finalize(self, request: Request) -> Response:
+        """Raise the cluster level. Older programs cannot run in the cluster afterwards. Safe to repeat. 202: the nodes have
+        begun, and finish by themselves."""
+        check_media_type(request)
+        body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
+        try:
+            state = await self._service.upgrade.finalize(decode_json(body, _FinalizeBody).level)
+        except UpgradeRefused as refusal:
+            raise problem("upgrade-blocked", f"Nothing was changed. {refusal}.") from refusal
+        return answer(_status(state), 202 if state.in_progress else 200)
+
+
+def _status(state: UpgradeState) -> UpgradeStatus:
+    members = [_member(member) for member in state.members]
+    return UpgradeStatus(state=_word(state), level=state.own.active, supported_level=state.own.supported, members=members)
+
+
+def _word(state: UpgradeState) -> Literal["blocked", "ready", "finalizing", "finalized"]:
+    if state.in_progress:
+        return "finalizing"
+    if state.own.active == state.own.supported:
+        return "finalized"
+    return "blocked" if any(member.obstacle for member in state.members) else "ready"
+
+
+def _member(member: MemberLevels) -> UpgradeMember:
+    levels = member.levels
+    return UpgradeMember(
+        node_id=member.node,
+        version=member.version or None,
+        level=levels.active if levels else None,
+        prepared_level=levels.prepared if levels else None,
+        supported_level=levels.supported if levels else None,
+        obstacle=member.obstacle,
+    )

@@ -1,0 +1,104 @@
+"""``gitquorum upgrade``: shows and raises the cluster level. Also sums up versions and levels for ``status`` and ``doctor``."""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from rich.console import Group
+
+from node.command.client import NodeSilent, get, refuse, request
+from node.command.output import CommandError, Exit, Output, table
+from node.protocol.levels import LOWEST
+
+PATH = "/-/upgrade"
+FINALIZE_TIMEOUT_S = 20.0
+
+_STATES = {
+    "blocked": "The cluster is at level {level}. Level {supported_level} needs every node up and running the new version.",
+    "ready": "The cluster is at level {level}. To raise it to level {supported_level}, run: gitquorum upgrade finalize",
+    "finalizing": "The cluster is moving to level {supported_level}. It finishes once every node is up with the new version.",
+    "finalized": "The cluster is at level {level}, the highest that this version supports.",
+}
+
+
+def status(urls: Sequence[str], output: Output) -> None:
+    _show(_survey(urls)[1], output)
+
+
+def finalize(urls: Sequence[str], output: Output, confirm: Callable[[str], None]) -> None:
+    """``confirm`` is called before the step that cannot be undone, and raises to cancel it."""
+    url, state = _survey(urls)
+    level = state["supported_level"]
+    if state["state"] == "blocked":
+        _show(state, output)
+        obstacles = "; ".join(f"{each['node_id']}: {each['obstacle']}" for each in state["members"] if each["obstacle"])
+        raise CommandError(f"nothing was changed: {obstacles}")
+    question = f"At level {level}, no node can go back to an older version, except from a backup made before now. Finalize?"
+    if state["state"] == "ready":
+        confirm(question)
+    try:
+        answer = request(url, "POST", f"{PATH}/finalize", body={"level": level}, timeout_s=FINALIZE_TIMEOUT_S)
+    except NodeSilent as error:
+        code = Exit.UNKNOWN if error.sent else Exit.UNAVAILABLE
+        raise CommandError(f"{error}; it is safe to run this command again", code) from error
+    if not answer.ok:
+        raise refuse(answer, "cannot finalize the upgrade")
+    _show(answer.body, output)
+    if answer.body["state"] != "finalized":
+        raise CommandError("the upgrade has not finished yet; follow it with: gitquorum upgrade status", Exit.UNKNOWN)
+
+
+def _survey(urls: Sequence[str]) -> tuple[str, dict[str, Any]]:
+    """Asks the first node that has the route. During a rolling upgrade, some do not."""
+    failures, code = [], Exit.UNAVAILABLE
+    for url in urls:
+        try:
+            answer = get(url, PATH)
+        except NodeSilent as error:
+            failures.append(str(error))
+            continue
+        if answer.ok:
+            return url, answer.body
+        if answer.status == 404:
+            failures.append(f"{url} runs a version that supports only level {LOWEST}: upgrade it first")
+            code = Exit.FAILED
+        elif answer.status == 503:
+            failures.append(f"{url}: {answer.reason}")
+        else:
+            raise refuse(answer, "cannot read the cluster level")
+    raise CommandError("; ".join(failures), code)
+
+
+def _show(state: dict[str, Any], output: Output) -> None:
+    fields = ("node_id", "version", "level", "prepared_level", "supported_level", "obstacle")
+    rows = [[member[field] for field in fields] for member in state["members"]]
+    columns = ("node", "version", "level", "prepared for", "supports", "problem")
+    output.result(state, Group(table(columns, rows), "", _STATES[state["state"]].format_map(state)))
+
+
+class Summary(NamedTuple):
+    """Versions and level in one line. ``severity`` is ``ok``, ``note`` or ``problem``."""
+
+    level: int
+    severity: str
+    detail: str
+    fix: str = ""
+
+
+def summarize(reports: Iterable[Mapping[str, Any] | None]) -> Summary | None:
+    """From the nodes' ``/health``. ``None`` if no node shows its version, which only admins may see."""
+    nodes = [{"level": LOWEST, "supported_level": LOWEST, **report} for report in reports if report and report.get("version")]
+    if not nodes:
+        return None
+    level = max(node["level"] for node in nodes)
+    versions = {node["version"] for node in nodes}
+    mixed = len(versions) > 1
+    running = ", ".join(f"{node['node_id']} runs {node['version']}" for node in nodes) if mixed else f"version {min(versions)}"
+    detail = f"{running}, cluster level {level}"
+    needed = max(node.get("prepared_level", LOWEST) for node in nodes)
+    if outdated := ", ".join(node["node_id"] for node in nodes if node["supported_level"] < needed):
+        return Summary(level, "problem", f"{detail}; too old for level {needed}: {outdated}", f"upgrade {outdated}")
+    if mixed or any(node["level"] < needed for node in nodes):
+        return Summary(level, "note", f"{detail}; an upgrade is in progress", "gitquorum upgrade status")
+    if (available := min(node["supported_level"] for node in nodes)) > level:
+        return Summary(level, "note", f"{detail}; level {available} is available", "gitquorum upgrade finalize")
+    return Summary(level, "ok", detail)

@@ -1,0 +1,17 @@
+"""``ports.LevelStore`` in memory, for ``MemoryJournal``."""
+
+from collections.abc import Awaitable, Callable
+
+from node.protocol.levels import INITIAL, Levels
+
+
+class MemoryLevels:
+    """``turn`` lets other tasks run first, as a real write would, and raises the disk's errors."""
+
+    def __init__(self, turn: Callable[[], Awaitable[None]]) -> None:
+        self.current = INITIAL
+        self._turn = turn
+
+    async def raise_to(self, levels: Levels) -> None:
+        await self._turn()
+        self.current = self.current.merged(levels)

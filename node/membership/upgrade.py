@@ -1,0 +1,104 @@
+"""Moves this node through the stages of an upgrade (``protocol/levels.py``), and starts one when an operator asks."""
+
+import asyncio
+from dataclasses import replace
+
+import structlog
+
+from node.ports.errors import StorageError, TransportError
+from node.ports.levels import MemberLevels, UpgradeRefused, UpgradeState
+from node.protocol.ids import NodeId
+from node.protocol.levels import HIGHEST, UNAWARE, Levels, advance, common
+from node.protocol.lives import MemberState
+from node.replica.context import Context
+from node.system import VERSION
+
+log = structlog.get_logger()
+
+ANSWER_S = 2.0
+"""How long a survey waits for each member."""
+FINALIZE_S, POLL_S = 5.0, 0.1
+"""How long ``finalize`` waits for the members to finish, and how often it asks them."""
+RETRY_S = 5.0
+"""Pause after the journal has refused to store a level."""
+
+
+class Upgrade:
+    """``ports.Upgrades``."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._store = context.journal.levels
+        self._reports = dict.fromkeys(context.config.voters.others(context.config.me), UNAWARE)
+        self._reported = asyncio.Event()
+
+    def observe(self, peer: NodeId, levels: Levels) -> None:
+        """Note the levels in a peer's heartbeat."""
+        if self._reports.get(peer, levels) != levels:
+            self._reports[peer] = levels
+            self._reported.set()
+
+    async def run(self) -> None:
+        """Follow the peers' reports until cancelled."""
+        while True:
+            self._reported.clear()
+            try:
+                await self._advance(self._store.current)
+            except StorageError as error:
+                log.error("level not recorded", error=str(error))
+                await asyncio.sleep(RETRY_S)
+            else:
+                await self._reported.wait()
+
+    async def found(self, *, first: bool) -> None:
+        """Set the level of a founding member. If it is the ``first``, all journals are empty, and the cluster starts at the
+        highest level that all programs support. Otherwise the cluster already has a level."""
+        own = self._store.current
+        level = common([own, *self._reports.values()])
+        await self._advance(own.merged(Levels(level, level, level, level)) if first else own)
+
+    async def survey(self) -> UpgradeState:
+        peers = await asyncio.gather(*map(self._ask, self._reports))
+        context, own = self._context, self._store.current
+        me = MemberLevels(context.config.me, VERSION, own, context.voice.refusal)
+        return UpgradeState(own, tuple(sorted((me, *peers), key=lambda member: member.node)))
+
+    async def finalize(self, level: int) -> UpgradeState:
+        if level > HIGHEST:
+            raise UpgradeRefused(f"{self._context.config.me} runs version {VERSION}, which supports level {HIGHEST} at most")
+        state = await self.survey()
+        if level > state.own.prepared:
+            if obstacles := [f"{member.node}: {member.obstacle}" for member in state.members if member.obstacle]:
+                raise UpgradeRefused("; ".join(obstacles))
+            await self._advance(replace(state.own, prepared=level))
+            self._reported.set()
+            state = await self.survey()
+        clock = self._context.clock
+        give_up_at = clock.now() + FINALIZE_S
+        while state.in_progress and clock.now() < give_up_at:
+            await asyncio.sleep(POLL_S)
+            state = await self.survey()
+        return state
+
+    async def _ask(self, peer: NodeId) -> MemberLevels:
+        peers = self._context.peers
+        try:
+            pong = await peers.ask(peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S)
+        except TransportError as error:
+            return MemberLevels(peer, "", None, f"no answer ({error})")
+        self.observe(peer, pong.levels)
+        obstacle = ""
+        if pong.levels.supported < HIGHEST:
+            obstacle = f"version {pong.version} does not support level {HIGHEST}"
+        elif pong.member_record is not None and pong.member_record.state is not MemberState.MEMBER:
+            obstacle = f"it is {pong.member_record.state.value}"
+        return MemberLevels(peer, pong.version, pong.levels, obstacle)
+
+    async def _advance(self, own: Levels) -> None:
+        wanted = advance(own, self._reports.values())
+        if wanted == self._store.current:
+            return
+        await self._store.raise_to(wanted)
+        log.info("level changed", levels=f"prepared {wanted.prepared}, sending {wanted.sending}, active {wanted.active}")
+        for peer in self._reports:
+            self._context.peers.doubt(peer)  # sends the next heartbeat now

@@ -1,0 +1,79 @@
+"""Cluster levels: which formats and features the nodes may use, and how a running cluster moves to the next level.
+
+A new program keeps to the cluster's level, so old and new programs can run side by side. An operator raises the level by
+preparing one node. Heartbeats carry each node's ``Levels``, and ``advance`` takes every node through three stages:
+
+    prepared   as soon as any member is    its journal has the new format, which older programs refuse to open
+    sending    once all are prepared       its envelopes have the new version, which older programs refuse to read
+    active     once all are sending        it refuses older envelopes (U5), and offers the new features to clients
+
+No node coordinates this, so a crash only delays it. Each stage waits for the previous one on every member (U4), so nodes keep
+understanding each other throughout. A node whose disk was lost or rolled back copies the stages of its peers.
+
+Data of a level never reaches a journal that an older program could open (U2). Only a prepared node accepts an envelope of that
+level, and from then on it sends no lower one.
+"""
+
+from collections.abc import Collection
+from dataclasses import dataclass, replace
+
+LOWEST = 1
+HIGHEST = 2
+"""A new level needs a journal format (``storage/journal/levels.py``). Its envelope version follows from its number."""
+
+
+@dataclass(frozen=True, slots=True)
+class Levels:
+    """The level that one node has reached in each stage. The defaults describe a program that predates levels."""
+
+    supported: int = LOWEST
+    """The highest level that its program knows."""
+    prepared: int = LOWEST
+    sending: int = LOWEST
+    active: int = LOWEST
+
+    def __post_init__(self) -> None:
+        if not LOWEST <= self.active <= self.sending <= self.prepared <= self.supported:
+            raise ValueError("no stage can be at a higher level than the stage before it")
+
+    def accepts(self, level: int) -> bool:
+        """Whether this node takes messages from an envelope of that level. Heartbeats are exempt: they spread the level."""
+        return self.active <= level <= self.prepared
+
+    def received(self, level: int) -> "Levels":
+        """After accepting such an envelope: whatever the node sends may now repeat its content."""
+        return replace(self, sending=level) if level > self.sending else self
+
+    def restarted(self) -> "Levels":
+        """``sending`` is not stored, and an earlier process may have received anything that it was prepared for."""
+        return replace(self, sending=self.prepared)
+
+    def merged(self, other: "Levels") -> "Levels":
+        """The higher level in each stage, as far as this node's program supports it."""
+        stages = ((self.prepared, other.prepared), (self.sending, other.sending), (self.active, other.active))
+        return Levels(self.supported, *(min(max(pair), self.supported) for pair in stages))
+
+
+UNAWARE = Levels()
+"""Assumed of a member that has not reported its levels."""
+INITIAL = Levels(HIGHEST)
+"""A new journal starts here, because it may belong to a cluster of older programs."""
+FINAL = Levels(HIGHEST, HIGHEST, HIGHEST, HIGHEST)
+
+
+def advance(own: Levels, peers: Collection[Levels]) -> Levels:
+    """The levels that a node should move to, given the last report of every other member."""
+    for peer in peers:
+        own = own.merged(peer)
+    own = replace(own, sending=max(own.sending, min(each.prepared for each in (own, *peers))))
+    return replace(own, active=max(own.active, min(each.sending for each in (own, *peers))))
+
+
+def common(members: Collection[Levels]) -> int:
+    """The highest level that all these members support."""
+    return min(each.supported for each in members)
+
+
+def too_low(what: str, needed: int, active: int) -> str:
+    """The refusal of a feature that the cluster's level does not have."""
+    return f"{what} needs cluster level {needed}, and this cluster is at level {active}: run 'gitquorum upgrade finalize'"

@@ -1,0 +1,94 @@
+"""The journal formats above the base format, and the cluster level that each belongs to: ``ports.LevelStore`` on SQLite.
+
+Every journal is created in the base format, which programs of level 1 can open. Preparing a node for a level applies the steps
+of that level and writes the new format number, in one transaction. Older programs refuse that number.
+
+To add a table or an index, append a step (U3); never edit one. A step may join a level that is not released yet: journals that
+are already prepared for that level apply it when they are opened.
+"""
+
+import sqlite3
+from typing import NamedTuple
+
+from node.ports.errors import DamagedPart, JournalDamaged
+from node.ports.levels import LevelState
+from node.protocol.levels import HIGHEST, LOWEST, Levels
+from node.storage.journal.lives import Submit
+from node.storage.journal.rows import row_sum
+
+
+class Step(NamedTuple):
+    """What a format adds to the one before it."""
+
+    level: int
+    statements: tuple[str, ...] = ()
+
+
+FORMATS = {
+    10: Step(LOWEST),
+    11: Step(
+        2,
+        ("CREATE TABLE level (one INTEGER PRIMARY KEY CHECK (one = 1), active INTEGER NOT NULL, sum INTEGER NOT NULL) STRICT",),
+    ),
+}
+
+
+class SqliteLevels(LevelState):
+    """``ports.LevelStore``."""
+
+    def __init__(self, db: sqlite3.Connection) -> None:
+        prepared = FORMATS[format_of(db)].level
+        if format_of(db) < _last_format(prepared):
+            db.execute("BEGIN IMMEDIATE")
+            _prepare(db, prepared)
+            db.execute("COMMIT")
+        active = _read_active(db) if prepared > LOWEST else LOWEST
+        super().__init__(Levels(HIGHEST, prepared, active, active).restarted())
+
+    def begin(self, submit: Submit) -> None:
+        """From now on, writes go through the journal's writer thread."""
+        self._submit = submit
+
+    async def raise_to(self, levels: Levels) -> None:
+        if levels.prepared > self.current.prepared or levels.active > self.current.active:
+            await self._submit(lambda db: _write(db, levels))
+        self.current = self.current.merged(levels)
+
+
+def format_of(db: sqlite3.Connection) -> int:
+    """0 if the journal has lost its identity."""
+    (number,) = db.execute("SELECT schema FROM identity").fetchone() or (0,)
+    return int(number)
+
+
+def apply_steps(db: sqlite3.Connection, after: int, up_to: int) -> None:
+    """Turn the tables of one format into those of a later one."""
+    for number, step in FORMATS.items():
+        if after < number <= up_to:
+            for statement in step.statements:
+                db.execute(statement)
+
+
+def _last_format(level: int) -> int:
+    return max(number for number, step in FORMATS.items() if step.level <= level)
+
+
+def _write(db: sqlite3.Connection, levels: Levels) -> None:
+    _prepare(db, levels.prepared)
+    active = max(levels.active, _read_active(db))
+    db.execute("INSERT OR REPLACE INTO level VALUES (1, ?, ?)", (active, row_sum("level", active)))
+
+
+def _prepare(db: sqlite3.Connection, level: int) -> None:
+    old, *owner, checksum = db.execute("SELECT schema, node, cluster, journal, incarnation, sum FROM identity").fetchone()
+    if checksum != row_sum("identity", old, *owner):
+        raise JournalDamaged(None, DamagedPart.DATABASE, "its identity does not match its checksum")
+    if (new := _last_format(level)) > old:
+        apply_steps(db, old, new)
+        db.execute("UPDATE identity SET schema = ?, sum = ?", (new, row_sum("identity", new, *owner)))
+
+
+def _read_active(db: sqlite3.Connection) -> int:
+    """A damaged row counts as the lowest level. The node learns the right one from its peers, and writes it again."""
+    active, checksum = db.execute("SELECT active, sum FROM level").fetchone() or (LOWEST, None)
+    return int(active) if checksum == row_sum("level", active) else LOWEST

@@ -1,0 +1,37 @@
+"""Which envelope versions a node sends and accepts in each stage of an upgrade."""
+
+import json
+
+import pytest
+
+from broker.codec import EnvelopeRefused
+from node.ports.levels import LevelState
+from node.protocol.levels import FINAL, INITIAL, Levels
+from node.protocol.messages import Ping
+from tests.kit.broker_samples import claim, codec, keyrings, letters
+
+RINGS = keyrings("node-1", "node-2")
+
+
+def pair(first, second):
+    return codec("node-1", RINGS, levels=LevelState(first)), codec("node-2", RINGS, levels=LevelState(second))
+
+
+def sealed(sender, *messages):
+    return next(sender.seal_all("node-2", letters(*messages))).data
+
+
+@pytest.mark.parametrize("levels", [(INITIAL, FINAL), (FINAL, INITIAL)])
+def test_only_heartbeats_pass_between_levels(levels):
+    sender, receiver = pair(*levels)
+    assert receiver.open(sealed(sender, Ping())).letters
+    with pytest.raises(EnvelopeRefused, match="node-1 is at cluster level"):
+        receiver.open(sealed(sender, Ping(), claim()))
+    assert receiver.refused == {"wrong version": 1}
+
+
+def test_a_prepared_node_sends_the_old_version_until_it_has_accepted_the_new_one():
+    sender, receiver = pair(FINAL, Levels(2, 2))
+    assert json.loads(sealed(receiver, claim()))["v"] == 3
+    receiver.open(sealed(sender, claim()))
+    assert json.loads(sealed(receiver, claim()))["v"] == 4

@@ -1,0 +1,147 @@
+"""Cluster levels on running nodes: founding, finalizing, crashes and lost disks."""
+
+import asyncio
+from itertools import product
+
+import pytest
+
+from api.app import create_app
+from node import __version__
+from node.command.upgrade import summarize
+from node.ports.errors import DiskFull
+from node.ports.levels import UpgradeRefused
+from node.protocol.levels import FINAL, INITIAL, UNAWARE
+from tests.kit.asgi import ask
+from tests.kit.levels import at_level_1
+from tests.kit.runtime import A, B, C, Cluster, simulated
+
+
+def levels(cluster):
+    return {box.journal.levels.current for box in cluster.boxes.values()}
+
+
+@pytest.mark.parametrize("nodes", [(A,), (A, B, C)])
+@simulated
+async def test_a_new_cluster_begins_at_the_highest_level(nodes):
+    async with Cluster(nodes) as cluster:
+        assert levels(cluster) == {FINAL}
+
+
+@pytest.mark.parametrize("upgraded", [False, True])
+@simulated
+async def test_an_empty_disk_does_not_raise_the_level(upgraded):
+    async with at_level_1(upgraded=upgraded) as cluster:
+        await cluster.create()
+        await cluster[A].crash()
+        cluster[A].wipe()
+        await cluster[A].start()
+        await cluster.settle()
+        await cluster.push(A, 1)
+        assert await cluster.main(C) == 1
+        assert levels(cluster) <= {INITIAL, UNAWARE}
+
+
+@simulated
+async def test_finalize_names_every_obstacle_and_changes_nothing():
+    async with at_level_1(upgraded=False) as cluster:
+        await cluster[B].crash()
+        with pytest.raises(UpgradeRefused, match=r"node-2: no answer.*node-3: version .* does not support level 2"):
+            await cluster[A].service.upgrade.finalize(2)
+        await cluster[C].crash()
+        cluster[B].wipe()
+        await cluster[B].start()
+        await cluster.settle(2)
+        with pytest.raises(UpgradeRefused, match="node-2: it is rejoining"):
+            await cluster[A].service.upgrade.finalize(2)
+        assert levels(cluster) == {INITIAL, UNAWARE}
+
+
+@pytest.mark.parametrize(
+    ("victim", "stage", "stored", "everyone"),
+    list(product((A, B), ("prepared", "sending", "active"), (False, True), (False, True))),
+)
+@simulated
+async def test_finalize_survives_a_kill_before_and_after_every_step(victim, stage, stored, everyone):
+    async with at_level_1() as cluster:
+        await cluster.create()
+        await cluster.push(A, 1)
+        store, reached = cluster[victim].journal.levels, asyncio.Event()
+        raise_to = store.raise_to
+
+        async def stop_there(wanted):
+            if getattr(wanted, stage) == 1 or stored:
+                await raise_to(wanted)
+            if getattr(wanted, stage) == 2:
+                reached.set()
+                await asyncio.Future()
+
+        store.raise_to = stop_there
+        request = asyncio.create_task(cluster[A].service.upgrade.finalize(2))
+        await asyncio.wait_for(reached.wait(), 10)
+        request.cancel()
+        killed = [cluster[node] for node in (cluster.nodes if everyone else [victim])]
+        await asyncio.gather(*(box.crash() for box in killed))
+        store.raise_to = raise_to
+        for box in killed:
+            await box.start()
+        await cluster.settle(3)
+        assert levels(cluster) == {INITIAL if (victim, stage, stored) == (A, "prepared", False) else FINAL}
+        assert not (await cluster[C].service.upgrade.finalize(2)).in_progress
+        await cluster.push(B, 2, 1)
+        assert (levels(cluster), await cluster.main(A)) == ({FINAL}, 2)
+
+
+@simulated
+async def test_a_full_disk_holds_the_level_back_until_there_is_space():
+    async with at_level_1() as cluster:
+        cluster[C].journal.failure = DiskFull("no space")
+        assert (await cluster[A].service.upgrade.finalize(2)).in_progress
+        assert {each.sending for each in levels(cluster)} == {1}
+        cluster[C].journal.failure = None
+        await cluster.settle()
+        assert levels(cluster) == {FINAL}
+
+
+@pytest.mark.parametrize("lost", [True, False])
+@simulated
+async def test_a_lost_or_rolled_back_disk_learns_the_level_again(lost):
+    async with at_level_1() as cluster:
+        await cluster.create()
+        before = cluster[B].copy_disk()
+        await cluster[A].service.upgrade.finalize(2)
+        await cluster.push(A, 1)
+        await cluster[B].crash()
+        cluster[B].journal, cluster[B].store = before
+        if lost:
+            cluster[B].wipe()
+        await cluster[B].start()
+        await cluster.settle()
+        assert (levels(cluster), await cluster.main(B)) == ({FINAL}, 1)
+
+
+async def test_the_api_and_the_metric_follow_an_upgrade():
+    async with at_level_1() as cluster:
+        app = create_app(cluster[A].service, cluster.config(A))
+
+        async def call(method, path, body=None):
+            return await ask(app, method, path, headers={"host": "127.0.0.1:3001"}, json_body=body)
+
+        async def shown():
+            metric = {each.labels[0]: each.value for each in cluster[A].runtime.readings() if each.name == "level"}
+            health = (await call("GET", "/health")).json
+            return (await call("GET", "/-/upgrade")).json["state"], health["level"], metric["active"], summarize([health]).fix
+
+        for body, status in ((None, 415), ({"level": 0}, 422), ({"level": 3}, 409), ({"level": 1}, 200)):
+            assert (await call("POST", "/-/upgrade/finalize", body)).status == status
+        assert await shown() == ("ready", 1, 1, "gitquorum upgrade finalize")
+        for _ in range(2):
+            done = await call("POST", "/-/upgrade/finalize", {"level": 2})
+            assert [(each["version"], each["level"]) for each in done.json["members"]] == [(__version__, 2)] * 3
+        assert await shown() == ("finalized", 2, 2, "")
+
+
+def test_an_old_program_is_a_problem_only_after_finalizing():
+    old, new = {"node_id": "node-1", "version": "0.1.0"}, {"node_id": "node-2", "version": "0.3.0", "supported_level": 2}
+    assert summarize([old, new, None]).severity == "note"
+    assert summarize([old, new | {"level": 2, "prepared_level": 2}])[1::2] == ("problem", "upgrade node-1")
+    assert summarize([{"status": "ok"}]) is None

@@ -1,0 +1,76 @@
+"""The journal's format follows the cluster level, in one transaction."""
+
+import signal
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+
+from node.protocol.levels import FINAL, INITIAL, Levels
+from node.protocol.lives import MemberState
+from node.storage.journal import levels
+from node.storage.journal.journal import SqliteJournal
+
+KILLED_AT_COMMIT = """
+import os, signal, sqlite3, sys
+from node.protocol.levels import FINAL
+from node.storage.journal import levels
+db = sqlite3.connect(sys.argv[1], isolation_level=None)
+db.execute("PRAGMA cache_size = 1")
+db.execute("BEGIN IMMEDIATE")
+levels._write(db, FINAL)
+os.kill(os.getpid(), signal.SIGKILL)
+"""
+
+
+async def reopened(folder, *raised):
+    journal = SqliteJournal.open(folder, node="node-1", cluster="test")
+    try:
+        for each in raised:
+            await journal.levels.raise_to(each)
+        assert journal.lives.member_record.state is MemberState.NEW, "it was taken for damaged"
+        return journal.levels.current
+    finally:
+        await journal.close()
+
+
+def sql(folder, statement):
+    with closing(sqlite3.connect(folder / ".journal/journal.sqlite", isolation_level=None)) as db:
+        return db.execute(statement).fetchall()
+
+
+async def test_the_format_changes_when_the_node_is_prepared_and_levels_never_fall(tmp_path):
+    assert await reopened(tmp_path, INITIAL) == INITIAL
+    assert sql(tmp_path, "SELECT schema FROM identity") == [(10,)]
+    assert await reopened(tmp_path, Levels(2, 2)) == Levels(2, 2, 1, 1)
+    assert sql(tmp_path, "SELECT schema FROM identity") == [(11,)]
+    assert await reopened(tmp_path) == Levels(2, 2, 2, 1)
+    assert await reopened(tmp_path, FINAL, Levels(2, 2)) == FINAL
+    assert await reopened(tmp_path) == FINAL
+
+
+async def test_a_kill_before_the_commit_leaves_the_old_format(tmp_path):
+    await reopened(tmp_path)
+    command = [sys.executable, "-c", KILLED_AT_COMMIT, tmp_path / ".journal/journal.sqlite"]
+    assert subprocess.call(command) == -signal.SIGKILL  # noqa: ASYNC221
+    assert await reopened(tmp_path) == INITIAL
+    assert await reopened(tmp_path, FINAL) == FINAL
+
+
+async def test_a_damaged_level_is_not_believed_and_can_be_written_again(tmp_path):
+    await reopened(tmp_path, FINAL)
+    sql(tmp_path, "UPDATE level SET active = 66")
+    assert (await reopened(tmp_path)).active == 1
+    await reopened(tmp_path, FINAL)
+    assert await reopened(tmp_path) == FINAL
+
+
+async def test_a_step_added_to_a_level_reaches_only_the_journals_prepared_for_it(tmp_path, monkeypatch):
+    prepared, unprepared = tmp_path / "prepared", tmp_path / "unprepared"
+    prepared.mkdir(), unprepared.mkdir()
+    await reopened(prepared, FINAL)
+    await reopened(unprepared)
+    monkeypatch.setitem(levels.FORMATS, 99, levels.Step(2, ("CREATE TABLE more (one INTEGER) STRICT",)))
+    assert [await reopened(folder) for folder in (prepared, prepared, unprepared)] == [FINAL, FINAL, INITIAL]
+    assert sql(prepared, "SELECT schema, (SELECT count(*) FROM more) FROM identity") == [(99, 0)]
+    assert sql(unprepared, "SELECT schema FROM identity") == [(10,)]
