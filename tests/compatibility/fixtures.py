@@ -1,0 +1,101 @@
+"""Unpacks the cluster folders that releases wrote, and runs a program on them.
+
+    clean.tar.xz    three nodes, stopped by ``gitquorum down``; with a backup, if the release had backups
+    killed.tar.xz   the same cluster later: node-3 is hundreds of changes behind, and the others were killed in a push
+
+Each archive has ``.gitquorum/``, and ``expected.json`` with what the release itself said about the data. The keys and tokens
+in them were generated for these archives and protect nothing.
+"""
+
+import json
+import lzma
+import os
+import re
+import sys
+from collections import namedtuple
+from contextlib import closing
+from dataclasses import dataclass, field
+from http.client import HTTPConnection
+from pathlib import Path
+
+from tests.cluster.harness import Cluster, free_port_range, run, wait
+
+FOLDER = Path(__file__).parent / "releases"
+RELEASES = sorted(path.name for path in FOLDER.glob("*/"))
+STATES = ("clean", "killed")
+NODES = (1, 2, 3)
+TIMEOUT_S = 180
+
+Response = namedtuple("Response", "status headers body")
+
+
+@dataclass
+class Installation(Cluster):
+    """A cluster with only the settings of its own files, run by the gitquorum that ``python`` has installed."""
+
+    broker: str = "direct"
+    python: str = sys.executable
+    token: str = ""
+    """Of an admin; empty if the cluster has no accounts."""
+    expected: dict = field(default_factory=dict, repr=False)
+
+    def cli(self, *arguments, ok=True, timeout_s=TIMEOUT_S, env=None):
+        inherited = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
+        command = [self.python, "-P", "-m", "node", "-C", str(self.home), *arguments]
+        return run(command, {**inherited, **self.settings, **(env or {})}, self.folder, timeout_s, ok)
+
+    def http(self, node, method, path, body=None, headers=None):
+        sent = {"Authorization": f"Bearer {self.token}"} if self.token else {}
+        if body is not None:
+            sent["Content-Type"], body = "application/json", json.dumps(body)
+        with closing(HTTPConnection("127.0.0.1", self.base_port + node - 1, timeout=TIMEOUT_S)) as connection:
+            connection.request(method, path, body, sent | (headers or {}))
+            response = connection.getresponse()
+            content = response.read()
+        is_json = "json" in response.headers.get("Content-Type", "")
+        return Response(response.status, response.headers, json.loads(content) if is_json else content)
+
+    def read(self, node, path):
+        """The body of a GET. Waits while the node answers 503, as it may while it catches up."""
+
+        def served():
+            response = self.http(node, "GET", path)
+            return response.status != 503 and response
+
+        response = wait(served, TIMEOUT_S, f"node-{node} serves {path}", 0.2)
+        assert response.status == 200, (path, response.body)
+        return response.body
+
+    def changes(self, node, name):
+        found, since = [], 0
+        while since is not None:
+            page = self.read(node, f"/repos/{name}/history?since={since}&limit=200")
+            found, since = found + page["changes"], page["next"]
+        return found
+
+    def remote(self, node, name, token=None):
+        """The URL of a repository for git, with credentials."""
+        token = self.token if token is None else token
+        return self.url(node, name).replace("//", f"//git:{token}@" if token else "//")
+
+    def ready(self):
+        reports = [self.read(node, "/health") for node in NODES]
+        return all(each["write_ready"] and all(peer["state"] == "alive" for peer in each["peers"]) for each in reports)
+
+
+def unpack(release, state, folder):
+    """The stopped cluster in ``folder/.gitquorum``. Only its ports are changed, to free ones."""
+    folder.mkdir(parents=True, exist_ok=True)
+    run(["tar", "--no-same-owner", "-xpf", "-"], os.environ, folder, stdin=_archive(release, state))
+    expected = json.loads((folder / "expected.json").read_text())
+    cluster = Installation(folder, base_port=free_port_range(len(NODES)), token=expected["token"], expected=expected)
+    shift = cluster.base_port - expected["base_port"]
+    port = re.compile(r'(port = |"port": |127\.0\.0\.1(?::|%3a))(\d{5})')
+    for pattern in ("cluster.json", "git-credentials", "prometheus.yml", "node-*/node.toml"):
+        for path in cluster.home.glob(pattern):
+            path.write_text(port.sub(lambda found: f"{found[1]}{int(found[2]) + shift}", path.read_text()))
+    return cluster
+
+
+def _archive(release, state):
+    return lzma.decompress((FOLDER / release / f"{state}.tar.xz").read_bytes())

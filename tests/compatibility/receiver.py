@@ -1,0 +1,42 @@
+"""The receiver of the fixtures' webhook. Its URL is part of signed history, so its port is fixed and its users take turns."""
+
+import json
+import threading
+from contextlib import contextmanager, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from tests.cluster.harness import wait
+
+ADDRESS = ("127.0.0.1", 11931)
+ORIGIN = "http://{}:{}".format(*ADDRESS)
+SETTINGS = {"GITQUORUM_HOOK_TARGETS": json.dumps([ORIGIN])}
+"""Nodes without this send nothing, so give it only to those that run within ``receiving``."""
+
+
+@contextmanager
+def receiving():
+    """Yields a list that grows by (headers, body) with each delivery."""
+    deliveries = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self):
+            headers = {name.lower(): value for name, value in self.headers.items()}
+            deliveries.append((headers, self.rfile.read(int(headers["content-length"]))))
+            self.send_response(204)
+            self.end_headers()
+
+        def log_message(self, *_):
+            pass
+
+    def bind():
+        with suppress(OSError):
+            return ThreadingHTTPServer(ADDRESS, Handler)
+
+    with wait(bind, 300, f"the port of {ORIGIN} is free", 0.5) as server:
+        thread = threading.Thread(target=server.serve_forever, args=(0.05,))
+        thread.start()
+        try:
+            yield deliveries
+        finally:
+            server.shutdown()
+            thread.join()
