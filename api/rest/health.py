@@ -112,6 +112,7 @@ class HealthRoutes:
             open_to_network=state.open_to_network,
             ssh=state.ssh,
             history_whole=state.history_whole,
+            clock_skew_s=state.clock_skew_s,
             lfs_missing=state.lfs_missing,
             lfs_store=state.lfs_store,
             lfs_store_problem=state.lfs_store_problem,

@@ -99,6 +99,7 @@ class NodeState:
     ssh: Literal["off", "open", "closed"] = "off"
     host_keys: tuple[str, ...] = ()
     """SSH's public keys, as ``known_hosts`` has them."""
+    clock_skew_s: float = 0.0
     history_whole: bool = True
     """K10: ``False`` until the history that snapshots have skipped is on this node's disk."""
     lfs_missing: int | None = 0

@@ -2,6 +2,7 @@
 
 from node.host_keys import HostKeys
 from node.membership.membership import Membership
+from node.peers.clocks import clock_skew_s
 from node.ports.large_files import Bucket
 from node.ports.service import NodeState, SshState
 from node.replica.context import Context
@@ -94,6 +95,7 @@ class NodeStatus:
             host_keys=self._host_keys.public if self._host_keys else (),
             levels=context.journal.levels.current,
             history_whole=self._backfill.whole,
+            clock_skew_s=clock_skew_s(peers, context.clock),
             lfs_missing=self._keeper.missing,
             lfs_store=config.lfs_store or "",
             lfs_store_problem=self._bucket.problem if self._bucket else "",

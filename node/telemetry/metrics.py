@@ -116,6 +116,7 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
         optional(gauge("access_age_seconds", "Time since a majority confirmed the access rights. Absent in an open cluster.")),
         optional(gauge("certificate_end_timestamp_seconds", "When this node's TLS certificate ends. Absent without one.")),
         gauge("clock_seconds", "The time by this node's clock."),
+        gauge("clock_skew_seconds", "How far this node's clock is ahead of the median of all members. Negative: behind."),
     ),
     "Limits": (
         gauge("gate_running", "Requests that have their turn.", gate=GATES),

@@ -12,6 +12,7 @@ from node import logs
 from node.counts import Histogram, Load
 from node.hooks.sender import Sender
 from node.membership.membership import Membership
+from node.peers.clocks import clock_skew_s
 from node.replica.context import Context
 from node.replica.registry import Registry
 from node.service.access import Access
@@ -71,6 +72,7 @@ class Readings:
         yield Reading("behind_seconds", self._behind_s() if ready else 0)
         yield Reading("doubt_seconds", self.registry.doubt_s)
         yield Reading("clock_seconds", time.time())
+        yield Reading("clock_skew_seconds", clock_skew_s(self.context.peers, self.context.clock))
         if not self.access.open:
             yield Reading("access_age_seconds", self.access.age_s)
         if self.certificate is not None:

@@ -4,7 +4,8 @@ import asyncio
 
 import structlog
 
-from node.ports.errors import StorageError
+from node.peers.clocks import ClockQuorum
+from node.ports.errors import ReadUnavailable, StorageError
 from node.protocol.ids import RepoId
 from node.replica.context import Context
 from node.replica.registry import Registry
@@ -33,22 +34,22 @@ class OldHistory:
             await asyncio.sleep(min(max(self._age_s, PAUSE_S_MIN), PAUSE_S_MAX))
             try:
                 await self._round()
-            except StorageError as error:
+            except (StorageError, ReadUnavailable) as error:
                 log.warning("old history not compressed", repository="", error=str(error))
 
     async def _round(self) -> None:
         after = ""
         while self._registry.open and (page := await self._context.journal.care.compressible(after, KEYS_PAGE)):
+            now_ms = await ClockQuorum(self._context.peers, self._context.clock).now_ms()
             for repository in page:
                 try:
-                    await self._compress(repository)
+                    await self._compress(repository, now_ms - round(self._age_s * 1000))
                 except StorageError as error:
                     log.warning("old history not compressed", repository=repository, error=str(error))
             after = page[-1]
 
-    async def _compress(self, repository: RepoId) -> None:
+    async def _compress(self, repository: RepoId, before_ms: int) -> None:
         clock = self._context.clock
-        before_ms = clock.wall_ms() - round(self._age_s * 1000)
         while self._registry.open:
             began_at = clock.now()
             saved_bytes = await self._context.journal.care.compress(repository, before_ms)

@@ -5,6 +5,7 @@ History alone says which they are, so every node finds the same. Functions raise
 
 import asyncio
 
+from node.peers.clocks import ClockQuorum
 from node.ports.errors import StorageError
 from node.protocol.ids import ZERO_OID, Oid, RefName
 from node.protocol.messages import HistoryEntry
@@ -17,12 +18,17 @@ ROOTS_MAX = 2_000_000
 
 
 async def oldest_kept(context: Context, register: Register) -> int:
-    """The version that was current ``sweep_days`` ago; a later one if the last sweep has not kept that."""
-    since_ms = context.clock.wall_ms() - context.config.sweep_days * 86_400_000
+    """The version that was current ``sweep_days`` ago; a later one if the last sweep has not kept that.
+
+    Timestamps need not be in order: the search only ever advances to a version that a majority has confirmed as old. Raises
+    ``ReadUnavailable`` if no majority tells the time.
+    """
+    clocks = ClockQuorum(context.peers, context.clock)
+    since_ms = await clocks.now_ms() - context.config.sweep_days * 86_400_000
     low, high = await kept_by_mark(context, register), register.position.version
     while low < high:
         middle = (low + high + 1) // 2
-        if (await _page(context, register, middle - 1, 1))[0].committed_at_ms <= since_ms:
+        if await clocks.committed_before((await _page(context, register, middle - 1, 1))[0], since_ms):
             low = middle
         else:
             high = middle - 1

@@ -111,6 +111,8 @@ def _healthy(node: str) -> Iterator[tuple[str, dict[str, str], Value]]:
         "look_interval_seconds": 6 * HOUR,
         "certificate_end_timestamp_seconds": 60 * DAY,
         "clock_seconds": lambda time: time - 1,  # a node keeps its answer for a second
+        "clock_skew_seconds": 0,
+        "history_whole": 1,
         "hook_oldest_seconds": 0,
     }
     yield from ((name, {}, value) for name, value in gauges.items())

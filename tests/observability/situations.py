@@ -248,6 +248,19 @@ def one_clock_is_ahead_and_one_behind(main: Scraped) -> None:
     main.set("clock_seconds", lambda time: time - 10, node="node-2")
 
 
+@situation(7, "ClockSkew node-1", "ClockSkew node-2")
+def two_clocks_stay_away_from_the_median_and_one_is_corrected(main: Scraped) -> None:
+    main.set("clock_skew_seconds", 30 * DAY, node="node-1")
+    main.set("clock_skew_seconds", -10, node="node-2")
+    main.set("clock_skew_seconds", 10, 0, 2 * MINUTE, node="node-3")
+
+
+@situation(32, "HistoryMissing node-3", busy=False)
+def one_node_downloads_its_history_and_another_cannot(main: Scraped) -> None:
+    main.set("history_whole", 0, 0, 20 * MINUTE, node="node-2")
+    main.set("history_whole", 0, node="node-3")
+
+
 @situation(7, "HooksLate")
 def a_receiver_has_been_away_for_an_hour(main: Scraped) -> None:
     main.set("hook_oldest_seconds", lambda time: HOUR + time)

@@ -26,6 +26,7 @@ ELSEWHERE = {
     "tests/unit/membership/test_upgrade.py": "level",
     "tests/cluster/test_lfs.py": "lfs_missing",
     "tests/unit/replica/test_snapshots.py": "history_whole",
+    "tests/unit/peers/test_clocks.py": "clock_skew_seconds",
     "tests/unit/node/test_logs.py": "fault_timestamp_seconds",
     "tests/unit/upkeep/test_packing.py": "packs_total packs_saved_bytes_total",
     "tests/cluster/test_hooks.py": "hook_events_total hook_oldest_seconds",

@@ -4,7 +4,20 @@ from collections.abc import Callable
 from dataclasses import asdict
 
 from node.command.client import at_once
-from node.command.doctor import alerts, broker, disks, journals, lfs, machine, migration, nodes, running, settings, versions
+from node.command.doctor import (
+    alerts,
+    broker,
+    clocks,
+    disks,
+    journals,
+    lfs,
+    machine,
+    migration,
+    nodes,
+    running,
+    settings,
+    versions,
+)
 from node.command.doctor.check import Check, Statuses
 from node.command.local import compose
 from node.command.local.home import Cluster, Home
@@ -35,6 +48,7 @@ _NODES: tuple[Callable[[Statuses], list[Check]], ...] = (
     migration.open_to_network,
     versions.cluster_level,
     nodes.history,
+    clocks.clocks_agree,
     lfs.large_files,
 )
 

@@ -179,6 +179,22 @@ groups:
           summary: "{{ $labels.cluster }}: the clocks of {{ $labels.node }} and Prometheus differ by {{ $value | humanizeDuration }}"
           runbook: docs/alerts.md#clockoff
 
+      - alert: ClockSkew
+        expr: abs(gitquorum_clock_skew_seconds) > 5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: the clocks of {{ $labels.node }} and its peers differ by {{ $value | humanizeDuration }}"
+          runbook: docs/alerts.md#clockskew
+
+      - alert: HistoryMissing
+        expr: gitquorum_history_whole == 0 and on (cluster, node) gitquorum_member{state="member"} == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} lacks part of the history; do not replace another node's disk"
+          runbook: docs/alerts.md#historymissing
+
       # Every node knows of the same events.
       - alert: HooksLate
         expr: max by (cluster) (gitquorum_hook_oldest_seconds) > 3600

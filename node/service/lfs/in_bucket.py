@@ -8,6 +8,7 @@ from hashlib import sha256
 import structlog
 
 from node.config import Config
+from node.peers.clocks import ClockQuorum
 from node.ports.errors import BucketFailed, FileRefused, ReadUnavailable, TransportError
 from node.ports.large_files import Bucket
 from node.protocol.ids import NodeId
@@ -81,7 +82,8 @@ async def unneeded(context: Context, bucket: Bucket, prefix: str) -> list[LargeF
         except TransportError as error:
             raise ReadUnavailable(f"every node has to say which files it needs, and {peer} does not: {error}") from error
 
-    old = [file async for file in bucket.older(prefix, context.clock.wall_ms() - UNNAMED_MS)]
+    now_ms = await ClockQuorum(context.peers, context.clock).now_ms()
+    old = [file async for file in bucket.older(prefix, now_ms - UNNAMED_MS)]
     if not old:
         return []
     needed = set(await named(context, prefix))

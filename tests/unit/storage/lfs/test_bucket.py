@@ -3,6 +3,7 @@
 import asyncio
 import os
 from collections.abc import AsyncIterator, Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -90,3 +91,15 @@ async def test_only_old_files_that_no_node_names_are_pruned(cluster: Cluster, se
     cluster.network.down.clear()
     assert [len(await files.unneeded(prefix, delete=delete)) for delete in (False, True, True)] == [2, 2, 0]
     assert await download(cluster, A, b"logo", fork) == b"logo"
+
+
+async def test_a_node_whose_clock_is_ahead_prunes_no_young_file(cluster: Cluster, server: Bucket) -> None:
+    await upload(cluster, A, b"logo")
+    await cluster.delete()
+    await cluster.create()
+    for node in cluster.nodes:
+        await cluster.read(node)
+    server.put_at = datetime.fromtimestamp(cluster[A].clock.wall_ms() / 1000, UTC).isoformat()
+    for node, pruned in ((B, 0), (C, 1)):
+        cluster[node].clock.ahead_ms = 30 * 86_400_000
+        assert len(await cluster[B].service.files.unneeded(file_of(b"logo").sha256[:2], delete=True)) == pruned

@@ -1,0 +1,67 @@
+"""Decides whether data is old enough to be removed. A majority of the members' clocks must agree.
+
+An age has two ends, and a wrong clock can falsify either: one that is ahead misreads the present, and one that is behind writes
+timestamps that look old at once. So peers are asked for both. Every doubt counts as "too young", which only costs disk space.
+Heartbeats are not used for this: a node that has just started has none, and one that is cut off has stale ones.
+"""
+
+import asyncio
+from collections.abc import Callable
+
+from node.peers.peers import Peers
+from node.ports.errors import ReadUnavailable, TransportError
+from node.ports.surroundings import Clock
+from node.protocol.ids import NodeId
+from node.protocol.messages import DirectReply, DirectRequest, History, HistoryEntry, HistoryPage, Pong
+
+TIMEOUT_S = 2.0
+
+
+class ClockQuorum:
+    """Serves one decision. A peer that fails to answer is not asked again, so it costs one timeout at most."""
+
+    def __init__(self, peers: Peers, clock: Clock) -> None:
+        self._peers = peers
+        self._clock = clock
+        self._members = len(peers.others) + 1
+        self._majority = self._members // 2 + 1
+        responsive = peers.others - peers.silent
+        self._asked = set(responsive if len(responsive) + 1 >= self._majority else peers.others)
+
+    async def now_ms(self) -> int:
+        """The latest time that a majority of the clocks has reached. Raises ``ReadUnavailable`` without a majority."""
+        replies = await self._ask(self._peers.heartbeats.ping)
+        times = [self._clock.wall_ms(), *(reply.at_ms for reply in replies if isinstance(reply, Pong))]
+        if len(times) < self._majority:
+            raise ReadUnavailable(f"checking the age of data needs the clocks of {self._majority} nodes; {len(times)} answered")
+        return sorted(times)[-self._majority]
+
+    async def committed_before(self, entry: HistoryEntry, cutoff_ms: float) -> bool:
+        """Whether a majority, including this node, recorded this entry of its history at or before the cutoff.
+
+        A node that backfills or repairs history copies a peer's timestamps. Equal ones may thus come from one clock, and count
+        once unless every member agrees.
+        """
+        if entry.committed_at_ms > cutoff_ms:
+            return False
+        change = entry.change
+        replies = await self._ask(lambda _: History(change.repository, change.base.version, limit=1, with_packs=False))
+        entries = [entry, *(reply.entries[0] for reply in replies if isinstance(reply, HistoryPage) and reply.entries)]
+        times = [each.committed_at_ms for each in entries if each.change.position == change.position]
+        old = [at_ms for at_ms in times if at_ms <= cutoff_ms]
+        return len(old) == self._members or len(set(old)) >= self._majority
+
+    async def _ask(self, request_for: Callable[[NodeId], DirectRequest]) -> list[DirectReply | None]:
+        async def ask(peer: NodeId) -> DirectReply | None:
+            try:
+                return await self._peers.ask(peer, request_for(peer), timeout_s=TIMEOUT_S)
+            except TransportError:
+                self._asked.discard(peer)
+                return None
+
+        return await asyncio.gather(*map(ask, sorted(self._asked)))
+
+
+def clock_skew_s(peers: Peers, clock: Clock) -> float:
+    """How far this node's clock is ahead of the median of the members' clocks, as of the last heartbeats. For reports only."""
+    return round((clock.wall_ms() - peers.heartbeats.wall_ms()) / 100) / 10

@@ -1,0 +1,127 @@
+"""One wrong clock removes nothing, and is reported."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from node.access.rules import Credential
+from node.command.doctor.clocks import clocks_agree
+from node.command.local.home import NodePlace
+from node.protocol.messages import History, Ping
+from node.protocol.outcome import OutcomeKind
+from node.upkeep import old_history, packing
+from tests.kit.joined import push
+from tests.kit.lfs import upload
+from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, simulated, until
+from tests.kit.storage import git, history
+
+DAY_MS = 86_400_000
+
+
+def set_clocks(cluster, *days):
+    """The nodes also differ by a second, so that equal timestamps are always copies."""
+    for number, (node, ahead) in enumerate(zip(cluster.nodes, days, strict=True)):
+        cluster[node].clock.ahead_ms = ahead * DAY_MS + 1000 * number
+
+
+async def deleted_branch(cluster):
+    await cluster.create()
+    await push(cluster, C, MAIN, None, main := history(1))
+    await upload(cluster, C, b"no pointer names this file")
+    await push(cluster, C, "refs/heads/topic", None, topic := history(1, b"topic", main[-1]))
+    await push(cluster, C, "refs/heads/topic", topic[-1], [])
+    for node in cluster.nodes:
+        await cluster.read(node)
+    return topic[-1].oid
+
+
+async def sweep(cluster, node=C):
+    return await cluster[node].service.mark(NAME, by=Credential(), now=False)
+
+
+@pytest.mark.parametrize(
+    ("at_push", "at_sweep", "down", "kept"),
+    [
+        pytest.param((0, 0, 0), (0, 0, 30), None, True, id="ahead"),
+        pytest.param((0, 0, 0), (0, 0, 30), B, True, id="ahead, with a node down"),
+        pytest.param((0, 0, -30), (0, 0, -30), None, True, id="behind"),
+        pytest.param((0, 0, -30), (0, 0, 0), B, True, id="behind and corrected, with a node down"),
+        pytest.param((0, 0, 0), (15, 15, 0), None, False, id="old for a majority"),
+        pytest.param((0, 0, 0), (15, 15, 15), B, False, id="old, with a node down"),
+    ],
+)
+async def test_a_sweep_removes_only_what_a_majority_finds_old(tmp_path, monkeypatch, at_push, at_sweep, down, kept):
+    monkeypatch.setattr(packing, "TICK_S", 0.02)
+    async with Cluster(disks=tmp_path) as cluster:
+        set_clocks(cluster, *at_push)
+        commit = await deleted_branch(cluster)
+        set_clocks(cluster, *at_sweep)
+        if down:
+            await cluster[down].release().stop()
+            cluster.network.down.add(down)
+        assert (await sweep(cluster)).kind is OutcomeKind.COMMITTED
+        await cluster.read(A)
+        replica = await cluster[A].replica()
+        await until(lambda: not replica.register.marked_packs, 120, every_s=0.02)
+        await cluster.read(A)
+        await replica.place()
+        (pack,) = replica.register.packs
+        index = cluster[A].store.path(str(NAME)) / "objects" / "pack" / f"{pack}.idx"
+        assert (commit in git("show-index", stdin=index.read_bytes())) is kept
+        assert bool(replica.register.files) is kept
+
+
+async def test_a_timestamp_copied_from_a_wrong_clock_is_no_second_opinion(tmp_path, monkeypatch):
+    async with Cluster(disks=tmp_path) as cluster:
+        set_clocks(cluster, 0, 0, -30)
+        await deleted_branch(cluster)
+        monkeypatch.setattr(cluster[A].journal, "history", cluster[C].journal.history)
+        assert (await sweep(cluster, A)).change.requests[0].keeps_from == 1
+        assert cluster.network.sent[A, History.__name__] >= 2
+
+
+async def test_a_sweep_is_refused_if_no_peer_tells_the_time(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.peers.clocks.TIMEOUT_S", 0.05)
+    async with Cluster(disks=tmp_path, suspect_after_s=30) as cluster:
+        await deleted_branch(cluster)
+        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Ping) else 0
+        outcome = await sweep(cluster)
+        assert outcome.kind is OutcomeKind.ABORTED
+        assert "needs the clocks of 2 nodes; 1 answered" in outcome.reason
+
+
+@simulated
+async def test_history_is_compressed_by_the_time_of_a_majority_and_not_while_cut_off(monkeypatch):
+    cutoffs = []
+
+    async def compressible(after, limit):
+        return [] if after else [NAME.key]
+
+    async def compress(repository, before_ms):
+        cutoffs.append(before_ms)
+
+    monkeypatch.setattr(old_history, "PAUSE_S_MAX", 1.0)
+    async with Cluster(history_days=30) as cluster:
+        set_clocks(cluster, 0, 0, 60)
+        cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
+        monkeypatch.setattr(cluster[C].journal.care, "compressible", compressible)
+        monkeypatch.setattr(cluster[C].journal.care, "compress", compress)
+        await asyncio.sleep(10)
+        assert not cutoffs
+        cluster.network.cut = set()
+        await until(lambda: cutoffs, every_s=0.1)
+        assert round((cluster[A].clock.wall_ms() - cutoffs[0]) / DAY_MS) == 30
+
+
+@pytest.mark.parametrize(("days", "said"), [(30, "30 days ahead of"), (-1, "24 hours behind")])
+@simulated
+async def test_health_metric_and_doctor_name_the_wrong_clock(days, said):
+    async with Cluster() as cluster:
+        cluster[C].clock.ahead_ms = days * DAY_MS
+        await cluster.settle()
+        skews = {node: cluster[node].service.state().clock_skew_s for node in cluster.nodes}
+        assert skews == {A: 0, B: 0, C: days * 86_400}
+        assert [each.value for each in cluster[C].runtime.readings() if each.name == "clock_skew_seconds"] == [skews[C]]
+    (check,) = clocks_agree({NodePlace(node, 0, Path()): {"health": {"clock_skew_s": skews[node]}} for node in skews})
+    assert (check.state, check.detail) == ("problem", f"the clock of {C} is {said} its peers")
