@@ -85,7 +85,8 @@ class Upgrade:
         try:
             pong = await peers.ask(peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S)
         except TransportError as error:
-            return MemberLevels(peer, "", None, f"no answer ({error})")
+            outdated = "wrong version" in str(error)  # how every release refuses an envelope that it cannot read
+            return MemberLevels(peer, "", None, "its version is too old: upgrade it" if outdated else f"no answer ({error})")
         self.observe(peer, pong.levels)
         obstacle = ""
         if pong.levels.supported < HIGHEST:

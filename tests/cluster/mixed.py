@@ -1,81 +1,252 @@
-"""``python -m tests.cluster.mixed --commit f4883d5``: nodes of this version and of an older commit work together.
+"""``python -m tests.cluster.mixed RELEASE``: a rolling upgrade from an older release, while ten clients push.
 
-One node is set back to that commit, then a second one; then both are upgraded again, on their disks. At each stage every node
-takes pushes, and every node is asked for each transaction. It needs the history of this repository, so no test runs it.
+``RELEASE`` is a checkout of a release of level 1 with its own ``.venv``. That release creates the cluster. Node by node, the
+cluster is upgraded, taken back, and upgraded again; then it is finalized. Disks are lost and rolled back on the way. After
+every stage, each node must have every acknowledged push. It needs the older release, so no test runs it.
 """
 
 import argparse
 import json
 import os
-import re
+import shutil
+import sqlite3
 import subprocess
 import sys
 import tempfile
+import threading
 from collections import Counter
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
-from bench.lab import Lab, lab
+from bench.lab import Lab, wait
 from node import story
+from node.command.client import acting_with
 from node.command.drill.push import ZERO, Fate, commit
 from node.command.local import processes
+from node.command.local.home import Home
+from node.command.wallet import Wallet
+from tests.cluster.harness import free_port_range
 
-ROOT = Path(__file__).parents[2]
 NODES = (1, 2, 3)
-_NEWER_SETTINGS = re.compile(r"^(metrics|hook)_\w+ = .*\n", re.MULTILINE)
+CLIENTS = 10
+REPOSITORIES = ("ada/one", "ada/two")
+NEW = sys.executable
+PATIENCE_S = 180
 
 
-def run_from(cluster: Lab, number: int, source: Path) -> None:
-    """An older node refuses settings that it does not know."""
-    node = cluster.node(number)
-    cluster.kill(number)
-    node.config.write_text(_NEWER_SETTINGS.sub("", node.config.read_text()))
-    processes.start(node, processes.node_command(node), {**os.environ, "PYTHONPATH": str(source)})
-    cluster.wait_well()
+class Load:
+    """Clients that push to the nodes in ``up``, each to a branch of its own."""
+
+    def __init__(self, cluster, pause_s):
+        self.up = NODES
+        self.pushes = []
+        self._cluster, self._pause_s, self._stop = cluster, pause_s, threading.Event()
+
+    @contextmanager
+    def running(self):
+        with ThreadPoolExecutor(CLIENTS) as pool:
+            clients = [pool.submit(self._push, number) for number in range(CLIENTS)]
+            try:
+                yield self
+            finally:
+                self._stop.set()
+                for client in clients:
+                    client.result()
+
+    def _push(self, number):
+        name, tip = REPOSITORIES[number % len(REPOSITORIES)], ZERO
+        while not self._stop.wait(self._pause_s):
+            word, up = os.urandom(8).hex(), self.up
+            if tip == ZERO:
+                ref = f"refs/heads/{word}"
+            with closing(self._cluster.client(up[number % len(up)], name)) as client:
+                pushed = client.push(ref, tip, *commit(tip, word))
+            self.pushes.append((name, pushed))
+            tip = pushed.new if pushed.fate is Fate.ACKNOWLEDGED else ZERO
+
+    def wait_for_progress(self):
+        """Until every node that is up has acknowledged ten more pushes."""
+        start = len(self.pushes)
+
+        def progressed():
+            counts = Counter(each.node for _, each in self.pushes[start:] if each.fate is Fate.ACKNOWLEDGED)
+            return all(counts[f"node-{number}"] >= 10 for number in self.up)
+
+        wait(progressed, PATIENCE_S, "every node takes pushes", 0.2)
 
 
-def stage(cluster: Lab, name: str, old: set[int], pushes: int) -> Counter[str]:
-    counts = Counter[str]()
-    for taker in NODES:
-        with closing(cluster.client(taker, name)) as client:
-            for _ in range(pushes):
-                word = os.urandom(8).hex()
-                pushed = client.push(f"refs/heads/{word}", ZERO, *commit(ZERO, word))
-                assert pushed.fate is Fate.ACKNOWLEDGED, pushed
-                counts["acknowledged"] += 1
-                counts["on 3/3"] += " on 3/3 " in pushed.reason
-                for asked in NODES:
-                    shown = cluster.local(asked, f"/transactions/{pushed.txn}")
-                    assert shown["outcome"] == "committed", shown
-                    assert list(story.picture(shown)), "tx show draws it"
-                    story.causes(shown)
-                    timed = {int(vote["node_id"][-1]) for vote in shown["votes"] if vote.get("held_ms") is not None}
-                    assert not timed & old, "these nodes run the older commit"
-                    counts["votes with times"] += len(timed) * (asked == taker)
-                assert not cluster.lost(taker % 3 + 1, name, [pushed])
-    return counts
+def gitquorum(python, home, *arguments, code=0):
+    command = [python, "-P", "-m", "node", "-C", home.folder, *map(str, arguments)]
+    environment = {**os.environ, "HOME": str(home.folder.parent)}
+    done = subprocess.run(
+        command, capture_output=True, text=True, stdin=subprocess.DEVNULL, env=environment, timeout=PATIENCE_S, check=False
+    )
+    assert done.returncode == code, done
+    return done.stdout + done.stderr
 
 
-def main() -> None:
+class RollingUpgrade:
+    def __init__(self, cluster, load, old):
+        self.cluster, self.load, self.old = cluster, load, old
+        self.home = cluster.home
+        self.backups, self.old_disk = (self.home.folder.with_name(name) for name in ("backups", "old-disk"))
+
+    def run(self):
+        stages = (
+            self.empty_disk,
+            self.upgrade,
+            self.go_back,
+            self.upgrade_again,
+            self.finalize,
+            self.old_program,
+            self.rollback,
+        )
+        for stage in stages:
+            start = len(self.load.pushes)
+            stage()
+            self.load.wait_for_progress()
+            self.check()
+            pushes = [each for _, each in self.load.pushes[start:]]
+            reasons = Counter(each.reason[:90] for each in pushes if each.fate is Fate.REFUSED)
+            yield {"stage": stage.__name__, **Counter(each.fate.value for each in pushes), "refusals": reasons.most_common(3)}
+
+    def empty_disk(self):
+        """The new program with an empty disk joins old peers, and leaves the level alone."""
+        with self.restarted(3, NEW) as node:
+            shutil.rmtree(node.data)
+        assert "does not support level 2" in gitquorum(NEW, self.home, "upgrade", "finalize", code=1)
+
+    def upgrade(self):
+        self.roll(NEW, (2, 1))
+        assert self.levels() == [1, 1, 1]
+        assert "upgrade finalize" in self.push_custom_ref().reason
+        assert "upgrade finalize" in gitquorum(NEW, self.home, "repo", "create", "ada/.github", code=2)
+        gitquorum(NEW, self.home, "backup", self.backups)
+        gitquorum(self.old, self.home, "backup", "verify", self.backups)
+
+    def go_back(self):
+        self.roll(self.old, NODES)
+
+    def upgrade_again(self):
+        self.roll(NEW, (1, 2))
+        with self.restarted(3, NEW) as node:
+            shutil.copytree(node.data, self.old_disk, symlinks=True)
+        assert [self.cluster.local(number, "/health")["incarnation"] for number in (1, 2)] == [1, 1], "a journal was lost"
+
+    def finalize(self):
+        for _ in range(2):
+            assert json.loads(gitquorum(NEW, self.home, "upgrade", "finalize", "--json"))["state"] == "finalized"
+        assert self.levels() == [2, 2, 2]
+        assert self.push_custom_ref().fate is Fate.ACKNOWLEDGED
+        self.cluster.create("ada/.github")
+        gitquorum(NEW, self.home, "backup", self.backups)
+        assert "`format`" in gitquorum(self.old, self.home, "backup", "verify", self.backups, code=1)
+        gitquorum(NEW, self.home, "backup", "verify", self.backups)
+
+    def old_program(self):
+        """It refuses the journal, and changes no row."""
+        with self.restarted(1, NEW) as node:
+            before = rows(node.data)
+            assert "has format 11" in gitquorum(self.old, self.home, "serve", "--config", node.config, code=1)
+            assert rows(node.data) == before
+        assert self.cluster.local(1, "/health")["incarnation"] == 1
+
+    def rollback(self):
+        """On a disk from before finalizing, the old program cannot take part, and the new one rejoins."""
+        with self.restarted(3, NEW) as node:
+            shutil.rmtree(node.data)
+            self.old_disk.rename(node.data)
+            self.start(3, self.old)
+            wait(lambda: self.cluster.local(3, "/livez"), PATIENCE_S, "the old program runs", 0.2)
+            self.load.wait_for_progress()
+            assert not self.cluster.local(3, "/health")["write_ready"]
+            assert "too old" in gitquorum(NEW, self.home, "upgrade", "status")
+            assert "too old for level 2: node-3" in gitquorum(NEW, self.home, "doctor", code=1)
+            self.cluster.kill(3)
+        assert self.levels() == [2, 2, 2]
+
+    def roll(self, python, numbers):
+        for number in numbers:
+            with self.restarted(number, python):
+                self.load.wait_for_progress()
+
+    @contextmanager
+    def restarted(self, number, python):
+        """Kills the node in the middle of its pushes, and starts it with that program afterwards."""
+        self.load.up = tuple(each for each in NODES if each != number)
+        self.cluster.kill(number)
+        yield self.cluster.node(number)
+        self.start(number, python)
+        self.cluster.wait_well(PATIENCE_S)
+        assert ("level" in self.cluster.local(number, "/health")) == (python == NEW)
+        self.load.up = NODES
+        self.load.wait_for_progress()
+
+    def start(self, number, python):
+        node = self.cluster.node(number)
+        processes.start(node, [python, *processes.node_command(node)[1:]])
+
+    def levels(self):
+        return [self.cluster.local(number, "/health")["level"] for number in NODES]
+
+    def push_custom_ref(self):
+        with closing(self.cluster.client(1, REPOSITORIES[0])) as client:
+            return client.push("refs/bugs/1", ZERO, *commit(ZERO, "a bug"))
+
+    def check(self):
+        pushes = [(name, each) for name, each in list(self.load.pushes) if each.fate is Fate.ACKNOWLEDGED]
+        for number in NODES:
+            wait(lambda at=number: self.cluster.local(at, "/health").get("history_whole"), PATIENCE_S, "history is whole", 0.5)
+            for repository in REPOSITORIES:
+                lost = self.cluster.lost(number, repository, (each for name, each in pushes if name == repository))
+                assert not lost, f"node-{number} lacks {lost} acknowledged pushes to {repository}"
+            for pushed in {each.node: each for _, each in pushes}.values():
+                shown = self.cluster.local(number, f"/transactions/{pushed.txn}")
+                assert shown["outcome"] == "committed", shown
+                assert list(story.picture(shown)), "tx show draws it"
+
+
+def rows(data):
+    """Read from a copy, because opening a journal changes its files."""
+    with tempfile.TemporaryDirectory() as folder:
+        copy = shutil.copytree(data / ".journal", Path(folder, "journal"))
+        with closing(sqlite3.connect(copy / "journal.sqlite")) as db:
+            return list(db.iterdump())
+
+
+def logged_errors(cluster):
+    lines = (line for node in cluster.nodes for line in node.log.read_text().splitlines() if line.startswith("{"))
+    return Counter(entry["event"] for entry in map(json.loads, lines) if entry["level"] == "error")
+
+
+def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--commit", required=True)
-    parser.add_argument("--pushes", type=int, default=20, help="to each node, at each stage")
-    parser.add_argument("--broker", default="direct", choices=("direct", "local"))
-    options, result = parser.parse_args(), {}
-    with tempfile.TemporaryDirectory() as older, lab(options.broker) as cluster:
-        archive = subprocess.run(["git", "archive", options.commit], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
-        subprocess.run(["tar", "-x", "-C", older], input=archive, check=True)
-        name, old = cluster.create("mixed/one"), set[int]()
-        for wanted in ({3}, {2, 3}, set[int]()):
-            for number in wanted ^ old:
-                run_from(cluster, number, Path(older) if number in wanted else ROOT)
-            old = wanted
-            result[f"{len(old)} older nodes"] = stage(cluster, name, old, options.pushes)
-        errors = [
-            line for node in cluster.nodes for line in node.log.read_text().splitlines() if re.search('"level": ?"error"', line)
-        ]
-    sys.stdout.write(json.dumps({**result, "errors in the logs": errors}, indent=2) + "\n")
-    sys.exit(bool(errors))
+    parser.add_argument("release", type=Path)
+    parser.add_argument("--broker", default="direct", choices=("direct", "local", "docker"))
+    parser.add_argument("--pause", type=float, default=0.5, help="seconds between the pushes of one client (0.5)")
+    options = parser.parse_args()
+    old, folder = str(options.release.resolve() / ".venv/bin/python"), Path(tempfile.mkdtemp(prefix="gitquorum-upgrade-"))
+    home = Home(folder / "state")
+    sys.stderr.write(f"data, kept if the run fails: {folder}\n")
+    with ExitStack() as stack:
+        stack.callback(gitquorum, NEW, home, "down")
+        gitquorum(old, home, "up", "--broker", options.broker, "--base-port", free_port_range(len(NODES)), "--admin", "ada")
+        stack.enter_context(acting_with(Wallet(home)))
+        cluster = Lab(home, home.load())
+        for name in REPOSITORIES:
+            cluster.create(name)
+        with Load(cluster, options.pause).running() as load:
+            load.wait_for_progress()
+            for result in RollingUpgrade(cluster, load, old).run():
+                sys.stdout.write(json.dumps(result) + "\n")
+                sys.stdout.flush()
+        gitquorum(NEW, home, "verify")
+        errors = logged_errors(cluster)
+    sys.stdout.write(f"no acknowledged push is lost; errors in the logs: {dict(errors)}\n")
+    if errors.keys() - {"this node must rejoin"}:
+        sys.exit(1)
+    shutil.rmtree(folder)
 
 
 if __name__ == "__main__":
