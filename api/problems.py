@@ -52,9 +52,7 @@ KINDS = _catalogue(
         "No such path",
         "See /openapi.json for the API's paths. Pages are for browsers (Accept: text/html).",
     ),
-    ProblemType(
-        "repository-absent", 404, "Repository does not exist", "Check the name, capitals too, or create it: POST /repos."
-    ),
+    ProblemType("repository-absent", 404, "Repository does not exist", "Check the name, or create it: POST /repos."),
     ProblemType(
         "transaction-absent",
         404,

@@ -116,7 +116,8 @@ def create_body() -> dict[str, Any]:
                 "not": REPO_ID_NOT,
                 "maxLength": 129,
                 "description": "owner/name. Both: a letter or digit, then up to 63 letters, digits, '.', '_' or '-'; no "
-                "'..', not ending in .git, .lock or a dot. Names that differ only by case are one name.",
+                "'..', not ending in .git, .lock or a dot. From cluster level 2, the name may also begin with '.' or '_'. "
+                "Names that differ only by case are one name.",
             },
             "head": {
                 "anyOf": [{"type": "string", "pattern": "^refs/heads/.", "maxLength": 1024}, {"type": "null"}],

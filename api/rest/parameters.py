@@ -16,8 +16,9 @@ from node.ports.service import Consistency
 from node.protocol.names import RepositoryName
 
 NAME_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"
+REPO_PATTERN = r"^[A-Za-z0-9._][A-Za-z0-9._-]{0,63}$"
 NAME_NOT = {"pattern": r"\.\.|\.([gG][iI][tT]|[lL][oO][cC][kK])?$"}
-REPO_ID_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}/[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"
+REPO_ID_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}/[A-Za-z0-9._][A-Za-z0-9._-]{0,63}$"
 REPO_ID_NOT = {"pattern": r"\.\.|\.([gG][iI][tT]|[lL][oO][cC][kK])?(/|$)"}
 TXN_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$"
 KEY_PATTERN = r"^[!-~]{1,128}$"
@@ -26,13 +27,13 @@ PAGE_MAX = 1000
 HISTORY_PAGE_MAX = 256
 
 
-def _name_schema(what: str) -> dict[str, Any]:
-    return {"description": what, "json_schema_extra": {"pattern": NAME_PATTERN, "not": NAME_NOT, "maxLength": 64}}
+def _name_schema(what: str, pattern: str = NAME_PATTERN) -> dict[str, Any]:
+    return {"description": what, "json_schema_extra": {"pattern": pattern, "not": NAME_NOT, "maxLength": 64}}
 
 
 async def repository_name(
     owner: Annotated[str, Path(examples=["alice"], **_name_schema("Owner of the repository."))],
-    repo: Annotated[str, Path(examples=["project"], **_name_schema("Name of the repository."))],
+    repo: Annotated[str, Path(examples=["project"], **_name_schema("Name of the repository, in any case.", REPO_PATTERN))],
 ) -> RepositoryName:
     """Both parts of the path; ``NameRefused`` becomes 422."""
     return RepositoryName.parse(f"{owner}/{repo}")

@@ -42,9 +42,11 @@ class SnapshotRoutes:
             self.router.add_api_route(path, endpoint, methods=["GET"], dependencies=[Depends(only(*parameters))])
 
     async def signers(self) -> Response:
-        """The members and their public keys."""
+        """The members with their public keys, and the highest cluster level of what this node may serve."""
         keys = {NodeId(member.id): (*member.public_keys, *member.retired_keys) for member in self._config.members}
-        return _json(Signers(self._config.cluster, keys))
+        return _json(
+            {**msgspec.to_builtins(Signers(self._config.cluster, keys)), "level": self._service.state().levels.sending}
+        )
 
     async def known(self, member: str, since: Since = 0) -> Response:
         """A page of the repositories that one member knows. This node may have missed a creation; a majority has not."""

@@ -5,6 +5,7 @@ A request is the page's if a browser asks for HTML outside of REST's paths, or i
 
 import asyncio
 import re
+from urllib.parse import quote
 
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import RedirectResponse
@@ -19,7 +20,6 @@ from api.web.look import Look, Page, templates
 from node.access.records import RESERVED, SYSTEM
 from node.config import Config
 from node.pages.workers import Workers
-from node.ports.errors import RepositoryAbsent
 from node.ports.service import Service
 
 _REST = RESERVED - {SYSTEM}
@@ -75,13 +75,11 @@ class Web:
         if moved := _WITHOUT_DOT_GIT.fullmatch(path):  # people give git the page's address, and browsers git's
             return RedirectResponse(f"{moved[1]}.git/info/refs?{query}" if path.endswith("/refs") else moved[1], 301)
         address, look.parts = addresses.find(look.request.method, path) or (None, {})
-        try:
-            await door.admit(look, address, self._ceiling, self._watchers)
-        except RepositoryAbsent as absent:
-            if absent.there:  # the same name with other capitals
-                return RedirectResponse(f"/{absent.there}", 302)
-            raise
+        await door.admit(look, address, self._ceiling, self._watchers)
         assert address is not None
+        if look.found is not None and look.request.method != "POST" and look.found.name != look.parts["repository"]:
+            rest = quote(path.removeprefix(f"/{look.parts['repository']}"), safe="/:")
+            return RedirectResponse(f"/{look.found.name}{rest}?{query}".removesuffix("?"), 302)
         answer = await address.answer(look)
         if look.found is not None and look.request.method != "POST":  # the right may have ended while the page was made
             await door.may_still_see(look, look.name)

@@ -90,11 +90,7 @@ async def _create(look: Look, fields: dict[str, str]) -> RepositoryName:
 async def _describe(look: Look, name: RepositoryName, about: str) -> None:
     """A form that is sent again much later replaces no description."""
     access = look.service.access
-    try:
-        await look.service.look(name, Consistency.LINEARIZABLE, client=look.client)
-    except RepositoryAbsent as absent:
-        if not absent.there:
-            raise
+    await look.service.look(name, Consistency.LINEARIZABLE, client=look.client)
     if about and not access.open and not access.snapshot.repository(name.key).about:
         forms.check(look, await look.service.edit_access(look.by, {name.key: {"about": about}}))
         await access.ask()  # the next page shows it

@@ -112,7 +112,5 @@ async def _links(look: Look, name: RepositoryName) -> Links | None:
     """A record has the name in lower case. ``None``: there is nothing to link to now."""
     try:
         return Links((await look.service.read(name, Consistency.LOCAL)).name)
-    except RepositoryAbsent as absent:
-        return Links(absent.there) if absent.there else None
-    except ReadUnavailable:
+    except (RepositoryAbsent, ReadUnavailable):
         return None

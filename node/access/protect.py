@@ -12,6 +12,7 @@ from node.access.rules import RIGHTS, Right, Who, right_of
 from node.access.snapshot import Snapshot
 from node.protocol.change import RefUpdate
 from node.protocol.ids import ZERO_OID, RefName, RepoId
+from node.protocol.names import STANDARD_NAMESPACES
 
 ALWAYS = {"HEAD": Protection(), "refs/tags/*": Protection()}
 """Every repository has these rules. One of its own for the same pattern replaces them."""
@@ -33,9 +34,10 @@ def refused(access: Snapshot, who: Who, repository: RepoId, head: RefName, updat
         """Says of a ref why a rule refuses this client, or nothing."""
         return _by_pattern(
             {
-                head if pattern == "HEAD" else pattern: _needs(how, names, who)
+                covered: _needs(how, names, who)
                 for pattern, names in allowed.items()
                 if not any(_is(access, who, has, name) for name in names)
+                for covered in _with_shadow(head if pattern == "HEAD" else pattern)
             }
         )
 
@@ -54,6 +56,14 @@ def refused(access: Snapshot, who: Who, repository: RepoId, head: RefName, updat
 def full_pattern(pattern: str) -> str:
     """``release/*`` means branches."""
     return pattern if pattern == "HEAD" or pattern.startswith("refs/") else f"refs/heads/{pattern}"
+
+
+def _with_shadow(pattern: str) -> tuple[str, ...]:
+    """Git resolves ``release/1`` to ``refs/release/1`` before it tries a tag or a branch, so their rules cover that ref too."""
+    namespace, _, short = pattern.removeprefix("refs/").partition("/")
+    shadow = f"refs/{short}"
+    shadowed = namespace in ("heads", "tags") and "/" in short and not shadow.startswith(STANDARD_NAMESPACES)
+    return (pattern, shadow) if shadowed else (pattern,)
 
 
 def _needs(how: str, names: Sequence[str], who: Who) -> str:

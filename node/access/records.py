@@ -17,7 +17,9 @@ from node.protocol.ids import OwnerId, RefName, RepoId
 from node.protocol.names import (
     NameRefused,
     RepositoryName,
+    check_name_level,
     check_owner,
+    check_ref_level,
     check_repo_id,
     check_token_name,
     check_writable_ref,
@@ -151,9 +153,10 @@ Name = OwnerId | RepoId | HookName
 
 
 def tag_of(name: str) -> RefName:
+    """No part of a ref name may begin with a dot, so the tag of ``acme/.github`` ends in ``acme/%2Egithub``."""
     if name.startswith(PREFIX):
         return RefName(f"refs/tags/hook/{name.removeprefix(PREFIX)}")
-    return RefName(f"refs/tags/{'repo' if '/' in name else 'owner'}/{name}")
+    return RefName(f"refs/tags/{'repo' if '/' in name else 'owner'}/{name.replace('/.', '/%2E')}")
 
 
 def name_of(tag: str) -> Name:
@@ -163,7 +166,7 @@ def name_of(tag: str) -> Name:
         NameRefused: the tag is no record's.
     """
     folder, _, name = tag.removeprefix("refs/tags/").partition("/")
-    name = PREFIX + name if folder == "hook" else name
+    name = PREFIX + name if folder == "hook" else name.replace("/%2E", "/.")
     if tag_of(name) != tag:
         raise NameRefused(f"{tag} is no record")
     return check_name(name)
@@ -174,6 +177,17 @@ def check_name(text: str) -> Name:
     if text.startswith(PREFIX):
         return hook_name(text.removeprefix(PREFIX))
     return check_repo_id(text) if "/" in text else check_owner(text)
+
+
+def check_level(record: Record | None, level: int) -> None:
+    """Raises ``NameRefused`` if the programs of this cluster level could not read the record."""
+    match record:
+        case RepositoryRecord(protect=protect):
+            for pattern in protect.keys() - {"HEAD"}:
+                check_ref_level(pattern, level)
+        case Hook(repos=repos):
+            for pattern in repos:
+                check_name_level(pattern, level)
 
 
 _REPOSITORY = msgspec.json.Decoder(RepositoryRecord)

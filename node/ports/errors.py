@@ -28,7 +28,7 @@ NodeError
 │   └── TooSlow                 a reader lost its turn
 ├── AccessRefused               the caller may not do this
 └── ReadRefused                 a read of one repository; has this node's position, if it is known
-    ├── RepositoryAbsent        never existed, deleted, or named with other capitals
+    ├── RepositoryAbsent        never existed, or was deleted
     └── ReadUnavailable         no majority answered in time, or this replica is set aside
         ├── VersionNotReached   the version that the reader has already seen is not applied in time
         └── NotAMember          this node may not speak for any repository now
@@ -210,11 +210,7 @@ class ReadRefused(NodeError):
 
 
 class RepositoryAbsent(ReadRefused):
-    """There is no such repository at the version read. ``there``: the one whose name differs only by capitals."""
-
-    def __init__(self, message: str, position: Position | None = None, there: str = "") -> None:
-        super().__init__(message, position)
-        self.there = there
+    """There is no such repository at the version read."""
 
 
 class ReadUnavailable(ReadRefused):

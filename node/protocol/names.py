@@ -13,13 +13,25 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 
 from node.protocol.ids import Digest, NodeId, Oid, OwnerId, RefName, RepoId, TxnId
+from node.protocol.levels import LOWEST, too_low
 
-WRITABLE_NAMESPACES = ("refs/heads/", "refs/tags/", "refs/notes/")
-"""Nothing else is writable: one push of ``refs/replace/<oid>`` once broke a repository for all later pushes."""
+STANDARD_NAMESPACES = ("refs/heads/", "refs/tags/", "refs/notes/")
+"""All other namespaces need cluster level 2."""
+
+REFUSED_NAMESPACES = {
+    "replace": "replacement refs change what other commits appear to contain",
+    **dict.fromkeys(("remotes", "prefetch", "stash", "bisect", "rewritten", "worktree"), "it is local to one clone"),
+    "original": "it holds the history that git filter-branch removed",
+    **dict.fromkeys(("pull", "merge-requests", "changes", "for"), "it belongs to another server's code review"),
+    **dict.fromkeys(("home", "conflicts"), "it is reserved for gitquorum"),
+}
+"""``refs/NAME/``, in any case, with the reason. Stored changes are checked against this list, so it must never grow (U1)."""
 
 REF_NAME_LENGTH_MAX = 1024
 
 _SEGMENT = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
+_REPOSITORY = re.compile(r"[A-Za-z0-9._][A-Za-z0-9._-]{0,63}")
+"""An owner cannot begin with a dot: the data directory keeps its own folders beside those of owners."""
 _NODE_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _TOKEN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}~?")
 _TXN_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
@@ -39,7 +51,7 @@ class BadRepositoryName(NameRefused):
 
 
 class BadRefName(NameRefused):
-    """Not a ref name that git accepts, or outside the writable namespaces."""
+    """Not a ref name that git accepts, or in a refused namespace."""
 
 
 class BadIdentifier(NameRefused):
@@ -69,7 +81,7 @@ class RepositoryName:
         if not slash or "/" in name:
             raise BadRepositoryName("a repository is named owner/name, with exactly one slash")
         _check_segment("owner", owner)
-        _check_segment("repository", name)
+        _check_repository(name)
         return cls(owner, name)
 
     @classmethod
@@ -104,6 +116,18 @@ def check_owner(text: str) -> OwnerId:
 def _check_segment(what: str, text: str) -> None:
     if not _SEGMENT.fullmatch(text):
         raise BadRepositoryName(f"{what} must be 1 to 64 letters, digits, '.', '_' or '-', and begin with a letter or digit")
+    _check_dots(what, text)
+
+
+def _check_repository(text: str) -> None:
+    if not _REPOSITORY.fullmatch(text):
+        raise BadRepositoryName("repository must be 1 to 64 letters, digits, '.', '_' or '-', and not begin with '-'")
+    _check_dots("repository", text)
+    if text.startswith((".", "_")):
+        _check_last("repository", text)
+
+
+def _check_dots(what: str, text: str) -> None:
     if ".." in text:
         raise BadRepositoryName(f"{what} must not contain '..'")
     if text.lower().endswith((".git", ".lock")):
@@ -149,15 +173,43 @@ def check_ref_format(text: str) -> RefName:
 
 
 def check_writable_ref(text: str) -> RefName:
-    """A ref that a client may write.
+    """A ref that a client may write at the highest cluster level.
 
     Raises:
-        BadRefName: if it is malformed or outside ``WRITABLE_NAMESPACES``.
+        BadRefName: if it is malformed or in one of the ``REFUSED_NAMESPACES``.
     """
     ref = check_ref_format(text)
-    if not ref.startswith(WRITABLE_NAMESPACES):
-        raise BadRefName("only " + ", ".join(WRITABLE_NAMESPACES) + " can be written")
+    if ref.startswith(STANDARD_NAMESPACES):
+        return ref
+    namespace = ref.split("/")[1]
+    folded = namespace.casefold()
+    if reason := REFUSED_NAMESPACES.get(folded):
+        raise BadRefName(f"refs/{namespace}/ cannot be written: {reason}")
+    if f"refs/{folded}/" in STANDARD_NAMESPACES:
+        raise BadRefName(f"refs/{namespace}/ cannot be written: on macOS and Windows it is the same as refs/{folded}/")
     return ref
+
+
+def level_of_ref(ref: str) -> int:
+    """The cluster level that a writable ref needs."""
+    return LOWEST if ref.startswith(STANDARD_NAMESPACES) else 2
+
+
+def level_of_name(name: str) -> int:
+    """The cluster level that a valid ``owner/name`` needs."""
+    return 2 if "/." in name or "/_" in name else LOWEST
+
+
+def check_ref_level(ref: str, level: int) -> None:
+    """Raises ``BadRefName`` if a cluster at ``level`` cannot store this ref."""
+    if (needed := level_of_ref(ref)) > level:
+        raise BadRefName(too_low("a ref other than a branch, tag or note", needed, level))
+
+
+def check_name_level(name: str, level: int) -> None:
+    """Raises ``BadRepositoryName`` if a cluster at ``level`` cannot store this name."""
+    if (needed := level_of_name(name)) > level:
+        raise BadRepositoryName(too_low("a name that begins with '.' or '_'", needed, level))
 
 
 def check_node_id(text: str) -> NodeId:

@@ -10,6 +10,7 @@ import structlog
 
 from node.ports.errors import NodeError, StorageError
 from node.protocol.ids import NodeId, RepoId
+from node.protocol.names import check_name_level
 from node.protocol.set_aside import Cause, SetAside
 from node.replica.context import Context
 from node.replica.host import ReplicaHost
@@ -43,10 +44,12 @@ class Registry:
         Raises:
             NotAMember: this node speaks for no repository now.
             StorageError: it cannot be loaded.
+            BadRepositoryName: older programs would refuse any message or row with this name (U2).
         """
         self.check()
         if (known := self.at_hand(repository)) is not None:
             return known
+        check_name_level(repository, self._journal.levels.current.sending)
         loading = self._loading.get(repository) or self._load_by(repository, self._load(repository))
         return await asyncio.shield(loading)
 

@@ -26,12 +26,13 @@ from node.access.edit import (
 )
 from node.access.hooks import Hook
 from node.access.packs import packed
-from node.access.records import KEYS_TAG, REGISTER, Name, RecordRefused, check_name, encode, tag_of, tokens_of
+from node.access.records import KEYS_TAG, REGISTER, Name, RecordRefused, check_level, check_name, encode, tag_of, tokens_of
 from node.access.rules import CLUSTER, Credential, Right, Ruling, Who, client_of, right_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
 from node.hooks.exchange import Exchange
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable, RepositoryAbsent
+from node.ports.levels import LevelStore
 from node.ports.service import Command, Consistency, NewToken, TokenWish
 from node.protocol.ids import ZERO_OID, RefName
 from node.protocol.names import RepositoryName
@@ -61,9 +62,17 @@ class AccessEdits:
     """Takes the changes that come to one node."""
 
     def __init__(
-        self, access: Access, reads: Reads, writes: Writes, pushes: Pushes, issuers: Sequence[str], hooks: Exchange
+        self,
+        access: Access,
+        reads: Reads,
+        writes: Writes,
+        pushes: Pushes,
+        issuers: Sequence[str],
+        hooks: Exchange,
+        levels: LevelStore,
     ) -> None:
         self._hooks = hooks
+        self._levels = levels
         self._access = access
         self._reads = reads
         self._writes = writes
@@ -161,18 +170,17 @@ class AccessEdits:
         raise Busy("others keep changing what was set for an earlier repository of this name")
 
     async def _last_deletion(self, name: RepositoryName) -> tuple[bool, int]:
-        """(whether the repository exists, with whatever capitals; the version of its last deletion)"""
+        """(whether the repository exists; the version of its last deletion)"""
         try:
             return True, (await self._reads.read(name, Consistency.LINEARIZABLE)).deleted_at_version
         except RepositoryAbsent as absent:
-            return bool(absent.there), absent.position.version if absent.position else 0
+            return False, absent.position.version if absent.position else 0
 
     async def _exists(self, name: RepositoryName) -> bool:
-        """With whatever capitals."""
         try:
             await self._reads.look(name, Consistency.LINEARIZABLE)
-        except RepositoryAbsent as absent:
-            return bool(absent.there)
+        except RepositoryAbsent:
+            return False
         return True
 
     # ------------------------------------------------------------ how
@@ -206,6 +214,7 @@ class AccessEdits:
                 return None
             adds_keys = bool(new_keys(self._access.snapshot, changed))
             for name, record in changed.items():
+                check_level(record, self._levels.current.active)
                 if isinstance(record, Hook):
                     self._hooks.check_all_able()
                 if "/" in name and record is not None and not await self._exists(RepositoryName.parse(name)):

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from node.ports.service import Command
 from node.protocol.change import UPDATES_PER_REQUEST_MAX, RefUpdate
 from node.protocol.ids import RefName
-from node.protocol.names import NameRefused
+from node.protocol.names import NameRefused, check_ref_level
 from node.service.protection import Refusals
 
 
-def select(commands: Sequence[Command]) -> tuple[Sequence[RefUpdate], Refusals]:
-    """The commands that can become a change, and why the others cannot."""
+def select(commands: Sequence[Command], level: int) -> tuple[Sequence[RefUpdate], Refusals]:
+    """The commands that can become a change at this cluster level, and why the others cannot."""
     times = Counter(command.ref for command in commands)
     updates: list[RefUpdate] = []
     refusals: Refusals = {}
@@ -25,7 +25,9 @@ def select(commands: Sequence[Command]) -> tuple[Sequence[RefUpdate], Refusals]:
             refusals[ref] = f"more than {UPDATES_PER_REQUEST_MAX} refs in one push, push it again"
         else:
             try:
-                updates.append(RefUpdate(ref, command.old, command.new))
+                update = RefUpdate(ref, command.old, command.new)
+                check_ref_level(ref, level)
+                updates.append(update)
             except NameRefused as error:
                 refusals[ref] = str(error)
     return updates, refusals

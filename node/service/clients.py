@@ -80,7 +80,9 @@ class ClientService:
         pushes = Pushes(context, registry, distributor, disk, healing, reads, writes, access)
         self.push = pushes.push
         self.access = access
-        edits = AccessEdits(access, reads, writes, pushes, [issuer.name for issuer in config.issuers], sender.exchange)
+        edits = AccessEdits(
+            access, reads, writes, pushes, [issuer.name for issuer in config.issuers], sender.exchange, context.journal.levels
+        )
         outcomes = Outcomes(context, registry, records, access, reads.gate)
         self.transaction, self.outcome_at = outcomes.transaction, outcomes.at
         self.create, self.delete = edits.create, edits.delete
@@ -196,5 +198,6 @@ class ClientService:
                     raise
 
     async def size_bytes(self, name: RepositoryName) -> int:
-        await (await self._registry.get(name.key)).place()
-        return await self._context.store.size_bytes(str(name))
+        replica = await self._registry.get(name.key)
+        await replica.place()
+        return await self._context.store.size_bytes(replica.applied_register.name or str(name))

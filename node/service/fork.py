@@ -107,7 +107,7 @@ class Forks:
         """(the fork, if nothing but forking has changed it; whether it has got the default branch that it was created for)"""
         try:
             fork = await self.reads.read(name, Consistency.LINEARIZABLE)
-        except RepositoryAbsent:  # it has other capitals
+        except RepositoryAbsent:  # it was deleted meanwhile
             return None, False
         since, head, finished = fork.deleted_at_version, None, False
         while since < fork.position.version and (page := await self.context.journal.history(name.key, since, 16)):

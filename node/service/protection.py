@@ -113,9 +113,10 @@ class Protector:
         if not await self._here(name) and not (await revalidation.moved() and await self._here(name)):
             return f"repository does not exist{revalidation.excuse}"
         assert self._program is not None
-        await (await self._registry.get(name.key)).place()  # F2: the program reads refs
+        replica = await self._registry.get(name.key)
+        await replica.place()  # F2: the program reads refs
         account = who.name if who.holder == CLUSTER else who.holder
-        environment = {"GITQUORUM_ACCOUNT": account, "GITQUORUM_REPOSITORY": str(name)}
+        environment = {"GITQUORUM_ACCOUNT": account, "GITQUORUM_REPOSITORY": replica.applied_register.name}
         async with self._judged.turn(name.key, client_of(who.name)):
             return await quarantine.judge(self._program, updates, environment, say)
 

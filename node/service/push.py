@@ -139,7 +139,7 @@ class Pushes:
     async def take(self, request: PushRequest, pusher: Pusher) -> Outcome:
         """Runs a push whose ``pusher`` has been admitted once."""
         txn = self._context.entropy.txn_id()
-        updates, refusals = select(request.commands)
+        updates, refusals = select(request.commands, self._context.journal.levels.current.active)
         if not updates or (request.atomic and refusals):
             return _rejected(txn, refusals)
 
@@ -196,6 +196,8 @@ class Pushes:
         push.deleted_at_version = register.deleted_at_version
         push.checked_against(register)
         ground = Ground(replica.recent_packs, partial(self._place, push))
+        if replica.register.exists:
+            name = RepositoryName.parse(replica.register.name)  # the folder has the case that the creator chose
         return await self._context.store.receive(name, push.txn, start, rest, shallow, urgent=name == REGISTER, ground=ground)
 
     async def _place(self, push: _Push) -> None:

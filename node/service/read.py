@@ -71,7 +71,7 @@ class Reads:
             if linearizable:
                 self._reader.check(replica)
             register = await self._reader.local(replica)
-            if linearizable and not _is(name, register):
+            if linearizable and not register.exists:
                 async with self.gate.turn(name.key, client):
                     replica = await self._registry.get(name.key)  # again
                     register = await self._reader.linearizable(replica)
@@ -81,14 +81,7 @@ class Reads:
         return _existing(name, register)
 
 
-def _is(name: RepositoryName, register: Register) -> bool:
-    """Whether the repository exists under exactly this name: names that differ by case share one register."""
-    return register.exists and register.name == str(name)
-
-
 def _existing(name: RepositoryName, register: Register) -> Register:
-    if not _is(name, register):
-        hint = f"; there is {register.name}" if register.exists else ""
-        there = register.name if register.exists else ""
-        raise RepositoryAbsent(f"repository {name} does not exist{hint}", register.position, there)
+    if not register.exists:
+        raise RepositoryAbsent(f"repository {name} does not exist", register.position)
     return register

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 from contextlib import suppress
 
 from node.access.records import SYSTEM
-from node.ports.errors import ReadUnavailable, RepositoryAbsent, StorageError, TransportError
+from node.ports.errors import ReadUnavailable, StorageError, TransportError
 from node.ports.service import Consistency
 from node.protocol.change import ChangeKind, PackRef, Request
 from node.protocol.ids import NodeId, RepoId
@@ -42,12 +42,7 @@ class NodeSnapshots:
             raise ReadUnavailable(f"{node} does not list its repositories: {error}") from error
 
     async def present(self, repository: RepoId) -> Register:
-        try:
-            return await self._reads.read(RepositoryName.parse(repository), Consistency.LINEARIZABLE)
-        except RepositoryAbsent as absent:
-            if not absent.there:
-                raise
-            return await self._reads.read(RepositoryName.parse(absent.there), Consistency.LINEARIZABLE)
+        return await self._reads.read(RepositoryName.parse(repository), Consistency.LINEARIZABLE)
 
     async def proof(self, register: Register) -> Snapshot:
         """This node may have learned the change without its certificate (V2). The node that decided it has one."""

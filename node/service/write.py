@@ -13,7 +13,7 @@ from node.protocol.batch import Pending, form
 from node.protocol.change import ChangeKind, Request
 from node.protocol.events import Submitted
 from node.protocol.ids import RefName
-from node.protocol.names import RepositoryName
+from node.protocol.names import RepositoryName, check_name_level
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.proposal import refusal
 from node.replica.context import Context
@@ -198,8 +198,8 @@ class Writes:
         await self._healing.back(name.key)
         replica = await self._registry.get(name.key)
         register = replica.register
-        if kind is not ChangeKind.CREATE and register.exists and register.name != str(name):
-            return Outcome(OutcomeKind.REJECTED, request.txn, reason="repository does not exist", sent=False)
+        if kind is ChangeKind.CREATE:
+            check_name_level(name.key, self._context.journal.levels.current.active)
         if config.me not in register.voters.nodes:
             return Outcome(OutcomeKind.ABORTED, request.txn, reason="this node is no voter of this repository", sent=False)
         if problem := self._disk.refuses(name.key, kind):

@@ -9,7 +9,7 @@ from contextlib import aclosing, suppress
 import structlog
 
 from node.ports.errors import JournalDamaged, PermissionDenied, WrongKind
-from node.protocol.names import RepositoryName
+from node.protocol.names import RepositoryName, level_of_name
 from node.replica.context import Context
 from node.replica.registry import Registry
 from node.replica.replay import keep_aside, orphaned
@@ -27,6 +27,8 @@ async def look_at_folders(context: Context, registry: Registry) -> None:
 
 async def _look(context: Context, registry: Registry, name: str) -> None:
     registry.check()
+    if level_of_name(name) > context.journal.levels.current.active:
+        return
     key = RepositoryName.parse(name).key
     if not orphaned(name, (await context.journal.load(key, context.config.voters)).register):
         if removed := await context.store.tidy(name, at_start=False):

@@ -113,13 +113,13 @@ def test_one_refused_ref_does_not_stop_the_others(filled: Filled) -> None:
 
 
 @pytest.mark.parametrize(
-    "ref", ["refs/replace/" + "1" * 40, "refs/pull/1/head", "refs/internal/x", "refs/stash", "refs/remotes/o/x"]
+    "ref", ["refs/replace/" + "1" * 40, "refs/pull/1/head", "refs/home/x", "refs/stash", "refs/remotes/o/x"]
 )
 def test_refs_outside_the_writable_namespaces_are_refused_and_move_nothing(filled: Filled, ref: str) -> None:
     cluster, name, work = filled
     before = cluster.agree(name)
     refused = work.git("push", "origin", f"HEAD:{ref}", ok=False)
-    assert re.search("only refs/heads/, refs/tags/, refs/notes/ can be written|a ref is named refs/<kind>/<name>", refused.err)
+    assert re.search("cannot be written: |a ref is named refs/<kind>/<name>", refused.err)
     assert cluster.agree(name) == before
     assert ref not in cluster.disk_refs(2, name)
 

@@ -27,7 +27,7 @@ pytestmark = pytest.mark.cluster
 
 PROTOCOLS = ("0", "1", "2")
 MIB = 1024**2
-NOT_WRITABLE = "(only refs/heads/, refs/tags/, refs/notes/ can be written)"
+NOT_WRITABLE = "/ cannot be written: "
 
 
 def speaking(protocol: str) -> tuple[str, str]:
@@ -280,7 +280,7 @@ def test_compressed_requests_are_read_for_fetch_and_push(rabbitmq: Cluster, fill
 
 
 def test_refs_outside_the_writable_namespaces_are_refused_one_by_one(served: Cluster, pushed: str, work: Work) -> None:
-    foreign = [f"refs/replace/{work.tip('main~1')}", "refs/pull/1/head", "refs/changes/01/1/1", "refs/meta/config"]
+    foreign = [f"refs/replace/{work.tip('main~1')}", "refs/pull/1/head", "refs/changes/01/1/1", "refs/conflicts/1"]
     refused = work.git(
         "push", served.url(2, pushed), "main:good", "main:refs/stash", *(f"main:{ref}" for ref in foreign), ok=False
     )
@@ -314,14 +314,15 @@ def test_the_current_branch_cannot_be_deleted_and_others_can(served: Cluster, pu
     assert same_everywhere(served, pushed) == {"refs/heads/main": work.tip()}
 
 
-def test_a_name_that_differs_by_case_is_refused_and_leads_nowhere(served: Cluster, pushed: str, work: Work) -> None:
+def test_a_name_that_differs_by_case_is_the_same_repository(served: Cluster, pushed: str, work: Work) -> None:
     shouted = pushed.upper()
     for node in NODES:
         created = served.post(node, "/repos", {"repo_id": shouted})
         assert created.status == 409, created
-        assert "not found" in work.git("push", served.url(node, shouted), "main:loud", ok=False).err
-        assert "not found" in git("ls-remote", served.url(node, shouted), cwd=work.path, ok=False).err
-    assert same_everywhere(served, pushed).keys() == {"refs/heads/main"}
+        tip = work.commit(size=100_000)
+        work.git("push", served.url(node, shouted), "main")
+        assert tip in git("ls-remote", served.url(node, shouted), cwd=work.path).out
+    assert same_everywhere(served, pushed) == {"refs/heads/main": work.tip()}
 
 
 def test_a_directory_and_a_file_cannot_have_one_ref_name(served: Cluster, pushed: str, work: Work) -> None:

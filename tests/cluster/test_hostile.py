@@ -565,7 +565,7 @@ BAD_NAMES = [
     "a/b.git.git",
     "a/x.lock",
     "x.lock/a",
-    "a/.hidden",
+    ".hidden/a",
     "-a/b",
     "a",
     "a/b/c",

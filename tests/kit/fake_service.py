@@ -133,7 +133,7 @@ class FakeService:
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
         register = self._register(name.key)
-        if not register.exists or register.name != str(name):
+        if not register.exists:
             if again := self._original(name.key, key):
                 return again
             return self._outcome(OutcomeKind.REJECTED, "repository does not exist")
@@ -163,7 +163,7 @@ class FakeService:
             raise ReadUnavailable("no majority answered within 2 s", register.position)
         if register.position.version < at_least:
             raise VersionNotReached(f"this node does not have version {at_least} yet", register.position)
-        if not register.exists or register.name != str(name):
+        if not register.exists:
             raise RepositoryAbsent(str(name), register.position)
         return register
 

@@ -61,7 +61,8 @@ class GitClient:
         )
 
     def _url(self, node: int, repository: str) -> str:
-        return f"{self._urls[node]}/{repository}.git"
+        """Nodes with an even number are asked in upper case."""
+        return f"{self._urls[node]}/{repository if node % 2 else repository.upper()}.git"
 
     async def _git(self, *arguments: str) -> tuple[int, str, str]:
         """Code, output, errors; code -1 if it took too long."""

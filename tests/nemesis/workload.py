@@ -19,7 +19,8 @@ from tests.nemesis.field import NODES, Field
 from tests.nemesis.git_client import GitClient
 from tests.nemesis.history import ZERO, Kind, Operation, Outcome, Update
 
-REFS = ("refs/heads/main", "refs/heads/dev", "refs/tags/t")
+REFS = ("refs/heads/main", "refs/heads/dev", "refs/tags/t", "refs/exps/ab/trial", "refs/meta/config")
+NAME_PREFIXES = ("r", ".r", "_r")
 STEADY = 3
 OPERATIONS_MAX = 400
 CHURN_OPERATIONS_MAX = 150
@@ -80,7 +81,9 @@ class Town:
         self.living.append(self._new("churn", CHURN_OPERATIONS_MAX) if churns else self._new("steady", OPERATIONS_MAX))
 
     def _new(self, owner: str, operations: int) -> Repository:
-        self.all.append(Repository(f"{owner}/r{len(self.all) + 1}", owner == "churn", operations))
+        number = len(self.all) + 1
+        name = f"{owner}/{NAME_PREFIXES[number % len(NAME_PREFIXES)]}{number}"
+        self.all.append(Repository(name, owner == "churn", operations))
         return self.all[-1]
 
     def visit_old(self) -> Repository:

@@ -76,7 +76,7 @@ def test_every_metric_has_a_value_that_was_caused(cluster: Cluster, tmp_path: Pa
         with ThreadPoolExecutor(CLIENTS) as pool:
             list(pool.map(push_all, [cluster] * CLIENTS, works, names))
         for number in range(3):
-            assert "remote rejected" in works[0].git("push", cluster.url(1, names[0]), f"main:refs/x/{number}", ok=False).err
+            assert "remote rejected" in works[0].git("push", cluster.url(1, names[0]), f"main:refs/pull/{number}", ok=False).err
         cluster.clone(2, names[0], tmp_path / "clone")
         damage(cluster, 3, names[1])
         assert cluster.post(2, "/replicate/ping", {"forged": True}).status >= 400

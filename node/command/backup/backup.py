@@ -35,7 +35,7 @@ def backup(url: str, path: Path, keep: int | None, output: Output) -> dict[str, 
     with closing(Source(url)) as source, writing(path) as folder:
         run = Run(source, folder, _latest(folder, output), output)
         made = run.everything()
-        number = folder.add(made)
+        number = folder.add(made, source.level())
         removed = prune(folder, keep) if keep and not made.missed else []
     result = {
         "folder": str(path),

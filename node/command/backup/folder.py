@@ -1,6 +1,6 @@
 """The folder of back-ups. It knows files, checksums and the lock, and nothing of nodes.
 
-    gitquorum-backups-1          empty: says what this folder is, and in which format; the lock
+    gitquorum-backups-1          empty: says what this folder is; the lock
     backups/000007.json          one back-up: the public keys, and the snapshot of each repository
     files/3f/3f9a….snapshot      a repository's value, last change and certificate
     files/c0/c04e….pack, .idx    as git reads them
@@ -9,6 +9,9 @@
 
 Everything in ``files`` is named by its SHA-256, and gets that name only when it is whole and synced. A back-up gets its name
 last. So an interrupted one does not exist, and the next one uses its files.
+
+Each backup has its own format, which is the level of its cluster. An older program refuses the newer backups in a folder, and
+can still restore the earlier ones.
 """
 
 import errno
@@ -28,6 +31,7 @@ from node.command.output import CommandError, Exit
 from node.ports.snapshots import Signers
 from node.protocol.change import PackRef
 from node.protocol.ids import Position, RepoId
+from node.protocol.levels import HIGHEST, LOWEST
 from node.protocol.lfs import LargeFile
 from node.protocol.register import Register
 from node.storage.files import fsync
@@ -78,9 +82,10 @@ class Backup:
     """Their access records may belong to another moment than their refs, so these records are never restored."""
 
 
-class _Sealed(msgspec.Struct, forbid_unknown_fields=True):
+class _Sealed(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     sha256: str
     backup: msgspec.Raw
+    format: int = LOWEST
 
 
 def file_of(digest: str, kind: str) -> str:
@@ -118,6 +123,8 @@ class Folder:
         try:
             with self._reading(file):
                 sealed = msgspec.json.decode((self.path / file).read_bytes(), type=_Sealed)
+            if sealed.format > HIGHEST:
+                raise Damaged(file, f"has format {sealed.format}, which needs a newer version of gitquorum")
             if sha256(sealed.backup).hexdigest() == sealed.sha256:
                 return msgspec.json.decode(sealed.backup, type=Backup)
         except (msgspec.DecodeError, UnicodeError) as error:
@@ -160,14 +167,14 @@ class Folder:
             self._partial.replace(target)
         return digest
 
-    def add(self, backup: Backup) -> int:
+    def add(self, backup: Backup, level: int = LOWEST) -> int:
         """Makes a back-up visible, after all its files are durable. Returns its number."""
         for folder in (*self.path.glob("files/*"), self.path / "files", self.path):
             fsync(folder)
         with suppress(PermissionError):  # then its owner has made the folder, and not this command
             fsync(self.path.resolve().parent)
         number, content = max(self.numbers(), default=0) + 1, msgspec.json.encode(backup)
-        self._write([msgspec.json.encode(_Sealed(sha256(content).hexdigest(), msgspec.Raw(content)))])
+        self._write([msgspec.json.encode(_Sealed(sha256(content).hexdigest(), msgspec.Raw(content), level))])
         self._partial.replace(self.path / backup_file(number))
         fsync(self.path / "backups")
         return number

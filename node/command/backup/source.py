@@ -19,6 +19,7 @@ from node.ports.snapshots import Signers
 from node.protocol.catch_up import HistoryRefused
 from node.protocol.change import Change, PackRef
 from node.protocol.ids import NodeId, RepoId
+from node.protocol.levels import LOWEST
 from node.protocol.lfs import LargeFile
 from node.protocol.messages import SUMMARY_PAGE, SummaryPage
 from node.protocol.register import Register
@@ -41,6 +42,10 @@ class Source:
 
     def close(self) -> None:
         self._connection.close()
+
+    def level(self) -> int:
+        """The highest cluster level of anything that the node has served so far."""
+        return int(msgspec.json.decode(self._get("", "cannot read the cluster level", self._all)).get("level", LOWEST))
 
     def repositories(self) -> set[RepoId]:
         """All that a majority of the members knows, deleted ones included: one node may have missed a creation."""

@@ -115,3 +115,9 @@ def test_one_more_rule_never_allows_more(some: dict[str, Any], more: dict[str, A
         few, many = judged(some, who, each), judged({**more, **some}, who, each)
         assert few.anyway.keys() <= many.anyway.keys()
         assert few.if_rewound.keys() <= many.if_rewound.keys() | many.anyway.keys()
+
+
+def test_a_rule_covers_the_ref_that_git_would_prefer_to_the_protected_one():
+    rules = {pattern: {"push": ["admin"]} for pattern in ("refs/heads/release/*", "refs/meta/*", "refs/heads/tags/*")}
+    found = judged(rules, "bob-write", "create release/1", "create meta/config", "delete bugs/1", "create tags/v1")
+    assert found.anyway.keys() == {"refs/release/1", "refs/meta/config"}

@@ -20,7 +20,7 @@ from node.protocol.names import (
 )
 
 
-@pytest.mark.parametrize("text", ["alice/project", "A/b", "0/9", "a.b-c_d/e.f", "a/" + "x" * 64])
+@pytest.mark.parametrize("text", ["alice/project", "A/b", "0/9", "a/.github", "a/_infra", "a.b-c_d/e.f", "a/" + "x" * 64])
 def test_good_repository_names(text: str) -> None:
     assert str(RepositoryName.parse(text)) == text
 
@@ -50,6 +50,12 @@ def test_good_repository_names(text: str) -> None:
         "a/b\x00",
         "../b",
         "a/..",
+        "a/.",
+        "a/.git",
+        "a/.lock",
+        "a/.b.",
+        "a/-b",
+        ".journal/b",
         "a\\b/c",
         "a/%2e%2e",
     ],
@@ -121,7 +127,18 @@ def test_refs_that_git_refuses(text: str) -> None:
         check_ref_format(text)
 
 
-@pytest.mark.parametrize("text", ["refs/replace/" + "0" * 40, "refs/remotes/origin/main", "refs/stash/x", "refs/headsx/main"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "refs/replace/" + "0" * 40,
+        "refs/remotes/origin/main",
+        "refs/stash/x",
+        "refs/Heads/main",
+        "refs/REPLACE/x",
+        "refs/home/a",
+        "refs/conflicts/a",
+    ],
+)
 def test_refs_outside_the_writable_namespaces(text: str) -> None:
     with pytest.raises(BadRefName):
         check_writable_ref(text)

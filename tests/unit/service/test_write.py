@@ -346,11 +346,9 @@ async def test_names_that_differ_by_capitals_are_one_repository() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         assert (await cluster.create(B, shouted)).kind is REJECTED
-        assert (await cluster.push(C, 1, name=shouted)).kind is REJECTED
-        assert (await cluster.delete(B, shouted)).kind is REJECTED
-        with pytest.raises(Exception, match="there is alice/project"):
-            await cluster.read(B, shouted)
-        assert (await cluster.delete(B)).kind is COMMITTED
+        assert (await cluster.push(C, 1, name=shouted)).kind is COMMITTED
+        assert (await cluster.read(B, shouted)).name == "alice/project"
+        assert (await cluster.delete(B, shouted)).kind is COMMITTED
         assert (await cluster.create(C, shouted)).kind is COMMITTED
         assert (await cluster.read(A, shouted)).name == "Alice/Project"
 

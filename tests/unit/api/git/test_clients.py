@@ -179,7 +179,7 @@ def test_atomic_push_fails_as_a_whole_when_one_ref_is_refused(filled: Server) ->
     before, transactions = filled.refs(), filled.service.transactions
     ran = filled.git("push", "--atomic", "origin", "main:refs/heads/good", "main:refs/changes/1", cwd=work, ok=False)
     assert "[remote rejected] main -> good (atomic push failure)" in ran.err
-    assert "main -> refs/changes/1 (only refs/heads/, refs/tags/, refs/notes/ can be written)" in ran.err
+    assert "main -> refs/changes/1 (refs/changes/ cannot be written: it belongs to another server's code review)" in ran.err
     assert filled.refs() == before
     assert filled.service.transactions == transactions
 
@@ -207,7 +207,7 @@ def test_a_program_of_the_operators_reads_the_push_and_may_refuse_it(tmp_path: P
         ran = server.git("push", "origin", "main", cwd=work, ok=False)
         assert "(this node cannot run its pre-receive hook: tell its operator)" in ran.err
         program.chmod(0o755)
-        said = server.git("push", "--quiet", "origin", "main", cwd=work).err
+        said = server.git("push", "--quiet", server.url("ALICE/project"), "main", cwd=work).err
         assert "remote: anonymous pushes to alice/project" in said
         assert "remote: refs/heads/main has commit 0" in said
         before = server.refs()
@@ -222,7 +222,7 @@ def test_one_refused_ref_does_not_stop_the_others(filled: Server) -> None:
     ran = filled.git("push", "origin", "main:good", "main:refs/replace/1", cwd=filled.folder / "work", ok=False)
     assert ran.code == 1
     assert "main -> good" in ran.err
-    assert "(only refs/heads/, refs/tags/, refs/notes/ can be written)" in ran.err
+    assert "(refs/replace/ cannot be written: replacement refs change what other commits appear to contain)" in ran.err
     assert "refs/heads/good" in filled.refs()
     assert "refs/replace/1" not in filled.refs()
 
@@ -240,7 +240,7 @@ def test_mirror_push_writes_what_may_be_written(filled: Server) -> None:
     work = filled.folder / "work"
     filled.git("update-ref", "refs/notes/commits", "main", cwd=work)
     ran = filled.git("push", "--mirror", "origin", cwd=work, ok=False)
-    assert "origin/main -> origin/main (only refs/heads/, refs/tags/, refs/notes/ can be written)" in ran.err
+    assert "origin/main -> origin/main (refs/remotes/ cannot be written: it is local to one clone)" in ran.err
     assert filled.refs().keys() == {"refs/heads/main", "refs/tags/v1", "refs/notes/commits"}
 
 
@@ -294,10 +294,10 @@ def test_an_absent_repository_is_named_to_the_person(server: Server) -> None:
     assert "not found" in ran.err
 
 
-def test_a_name_in_other_capitals_is_absent_for_pushes(server: Server) -> None:
+def test_a_name_in_other_capitals_takes_pushes(server: Server) -> None:
     work = server.work()
-    assert "not found" in server.git("push", server.url("Alice/Project"), "main", cwd=work, ok=False).err
-    assert "push" not in server.service.calls
+    server.git("push", server.url("Alice/Project"), "main", cwd=work)
+    assert "refs/heads/main" in server.refs()
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)

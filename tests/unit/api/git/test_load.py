@@ -98,7 +98,7 @@ def test_a_pack_of_100_mb_goes_in_and_out_in_flat_memory(foreign: tuple[Server, 
 def test_a_refusal_reaches_a_client_that_is_still_sending_its_pack(server: Server) -> None:
     work = big_work(server, 20 * 1024**2)
     ran = server.git(*UNPACKED, "push", "origin", "main:refs/changes/1", cwd=work, ok=False)
-    assert "(only refs/heads/, refs/tags/, refs/notes/ can be written)" in ran.err
+    assert "(refs/changes/ cannot be written: it belongs to another server's code review)" in ran.err
     assert server.service.transactions == 1, "the creation"
 
 

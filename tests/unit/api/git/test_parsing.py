@@ -134,10 +134,10 @@ def test_every_command_that_cannot_become_a_change_is_taken_out_with_its_reason(
         Command("refs/heads/twice", A, B),
         Command("refs/heads/none", ZERO_OID, ZERO_OID),
     )
-    updates, refused = select(commands)
+    updates, refused = select(commands, 1)
     assert [update.ref for update in updates] == ["refs/heads/good"]
     assert refused == {
-        "refs/replace/x": "only refs/heads/, refs/tags/, refs/notes/ can be written",
+        "refs/replace/x": "refs/replace/ cannot be written: replacement refs change what other commits appear to contain",
         "refs/heads/a..b": "git-check-ref-format refuses this ref name",
         "refs/heads/\udcff": "a ref name must be UTF-8",
         "HEAD": "a ref is named refs/<kind>/<name>",
@@ -148,7 +148,7 @@ def test_every_command_that_cannot_become_a_change_is_taken_out_with_its_reason(
 
 def test_more_refs_than_a_request_may_carry_are_left_for_the_next_push(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.service.bad_refs.UPDATES_PER_REQUEST_MAX", 2)
-    updates, refused = select([Command(f"refs/tags/{n}", ZERO_OID, A) for n in range(3)])
+    updates, refused = select([Command(f"refs/tags/{n}", ZERO_OID, A) for n in range(3)], 1)
     assert len(updates) == 2
     assert list(refused) == ["refs/tags/2"]
 

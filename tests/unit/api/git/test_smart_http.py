@@ -220,7 +220,7 @@ async def test_a_refused_read_shows_the_version_this_node_has(app: SmartHttp, se
         ("POST", RECEIVE, [], 415),
         ("GET", "/alice/absent.git/info/refs?service=git-upload-pack", [], 404),
         ("POST", "/alice/absent.git/git-receive-pack", [RECEIVE_TYPE], 404),
-        ("GET", "/Alice/Project.git/info/refs?service=git-receive-pack", [], 404),
+        ("GET", "/Alice/Absent.git/info/refs?service=git-receive-pack", [], 404),
         ("GET", "/-bad/project.git/info/refs?service=git-upload-pack", [], 422),
         ("GET", "/alice/a..b.git/info/refs?service=git-upload-pack", [], 422),
         ("GET", "/alice/a.git.git/info/refs?service=git-upload-pack", [], 422),

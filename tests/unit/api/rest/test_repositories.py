@@ -112,7 +112,7 @@ async def test_a_malformed_key_is_422(app: Any, service: FakeService, key: str) 
 @pytest.mark.parametrize(
     "name",
     ["", "alice", "a/b/c", "/b", "a/", "../etc", "a/..", "a/b..c", "a/b.git", "a/b.LOCK", "-a/b", "a/b c", "ä/b",
-     "a/" + "b" * 65, "a/b\x00", "a\\b/c", "a/b\n", "a/.b"],
+     "a/" + "b" * 65, "a/b\x00", "a\\b/c", "a/b\n", "a/.git"],
 )  # fmt: skip
 async def test_a_bad_name_is_422_and_touches_nothing(app: Any, service: FakeService, name: str) -> None:
     answer = await create(app, name)

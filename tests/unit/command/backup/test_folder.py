@@ -152,3 +152,15 @@ def test_the_parent_of_the_folder_need_not_be_readable(tmp_path: Path, monkeypat
     with writing(tmp_path / "backups") as folder:
         add(folder, snapshot())
         assert folder.numbers() == [1]
+
+
+def test_each_backup_has_the_format_of_its_cluster_level(tmp_path):
+    backup = Backup("now", SIGNERS, {}, {}, ())
+    with writing(tmp_path) as folder:
+        for level in (1, 2, 99):
+            folder.add(backup, level)
+        files = sorted(tmp_path.glob("backups/*"))
+        assert [msgspec.json.decode(file.read_bytes()).get("format") for file in files] == [None, 2, 99]
+        assert folder.backup(1) == folder.backup(2) == backup
+        with pytest.raises(Damaged, match="format 99, which needs a newer version"):
+            folder.backup(3)

@@ -1,0 +1,67 @@
+"""Names and refs of level 2 are refused at level 1, before anything about them is stored or sent."""
+
+import pytest
+
+from node.access.hooks import Hook
+from node.access.records import check_level, name_of, tag_of
+from node.protocol.names import NameRefused, RepositoryName, check_writable_ref
+from node.protocol.outcome import OutcomeKind
+from tests.kit.levels import at_level_1
+from tests.kit.runtime import NAME, A, B, simulated
+from tests.kit.site import OPERATOR, site
+
+ADVICE = "gitquorum upgrade finalize"
+
+
+@pytest.mark.parametrize("text", ["acme/.github", "acme/_infra"])
+@simulated
+async def test_a_new_kind_of_name_needs_level_2(text):
+    name = RepositoryName.parse(text)
+    async with at_level_1() as cluster:
+        for attempt in (cluster.create, cluster.delete, cluster.read):
+            with pytest.raises(NameRefused, match=ADVICE):
+                await attempt(A, name)
+        assert text not in repr(cluster.network.log)
+        await cluster[A].service.upgrade.finalize(2)
+        await cluster.create(A, name)
+        assert (await cluster.read(B, name)).name == text
+
+
+@simulated
+async def test_a_ref_of_another_tool_needs_level_2():
+    async with at_level_1() as cluster:
+        await cluster.create()
+        assert ADVICE in dict((await cluster.push(A, 1, ref="refs/bugs/1")).rejections)["refs/bugs/1"]
+        assert "refs/bugs/" not in repr(cluster.network.log)
+        await cluster[A].service.upgrade.finalize(2)
+        await cluster.push(A, 1, ref="refs/bugs/1")
+        assert list((await cluster.read(B)).refs) == ["refs/bugs/1"]
+
+
+@simulated
+async def test_access_records_that_an_old_node_cannot_read_need_level_2():
+    patch = {NAME.key: {"protect": {"refs/meta/*": {"push": ["admin"]}}}}
+    async with at_level_1(access="tokens") as cluster:
+        service = cluster[A].service
+        await service.create(NAME, by=OPERATOR, head=None, key=None)
+        with pytest.raises(NameRefused, match=ADVICE):
+            await service.edit_access(OPERATOR, patch)
+        await service.upgrade.finalize(2)
+        assert (await service.edit_access(OPERATOR, patch)).kind is OutcomeKind.COMMITTED
+    with pytest.raises(NameRefused, match=ADVICE):
+        check_level(Hook("https://ci.example.org", ("acme/*", "acme/.github"), "ada", 0), 1)
+
+
+def test_the_record_of_a_name_with_a_leading_dot_has_a_valid_tag():
+    assert name_of(check_writable_ref(tag_of("acme/.github"))) == "acme/.github"
+
+
+async def test_rights_hold_under_every_spelling(tmp_path):
+    async with site(tmp_path) as here:
+        _, bob, eve = [await here.account(name) for name in ("ada", "bob", "eve")]
+        await here.create("ada/.GitHub", {"a": "1"}, grants={"bob": "read"})
+        moved = await bob.get("/ADA/.github/raw/main:a")
+        assert (await bob.get(moved.headers["location"])).body == b"1"
+        assert (await eve.get("/ADA/.github/raw/main:a")).status == 404
+        for path in ("/repos/ADA/.github", "/ADA/.github.git/info/refs?service=git-upload-pack"):
+            assert [(await each.get(path, Authorization=f"Bearer {each.token}")).status for each in (bob, eve)] == [200, 404]
