@@ -219,7 +219,7 @@ def connect(path: Path) -> sqlite3.Connection:
         connection.execute(f"PRAGMA journal_size_limit = {whole.LOG_BYTES_KEPT}")
         connection.execute("PRAGMA secure_delete = ON")  # K3: a small pack may hold what is swept later
     except BaseException:
-        connection.close()  # at once: the file may be moved aside, and another one take its place
+        whole.abandon(connection, path)  # at once: the file may be moved aside, and another one take its place
         raise
     return connection
 

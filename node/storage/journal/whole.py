@@ -134,8 +134,18 @@ def _stamp(connection: sqlite3.Connection, over: int, stamp: int) -> None:
 
 
 def abandon(connection: sqlite3.Connection, database: Path) -> None:
-    """Closes the connection after an error at start. The stamp may be set already."""
-    connection.close()
+    """Closes the connection after an error at start. The stamp may be set already.
+
+    SQLite removes the log when the last connection closes, and a full disk may have no room for another. The next start
+    would take that for a lost log. So a read-only connection, which removes nothing, closes last.
+    """
+    with contextlib.ExitStack() as stack:
+        with contextlib.suppress(OSError, sqlite3.Error, UnicodeError, MemoryError):
+            if Path(f"{database}-wal").stat().st_size or stamp_of(database) != CLOSED:
+                reader = sqlite3.connect(f"{database.absolute().as_uri()}?mode=ro", uri=True)
+                stack.callback(reader.close)
+                reader.execute("PRAGMA user_version")
+        connection.close()
     after_close(database)
 
 
