@@ -107,6 +107,14 @@ class GitNode:
         access: AccessControl = self.cluster[A].service.access
         return access
 
+    @property
+    def snapshots(self):
+        return self.cluster[A].service.snapshots
+
+    @property
+    def hooks(self):
+        return self.cluster[A].service.hooks
+
     def __getattr__(self, name: str) -> Any:
         def call(*args: Any, **kwargs: Any) -> Any:
             self.asked[name] = kwargs

@@ -1,5 +1,5 @@
 """``gitquorum restore``: creates the repositories that a cluster lacks, pushes their refs, and uploads their large files.
-Rights come last. Locks are not restored.
+Each one's branch protection follows, and accounts come last. The result lists everything that was left out.
 
 Each repository begins a new history. The ``Idempotency-Key`` of its creation names the snapshot, so a later try knows it as
 its own. That try adds the refs that no change has named since. It never moves a ref, and never brings a deleted one back.
@@ -11,7 +11,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from node.access.records import SYSTEM, RecordRefused
+from node.access.records import REGISTER, SYSTEM, RecordRefused
 from node.command.access.records import repository_key
 from node.command.backup.folder import Backup, Damaged, Folder, file_of, reading
 from node.command.backup.objects import objects_of
@@ -21,6 +21,7 @@ from node.command.backup.rights import Rights
 from node.command.backup.source import Source
 from node.command.client import request
 from node.command.importing.portions import portions, written
+from node.command.importing.report import listed
 from node.command.lfs import upload_all
 from node.command.output import CommandError, Exit, Output
 from node.command.repos import counted
@@ -39,20 +40,34 @@ def restore(
             raise CommandError(f"{path} has no back-up {number}; see: gitquorum backup verify {path}", Exit.NOT_FOUND)
         try:
             backup = folder.backup(number)
-            rights = Rights(source, folder, backup)
+            rights = Rights(source, folder, backup, trust_names=trust_names)
         except (Damaged, RecordRefused) as error:
             raise CommandError(f"nothing was restored: {error}; choose another back-up with --number") from error
         names = sorted(set(map(repository_key, only))) or [name for name in backup.repositories if not _is_system(name)]
-        if absent := [name for name in names if name not in backup.repositories or _is_system(name)]:
+        if absent := [name for name in names if name not in backup.repositories or name == REGISTER.key]:
             raise CommandError(f"back-up {number} has no {absent[0]} to restore: check the name and --number", Exit.NOT_FOUND)
         output.progress(f"restoring back-up {number} of {backup.at}")
         for name in backup.missed:
             output.warning(f"this back-up has missed {name}: it has an older state of it, or none")
         run = Run(source, folder, backup, output)
-        run.all(names, None if trust_names else rights)
-        said = "accounts and rights stay as they are" if only else rights.restore(run.own, run.others())
-    result = {"number": number, "restored": run.restored, "existing": run.existing, "failed": run.failed, "rights": said}
-    output.result(result, f"restored {len(run.restored)} repositories; {len(run.existing)} were there already\n{said}")
+        run.all(names, rights)
+        said = "accounts and grants are not restored with --only" if only else rights.restore(run.own, run.others())
+        left_out = [*run.left_out, *rights.left_out(run.own, accounts=not only)]
+        if not only:
+            skipped = sorted(backup.repositories.keys() - {REGISTER.key, *names})
+            left_out += (f"{name}: its owner's name is reserved; restore it with --only {name}" for name in skipped)
+        if run.restored:
+            left_out.append("the push history and the reflog: a restored repository starts new ones")
+    result = {
+        "number": number,
+        "restored": run.restored,
+        "existing": run.existing,
+        "failed": run.failed,
+        "rights": said,
+        "left_out": left_out,
+    }
+    summary = f"restored {counted(len(run.restored), 'repository', 'repositories')}; {len(run.existing)} already existed"
+    output.result(result, "\n".join([summary, said, *listed(left_out)]))
     if run.failed:
         raise CommandError(f"{len(run.failed)} repositories are not restored, for the reasons above; it is safe to try again")
     if run.lacking:
@@ -71,6 +86,7 @@ class Run:
         self.restored: list[str] = []
         self.existing: list[str] = []
         self.failed: dict[str, str] = {}
+        self.left_out: list[str] = []
         self.lacking = 0
         """Large files that are not whole in the folder."""
         self._begun: set[str] = set()
@@ -90,42 +106,48 @@ class Run:
         names = (name for name in self._source.repositories() - self._begun if not _is_system(name))
         return {name for name in names if name in self.existing or self._source.snapshot(name)}
 
-    def all(self, names: Sequence[RepoId], rights: Rights | None) -> None:
+    def all(self, names: Sequence[RepoId], rights: Rights) -> None:
         pace = Pace(self._output)
         for done, name in enumerate(names):
             pace.tell(f"{done} of {len(names)} repositories")
             try:
-                (self.restored if self._one(name, rights.stranger(name) if rights else "") else self.existing).append(name)
+                (self.restored if self._one(name, rights) else self.existing).append(name)
             except (CommandError, Damaged) as error:
                 if isinstance(error, CommandError) and error.code is Exit.UNAVAILABLE:
                     raise CommandError(f"stopped at {name}: {error}; run it again to go on", error.code) from error
                 self.failed[name] = str(error)
                 self._output.warning(f"{name} is not restored: {error}")
 
-    def _one(self, name: RepoId, stranger: str) -> bool:
+    def _one(self, name: RepoId, rights: Rights) -> bool:
         """Whether anything was written."""
         saved = self._backup.repositories[name]
         mark = f"restore-{saved.position.digest}-"
         found = self._source.snapshot(name)
         named = set() if found is None else self._named(found[0], mark)
         if named is None:
+            if found and found[0].position != saved.position:
+                self.left_out.append(f"{name}: it exists, and keeps its current refs and settings")
             return False
         wanted = saved_value(self._folder, name, saved, self._backup.signers)
         refs = {str(ref): str(value.oid) for ref, value in wanted.refs.items() if ref not in named}
         files = {sha256: file_of(sha256, "lfs") for sha256 in wanted.files if sha256 not in named}
+        self.left_out += (f"{name}: lock on {lock.path} ({lock.holder})" for lock in wanted.locks.values())
         if found and not refs and not files:
+            rights.protections.finish(name)
             return False
-        if stranger:
+        if stranger := rights.stranger(name):
             raise CommandError(f"{stranger} of this cluster could read it; if that is right, add --trust-names")
         with objects_of(self._folder, wanted) as objects:
             pack = objects.pack(set(refs.values())) if refs else None
             if found is None:
                 self._create(wanted, mark)
+            rights.protections.begin(name, created=found is None)
             for portion in portions(refs, wanted.head):
                 for _ in written(self._source.url, wanted.name, portion, pack, self._output):
                     pack = None
         whole = {str(sha256): self._folder.path / file for sha256, file in files.items() if self._is_whole(name, file)}
         upload_all(self._source.url, wanted.name, whole, self._output)
+        rights.protections.finish(name)
         return True
 
     def _is_whole(self, name: RepoId, file: str) -> bool:
@@ -133,6 +155,7 @@ class Run:
             self._folder.check(file)
         except Damaged as error:
             self._output.warning(f"{name} is restored without a large file: {error}")
+            self.left_out.append(f"{name}: large file {Path(file).stem}")
             self.lacking += 1
             return False
         return True

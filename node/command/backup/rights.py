@@ -3,29 +3,35 @@
 - **The cluster that was backed up** keeps its records, which are newer. It never gives a name to somebody else.
 - **A new cluster** gets the saved records. It has no repositories of its own, and at most one account: an admin, who stays.
 - **Any other cluster** keeps its records too. It gets no repository that would belong to one of its accounts or groups.
+
+Branch protection is restored on all three (``protection.py``).
 """
 
 import json
+from collections import Counter
+from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
 
+from node.access.hooks import PREFIX
 from node.access.records import KEYS_TAG, REGISTER, name_of
 from node.access.ssh_keys import fingerprint_of_line
 from node.command.access.records import Record, change, records
 from node.command.access.transfer import as_stored, possible_of, steps_of
 from node.command.backup.folder import Backup, Folder
 from node.command.backup.objects import objects_of
+from node.command.backup.omissions import omissions
 from node.command.backup.proof import saved_value
+from node.command.backup.protection import Protections
 from node.command.backup.source import Source
 from node.command.client import get
 from node.command.output import CommandError, Exit
-
-NAMED_MAX = 20
 
 
 class Rights:
     """The saved records, and those of the cluster when the restore begins. Raises ``Damaged`` and ``CommandError``."""
 
-    def __init__(self, source: Source, folder: Folder, backup: Backup) -> None:
+    def __init__(self, source: Source, folder: Folder, backup: Backup, *, trust_names: bool = False) -> None:
+        self._trust_names = trust_names
         self._source = source
         self._unsure = backup.unsure
         self._saved = _saved(folder, backup)
@@ -38,7 +44,14 @@ class Rights:
         possible, _ = possible_of(self._saved, self._saved.keys(), self._removed)
         self._wanted = {name: self._saved[name] for name in self._removed} | as_stored(possible)
         self._keys_left_out = self._leave_out_taken_keys()
-        self._own = {name: record for name, record in self._present.items() if record != self._wanted.get(name)}
+        living = [name for name, record in self._present.items() if record.get("kind") in ("user", "group")]
+        certain = {name: record for name, record in self._wanted.items() if name not in self._unsure}
+        self.protections = Protections(source.url, certain, self._present, living if self._same or trust_names else ())
+        self._own = {
+            name: record
+            for name, record in self._present.items()
+            if record != self._wanted.get(name) and not self.protections.wrote(name)
+        }
         """Records that no earlier try of this restore has written."""
 
     @property
@@ -50,7 +63,7 @@ class Rights:
         owner = repository.partition("/")[0]
         record = self._present.get(owner)
         harmless = self._same or self._is_new or record is None or record.get("admin") or record["kind"] == "removed"
-        return "" if harmless else owner
+        return "" if harmless or self._trust_names else owner
 
     def restore(self, restored: AbstractSet[str], others: AbstractSet[str]) -> str:
         """Says what it has done. ``others``: repositories here that are not from the back-up."""
@@ -58,20 +71,31 @@ class Rights:
             return "the back-up has no accounts"
         if not self._is_new or others:
             own = "accounts" if not self._is_new else f"repositories ({min(others)})"
-            said = [f"this cluster has {own} of its own, so no accounts or rights were restored"]
-            return "; ".join([*said, *_bare((restored & self._saved.keys()) - self._present.keys())])
+            return f"this cluster has {own} of its own, so no accounts or rights were restored"
         named = self._named()
         patch = {
             name: record
             for name, record in self._wanted.items()
-            if name not in named and ("/" not in name or (name in restored and name not in self._unsure))
+            if name not in named
+            and record != self._present.get(name)
+            and ("/" not in name or (name in restored and name not in self._unsure))
         }
         for step in steps_of(patch, {}):
             change(self._source.url, step, "not all accounts and rights are restored", look="gitquorum user list")
         said = [f"{len(patch)} records of accounts, groups, settings and hooks restored", *self._keys_left_out]
         for name in self._own.keys() & self._saved.keys():
             said.append(f"{name} exists here, so its old tokens do not work; run: gitquorum token create NAME --user {name}")
-        return "; ".join([*said, *_bare(restored & self._saved.keys() & set(self._unsure))])
+        return "; ".join(said)
+
+    def left_out(self, restored: AbstractSet[str], *, accounts: bool) -> Iterator[str]:
+        """Call it last. ``accounts``: whether the whole backup was asked for."""
+        if not self._saved:
+            return
+        yield from omissions(self._saved, records(self._source.url), restored, accounts=accounts)
+        if accounts and not self._same:
+            yield "the SSH host key is not in a backup: clients report a changed key unless every node has the old ssh.key"
+            if any(name.startswith(PREFIX) for name in self._saved):
+                yield "webhook secrets are not in a backup: signatures change unless every node has the old hook.key"
 
     def _leave_out_taken_keys(self) -> list[str]:
         """S3: the admin of the new cluster may have added the key of an old account."""
@@ -91,16 +115,15 @@ class Rights:
         return said
 
     def _named(self) -> set[str]:
-        """Every record that this cluster has ever had. One that an admin has removed since the last try must stay away."""
+        """Returns the records that must not be written: an admin may have changed or removed them since the last run.
+
+        These are all that the cluster has ever had, except those with only the two writes of ``Protections``.
+        """
         found = self._source.snapshot(REGISTER.key)
         changes = self._source.changes(REGISTER.key, found[0].deleted_at_version, found[0].position.version) if found else ()
-        tags = {update.ref for each in changes for request in each.requests for update in request.updates}
-        return set(map(name_of, tags - {KEYS_TAG}))
-
-
-def _bare(repositories: AbstractSet[str]) -> list[str]:
-    more = f" and {len(repositories) - NAMED_MAX} more" * (len(repositories) > NAMED_MAX)
-    return [f"set the settings of these again: {', '.join(sorted(repositories)[:NAMED_MAX])}{more}"] if repositories else []
+        tags = (update.ref for each in changes for request in each.requests for update in request.updates)
+        writes = Counter(name_of(tag) for tag in tags if tag != KEYS_TAG)
+        return {name for name, count in writes.items() if count > 2 or not self.protections.wrote(name)}
 
 
 def _saved(folder: Folder, backup: Backup) -> dict[str, Record]:

@@ -34,7 +34,7 @@ async def test_a_node_without_the_last_certificate_takes_it_from_a_peer() -> Non
     context.journal.history = AsyncMock(return_value=(replace(made.entry, certificate=None),))
     away, other = PeerUnreachable("away"), Mock(entries=(snapshot(at_ms=1).entry,))
     context.peers.ask = AsyncMock(side_effect=[away, Mock(entries=(made.entry,)), away, other])
-    snapshots = NodeSnapshots(context, Mock(), Mock())
+    snapshots = NodeSnapshots(context, Mock(), Mock(), Mock())
     assert (await snapshots.proof(register)).entry == made.entry
     with pytest.raises(ReadUnavailable, match="certificate of version 1"):
         await snapshots.proof(register)
@@ -45,7 +45,7 @@ async def test_a_pack_that_cannot_be_read_ends_early_so_that_other_repositories_
     context.store.inline.return_value = ()
     context.journal.inline_pack = AsyncMock(return_value=None)
     context.store.open_pack = AsyncMock(side_effect=StorageError("EIO"))
-    stream = await NodeSnapshots(context, Mock(get=AsyncMock(return_value=Mock())), Mock()).pack(Mock(), "pack-1")
+    stream = await NodeSnapshots(context, Mock(get=AsyncMock(return_value=Mock())), Mock(), Mock()).pack(Mock(), "pack-1")
     assert stream is not None
     assert [chunk async for chunk in stream] == []
     context.damage_signs.tell.assert_called_once()

@@ -1,0 +1,52 @@
+"""Lists what a restore has left out, by comparing the saved access records with those that the cluster has afterwards."""
+
+from collections.abc import Collection, Iterator, Mapping
+
+from node.access.hooks import PREFIX, patterns_of
+from node.command.access.records import Record
+
+_ENTRIES = {
+    "grants": "grant to",
+    "members": "member",
+    "tokens": "token",
+    "keys": "SSH key",
+    "jobs": "CI job",
+    "links": "login at",
+    "protect": "protection of",
+}
+_FLAGS = {"public": "public access", "archived": "archived flag", "about": "description"}
+
+
+def omissions(
+    saved: Mapping[str, Record], present: Mapping[str, Record], repositories: Collection[str], *, accounts: bool
+) -> Iterator[str]:
+    """Covers ``repositories`` and their webhooks; with ``accounts``, also all accounts, groups and other webhooks."""
+    patterns = {pattern for name in repositories for pattern in patterns_of(name)}
+    for name, record in sorted(saved.items()):
+        if name.startswith(PREFIX):
+            if name not in present and (accounts or not patterns.isdisjoint(record["repos"])):
+                yield f"webhook {name.removeprefix(PREFIX)}"
+        elif name in repositories:
+            yield from _differences(name, record, present.get(name, {}))
+        elif accounts and record.get("kind") in ("user", "group"):
+            exists = present.get(name, {}).get("kind") == record["kind"]
+            yield from _differences(name, record, present[name]) if exists else [f"{record['kind']} {name}"]
+
+
+def _differences(name: str, saved: Record, present: Record) -> Iterator[str]:
+    for field, words in _FLAGS.items():
+        if field in saved and saved[field] != present.get(field):
+            yield f"{name}: {words}"
+    for field, words in _ENTRIES.items():
+        for label, value in saved.get(field, {}).items():
+            now = present.get(field, {}).get(label)
+            if now == value or (now and field in ("keys", "jobs") and now | {"by": ""} == value | {"by": ""}):
+                continue
+            if field == "protect" and now is not None:
+                yield f"{name}: {words} {label} was ({_rule(value)}), is now ({_rule(now)})"
+            else:
+                yield f"{name}: {words} {label}" + (f" ({value})" if isinstance(value, str) else "")
+
+
+def _rule(rule: Record) -> str:
+    return "; ".join(f"{action}: {', '.join(names) or 'nobody'}" for action, names in rule.items()) or "the default"

@@ -1,0 +1,56 @@
+"""Restores the settings of a repository that give nobody access: branch protection, the archived flag and the description.
+
+They can be written only after the refs, because they may forbid the restore's own pushes. Until then an interim record
+reserves the protected refs for admins. It also tells the next run that an interrupted restore still has to replace it.
+"""
+
+from collections.abc import Collection, Mapping
+
+from node.access.records import ROLES
+from node.command.access.records import Record, change
+from node.command.access.transfer import as_stored, difference
+
+IN_PROGRESS = "Restore in progress"
+
+
+class Protections:
+    """``saved`` and ``present`` are access records by name. Rules keep only roles and the ``trusted`` accounts and groups."""
+
+    def __init__(self, url: str, saved: Mapping[str, Record], present: Mapping[str, Record], trusted: Collection[str]) -> None:
+        self._url = url
+        self._present = dict(present)
+        names = {*ROLES, *trusted}
+        self._final = as_stored({name: _restrictions(record, names) for name, record in saved.items() if "/" in name})
+
+    def wrote(self, name: str) -> bool:
+        """Whether the cluster's record is exactly one that a restore writes."""
+        return bool(self._final.get(name)) and self._present.get(name) in (self._interim(name), self._final[name])
+
+    def begin(self, name: str, *, created: bool) -> None:
+        """Call it before the first push. Settings that an admin has made since an earlier run stay."""
+        if created:
+            self._present.pop(name, None)
+        if self._final.get(name) and name not in self._present:
+            self._write(name, {}, self._interim(name))
+
+    def finish(self, name: str) -> None:
+        if self._final.get(name) and self._present.get(name, {}).get("about") == IN_PROGRESS:
+            self._write(name, self._interim(name), self._final[name])
+
+    def _interim(self, name: str) -> Record:
+        rules = {pattern: {"push": ["admin"]} for pattern in self._final[name].get("protect", ())}
+        return {"about": IN_PROGRESS, **({"protect": rules} if rules else {})}
+
+    def _write(self, name: str, before: Record, after: Record) -> None:
+        change(
+            self._url, {name: difference(before, after)}, "its settings were not written", look=f"gitquorum repo show {name}"
+        )
+        self._present[name] = after
+
+
+def _restrictions(record: Record, names: Collection[str]) -> Record:
+    rules = {
+        pattern: {action: [name for name in allowed if name in names] for action, allowed in rule.items()}
+        for pattern, rule in record.get("protect", {}).items()
+    }
+    return {"about": record.get("about", ""), "archived": record.get("archived", False), "protect": rules}

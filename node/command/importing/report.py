@@ -1,0 +1,7 @@
+"""The list of omissions that ends an import or a restore."""
+
+from collections.abc import Sequence
+
+
+def listed(left_out: Sequence[str]) -> list[str]:
+    return ["left out or changed:", *(f"  {line}" for line in left_out)] if left_out else []

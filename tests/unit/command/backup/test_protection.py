@@ -1,0 +1,83 @@
+"""A restored repository is protected as before, and the restore lists what it leaves out."""
+
+import pytest
+
+from node.command.backup import restore as restoring
+from node.command.backup.backup import backup
+from node.command.backup.restore import restore
+from tests.kit.command_cluster import Recorder
+from tests.kit.operated import operated
+from tests.kit.ssh import public_line
+
+WEB = "acme/web"
+KEPT = {"about": "The shop", "protect": {"refs/heads/release/*": {"push": ["ada"]}}}
+GIVEN = {"public": True, "grants": {"ada": "write"}}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with operated(tmp_path_factory.mktemp("node")) as node:
+        users = {name: {"kind": "user"} for name in ("ada", "bob")}
+        node.do("PATCH", "/access", {**users, "acme": {"kind": "group", "members": {"bob": "write"}}})
+        node.bob = node.do("POST", "/tokens", {"for": "bob", "name": "t", "may": "write"})["token"]
+        node.work, node.backup = node.server.work(), node.server.folder / "backup"
+        for name in (WEB, "acme/old", "gitquorum/notes"):
+            node.do("POST", "/repos", {"repo_id": name})
+            node.git("push", node.remote(name), "main", "main:release/1", cwd=node.work)
+        keys = {"keys": {"deploy": {"key": public_line()}}}
+        node.do("PATCH", "/access", {WEB: KEPT | GIVEN | keys, "acme/old": {"archived": True}})
+        backup(node.url, node.backup, None, Recorder())
+        node.server.commit(node.work, "later")
+        yield node
+
+
+def push_as_bob(node):
+    return node.git("push", node.remote(WEB, node.bob), "main:refs/heads/release/1", cwd=node.work, ok=False).err
+
+
+def records(node):
+    return node.do("GET", "/access")["records"]
+
+
+def test_only_restores_protection_and_lists_the_grants(node):
+    node.do("DELETE", f"/repos/{WEB}")
+    result = restore(node.url, node.backup, Recorder(), only=[WEB])
+    assert records(node)[WEB] == KEPT
+    assert "protected: push needs ada" in push_as_bob(node)
+    assert result["left_out"][:-1] == [f"{WEB}: {what}" for what in ("public access", "grant to ada (write)", "SSH key deploy")]
+    node.do("PATCH", "/access", {WEB: None})
+    restore(node.url, node.backup, Recorder(), only=[WEB])
+    assert WEB not in records(node), "an admin removed it after the restore"
+
+
+@pytest.mark.parametrize("step", ["written", "upload_all"])
+def test_an_interrupted_restore_is_protected_and_the_next_run_finishes_it(node, monkeypatch, step):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    node.do("DELETE", f"/repos/{WEB}")
+    with monkeypatch.context() as patch:
+        patch.setattr(restoring, step, interrupt)
+        with pytest.raises(KeyboardInterrupt):
+            restore(node.url, node.backup, Recorder(), only=[WEB])
+    assert "protected: push needs admin" in push_as_bob(node)
+    restore(node.url, node.backup, Recorder())
+    assert records(node)[WEB] == KEPT
+
+
+def test_on_another_cluster_a_rule_does_not_pass_to_a_namesake(node, tmp_path):
+    with operated(tmp_path) as other:
+        other.do("PATCH", "/access", {"ada": {"kind": "user"}})
+        left_out = "\n".join(restore(other.url, node.backup, Recorder())["left_out"])
+        assert records(other)[WEB]["protect"] == {"refs/heads/release/*": {"push": []}}
+        assert records(other)["acme/old"] == {"archived": True}
+        for words in ("was (push: ada), is now (push: nobody)", "user bob", "group acme", "ssh.key", "--only gitquorum/notes"):
+            assert words in left_out
+        assert restore(other.url, node.backup, Recorder(), only=["gitquorum/notes"])["restored"] == ["gitquorum/notes"]
+
+
+def test_a_new_cluster_gets_all_rights_after_a_partial_restore(node, tmp_path):
+    with operated(tmp_path) as new:
+        restore(new.url, node.backup, Recorder(), only=[WEB])
+        restore(new.url, node.backup, Recorder())
+        assert records(new)[WEB].items() >= (KEPT | GIVEN).items()
