@@ -62,6 +62,8 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", _ONE): Needs(Right.FETCH, On.REPOSITORY),
     ("GET", f"{_ONE}/refs"): Needs(Right.FETCH, On.REPOSITORY),
     ("GET", f"{_ONE}/history"): Needs(Right.READ, On.REPOSITORY),
+    ("GET", f"{_ONE}/reflog"): Needs(Right.READ, On.REPOSITORY),
+    ("POST", f"{_ONE}/restore-ref"): Needs(Right.WRITE, On.REPOSITORY),
     ("GET", f"{_ONE}/replicas"): Needs(Right.READ, On.REPOSITORY),
     ("GET", f"{_ONE}/access"): Needs(Right.ADMIN, On.REPOSITORY),
     ("GET", f"{_ONE}/sweep"): Needs(Right.READ, On.REPOSITORY),

@@ -34,6 +34,7 @@ from api.rest.repositories import RepositoryRoutes
 from api.rest.snapshots import SnapshotRoutes
 from api.rest.ssh import SshRoutes
 from api.rest.transactions import TransactionRoutes
+from api.rest.undo import UndoRoutes
 from api.rest.upgrade import UpgradeRoutes
 from api.server.edge import Edge, explained
 from api.visits import Visits
@@ -82,6 +83,7 @@ def create_app(
         HealthRoutes(service, sampler).router,
         SshRoutes(service, config).router,
         RepositoryRoutes(service, config).router,
+        UndoRoutes(service, config).router,
         TransactionRoutes(service).router,
         AccessRoutes(service, config).router,
         HookRoutes(service, config).router,

@@ -67,6 +67,7 @@ KINDS = _catalogue(
     ProblemType("token-exists", 409, "Token exists", "Choose another name, or replace it: rotate = true."),
     ProblemType("hook-exists", 409, "Hook exists", "Choose another name, or remove that hook."),
     ProblemType("upgrade-blocked", 409, "Upgrade blocked", "Start every node with the new version, then try again."),
+    ProblemType("ref-not-restored", 409, "Ref not restored", "Check the ref's current value and its protection."),
     ProblemType("body-too-large", 413, "Request body too large", "Send a smaller body."),
     ProblemType("target-too-long", 414, "Request target too long", "Send a shorter path and query."),
     ProblemType("unsupported-media-type", 415, "Unsupported media type", "Send application/json, not compressed."),

@@ -1,6 +1,6 @@
 """Translates outcomes into HTTP: 201 or 200 for committed, 503 for aborted, 202 for unknown."""
 
-from typing import NoReturn
+from typing import Any, NoReturn
 
 from fastapi import Request, Response
 
@@ -18,6 +18,21 @@ def note(request: Request, outcome: Outcome | None) -> None:
     """The request's line in the log, and its ``traceparent``, belong to this transaction."""
     if outcome is not None:
         visit_of(request.scope).transaction = outcome.txn
+
+
+def committed(name: RepositoryName, outcome: Outcome, me: NodeId) -> dict[str, Any]:
+    """Returns the fields of a ``CommittedChange``."""
+    nodes = committed_on(outcome)
+    took = origin(outcome, me)
+    return {
+        "repo_id": str(name),
+        "replicated": outcome.quorum > 1,
+        "peers_confirmed": len([node for node in nodes if node != took]),
+        "quorum": outcome.quorum,
+        "version": outcome.position.version if outcome.position else 0,
+        "transaction_id": outcome.txn,
+        "committed_on": nodes,
+    }
 
 
 def committed_on(outcome: Outcome) -> list[NodeId]:

@@ -6,7 +6,6 @@ with ``Service.read``, so all of them have the requested consistency. The list i
 
 import asyncio
 import heapq
-from typing import Any
 
 from fastapi import APIRouter, Depends, Request, Response
 
@@ -18,7 +17,7 @@ from api.rest.bodies import check_media_type, decode_json, read_body
 from api.rest.histories import history_page
 from api.rest.idempotency import Content, KeyMemory, check_outcome
 from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, create_body, documented
-from api.rest.outcomes import committed_on, note, origin, raise_aborted, unsettled
+from api.rest.outcomes import committed, note, raise_aborted, unsettled
 from api.rest.parameters import (
     PAGE_MAX,
     Cursor,
@@ -39,6 +38,7 @@ from api.rest.schemas.repositories import (
     CreateRepository,
     EditRepository,
     Listed,
+    PushLimits,
     RefPage,
     RefState,
     Replicas,
@@ -208,7 +208,7 @@ class RepositoryRoutes:
         match outcome.kind:
             case OutcomeKind.COMMITTED:
                 return answer(
-                    Created(**self._committed(name, outcome), parent=_parent(forked) if forked else None),
+                    Created(**committed(name, outcome, self._config.me), parent=_parent(forked) if forked else None),
                     201,
                     _version(outcome),
                 )
@@ -233,7 +233,7 @@ class RepositoryRoutes:
         check_outcome(key, content, outcome)
         match outcome.kind:
             case OutcomeKind.COMMITTED:
-                return answer(Deleted(**self._committed(name, outcome)), 200, _version(outcome))
+                return answer(Deleted(**committed(name, outcome, self._config.me)), 200, _version(outcome))
             case OutcomeKind.UNKNOWN:
                 return unsettled(name, outcome)
             case OutcomeKind.ABORTED:
@@ -250,7 +250,7 @@ class RepositoryRoutes:
         note(request, outcome)
         match outcome.kind:
             case OutcomeKind.COMMITTED:
-                return answer(Edited(**self._committed(name, outcome), head=head), 200, _version(outcome))
+                return answer(Edited(**committed(name, outcome, self._config.me), head=head), 200, _version(outcome))
             case OutcomeKind.UNKNOWN:
                 return unsettled(name, outcome)
             case OutcomeKind.ABORTED:
@@ -268,26 +268,15 @@ class RepositoryRoutes:
             case OutcomeKind.COMMITTED:
                 assert outcome.change is not None
                 keeps_from = outcome.change.requests[0].keeps_from
-                return answer(Marked(**self._committed(name, outcome), keeps_from=keeps_from), 200, _version(outcome))
+                return answer(
+                    Marked(**committed(name, outcome, self._config.me), keeps_from=keeps_from), 200, _version(outcome)
+                )
             case OutcomeKind.UNKNOWN:
                 return unsettled(name, outcome)
             case OutcomeKind.ABORTED:
                 raise_aborted(outcome)
             case OutcomeKind.REJECTED:
                 raise problem("invalid-request", f"{name} is not swept: {outcome.reason}.")
-
-    def _committed(self, name: RepositoryName, outcome: Outcome) -> dict[str, Any]:
-        nodes = committed_on(outcome)
-        took = origin(outcome, self._config.me)
-        return {
-            "repo_id": str(name),
-            "replicated": outcome.quorum > 1,
-            "peers_confirmed": len([node for node in nodes if node != took]),
-            "quorum": outcome.quorum,
-            "version": outcome.position.version if outcome.position else 0,
-            "transaction_id": outcome.txn,
-            "committed_on": nodes,
-        }
 
     # ------------------------------------------------------------ reads
 
@@ -339,6 +328,11 @@ class RepositoryRoutes:
             large_files=len(register.files),
             large_files_size=register.files.size_bytes,
             about=self._service.access.snapshot.repository(name.key).about,
+            limits=PushLimits(
+                level=self._service.state().levels.active,
+                pack_bytes_max=self._config.pack_bytes_max,
+                lfs_file_bytes_max=self._config.lfs_file_bytes_max,
+            ),
         )
         return answer(shown, headers=read_headers(register, fresh.consistency))
 

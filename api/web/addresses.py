@@ -10,13 +10,14 @@ from dataclasses import dataclass
 from starlette.types import ASGIApp
 
 from api.access import ANYBODY, EVERYBODY, Needs, On
-from api.web import account, cluster, contents, downloads, new, pushes, repositories, settings, sign_in
+from api.web import account, cluster, contents, downloads, new, pushes, repositories, settings, sign_in, undo
 from api.web.look import Look, Page
 from node.access.rules import Right
 
 Handler = Callable[[Look], Awaitable[Page | ASGIApp]]
 
 FETCH, READ, ADMIN = (Needs(right, On.REPOSITORY) for right in (Right.FETCH, Right.READ, Right.ADMIN))
+WRITE = Needs(Right.WRITE, On.REPOSITORY)
 VISITOR = Needs(Right.NONE, On.SELF)
 """With or without a sign-in, but the node must know who may see what. ``EVERYBODY`` gets the page in any case."""
 
@@ -63,6 +64,8 @@ ADDRESSES = (
     _of("/settings", ADMIN, settings.show),
     _of("/settings", ADMIN, settings.change, "POST"),
     _of("/pushes", READ, pushes.of_repository),
+    _of("/restore", WRITE, undo.ask),
+    _of("/restore", WRITE, undo.restore, "POST"),
     _of("/find/(?P<place>.+)", READ, contents.find),
     _of("/blame/(?P<place>.+)", READ, contents.blame),
     _of(r"/archive/(?P<rev>.+)\.(?P<form>tar\.gz|zip)", READ, downloads.archive, download=True),

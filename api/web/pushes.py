@@ -1,7 +1,9 @@
 """The changes of one repository and its copies; one push and its votes. REST's functions say who sees which."""
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
+from urllib.parse import urlencode
 
 from api.freshness import VERSION_MAX
 from api.rest.transactions import base_of, find, state_of
@@ -14,7 +16,8 @@ from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.ports.journal import TransactionRecord
 from node.ports.overview import Push
 from node.ports.service import Consistency
-from node.protocol.change import ChangeKind
+from node.protocol.change import ChangeKind, RefUpdate
+from node.protocol.ids import ZERO_OID
 from node.protocol.messages import HistoryEntry
 from node.protocol.names import BadIdentifier, RepositoryName, check_txn_id
 from node.protocol.outcome import Base
@@ -43,10 +46,23 @@ async def of_repository(look: Look) -> Page:
     values: dict[str, Any] = {
         "pushes": pushes,
         "copies": copies,
+        "restore_link": partial(_restore_link, look),
         "newer": until < newest,
         "older": older if older > floor else 0,
     }
     return look.page("pushes.html", "Pushes", tab="pushes", **values)
+
+
+def _restore_link(look: Look, push: Push, update: RefUpdate) -> str:
+    """Empty unless the visitor may push, and the update replaced a value that the ref no longer has."""
+    register = look.register
+    current = register.refs.get(update.ref)
+    if update.old in (ZERO_OID, current and current.oid) or (push.version or 0) <= register.deleted_at_version:
+        return ""
+    archived = look.service.access.snapshot.repository(register.repository).archived
+    if archived or register.repository == REGISTER.key or not look.may(Right.WRITE, register.repository):
+        return ""
+    return f"{look.links('restore')}?{urlencode({'ref': update.ref, 'to': update.old})}"
 
 
 async def _entries(look: Look, until: int, admin: bool) -> Sequence[HistoryEntry]:

@@ -42,6 +42,7 @@ VISITS = {
     "blame": Visit("/ada/web/blame/main:src/pkt.py", "Name the third step"),
     "cluster": Visit("/-/cluster", "node-3"),
     "pushes": Visit("/ada/web/pushes", "topic"),
+    "restore": Visit(f"/ada/web/restore?ref=refs/heads/topic&to={'1' * 40}", "force push"),
     "push": Visit("/-/push/{push}", "committed"),
     "new": Visit("/-/new", "First branch"),
     "account": Visit("/-/account", "laptop"),

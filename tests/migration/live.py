@@ -89,7 +89,7 @@ def check(cluster, refs, history):
 
 def upgrade(cluster, old):
     work = Work.init(cluster.folder / "work")
-    cluster.program = (old,)
+    cluster.program = ("env", "-u", "PYTHONPATH", old)
     refs = write_old_data(cluster, work)
     history = cluster.rows(1)
     cluster.program = NEW

@@ -26,6 +26,18 @@ class RepositoryPage(BaseModel):
     next: str | None = Field(description="Cursor of the next page; the Link header has it too.")
 
 
+_LIMITS = {"level": 2, "pack_bytes_max": 2 * 1024**3, "lfs_file_bytes_max": 4 * 1024**3}
+
+
+class PushLimits(BaseModel):
+    """What this node accepts in a push."""
+
+    model_config = example(_LIMITS)
+    level: int = Field(description="The cluster's level. Level 1 accepts only branches, tags and notes.")
+    pack_bytes_max: int
+    lfs_file_bytes_max: int
+
+
 class Repository(BaseModel):
     """One repository."""
 
@@ -41,6 +53,7 @@ class Repository(BaseModel):
             "large_files": 1,
             "large_files_size": 48000000,
             "about": "The shop",
+            "limits": _LIMITS,
         }
     )
     repo_id: str
@@ -53,6 +66,7 @@ class Repository(BaseModel):
     large_files: int = Field(description="Files of Git LFS.")
     large_files_size: int = Field(description="Their bytes together.")
     about: str = Field(description="Its description, or empty.")
+    limits: PushLimits
 
 
 class RefState(BaseModel):

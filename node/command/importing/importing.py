@@ -1,6 +1,6 @@
-"""Copies branches, tags, notes and the default branch of a repository into a new one.
+"""Copies the refs and the default branch of a repository into a new one.
 
-1. Stock git reads the source, with this user's own settings and passwords.
+1. Stock git reads the source, with this user's own settings and passwords. ``selection.py`` chooses the refs.
 2. The new repository is created, so that a name or a right that is missing shows before a long download.
 3. Stock git downloads everything into a temporary folder.
 4. One push writes all refs, or none (``push.py``). A node takes 25,000 refs at once; if there are more, branches come last.
@@ -10,27 +10,36 @@ The new repository is deleted if a step fails. So nothing half-written looks who
 """
 
 import tempfile
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 from node.command.client import NodeSilent, get, request
 from node.command.importing.portions import portions, written
-from node.command.importing.source import NAMESPACES, default_branch, download, large_files, shown
+from node.command.importing.report import listed
+from node.command.importing.selection import STANDARD, select
+from node.command.importing.source import branch_in, download, large_files, list_refs, shown
 from node.command.lfs import upload_all
 from node.command.output import CommandError, Exit, Output
 from node.command.repos import clone_url, counted, path_of, repository_name
 from node.command.writes import settled, write
+from node.protocol.levels import LOWEST
 from node.protocol.names import RepositoryName
 
 
-def import_(url: str, source: str, name: str, output: Output, *, missing_files: bool = False) -> dict[str, Any]:
+def import_(
+    url: str, source: str, name: str, output: Output, *, missing_files: bool = False, skip_invalid_refs: bool = False
+) -> dict[str, Any]:
     """Raises ``CommandError`` with what is left, if anything is."""
     repository = repository_name(name)
-    head = default_branch(source)
+    listing = list_refs(source)
+    head = branch_in(listing)
+    if head not in select(listing, LOWEST, skip_invalid=skip_invalid_refs).refs:  # refuses before anything is created
+        head = None
     body = {"repo_id": str(repository), **({"head": head} if head else {})}
     answer = write(url, "POST", "/repos", body, look=f"gitquorum repo show {name}")
     if answer.status == 409:
-        raise CommandError(f"{name} exists already; import into a new name, or delete it: gitquorum repo delete {name}")
+        raise CommandError(f"{name} exists already; import into a new name")
     version: int = settled(answer, f"{name} was not created")["version"]
 
     def reached(newer: int) -> None:
@@ -38,9 +47,16 @@ def import_(url: str, source: str, name: str, output: Output, *, missing_files: 
         version += newer == version + 1  # else somebody else has written too
 
     try:
+        limits = get(url, path_of(repository)).body.get("limits", {})
+        selection = select(listing, limits.get("level", LOWEST), skip_invalid=skip_invalid_refs)
+        left_out = selection.left_out
+        if selection.refs and head is None:
+            left_out.append("HEAD: it names no imported branch, so the node chooses the default branch")
         with tempfile.TemporaryDirectory(prefix="gitquorum-import-") as folder:
-            refs, pack = download(source, copy := Path(folder) / "copy.git", output)
-            files = large_files(copy, head, output, missing=missing_files) if refs else {}
+            refs, pack = download(source, copy := Path(folder) / "copy.git", selection, output)
+            _check_sizes({"the packed repository": pack} if pack else {}, "pack_bytes_max", limits)
+            files = large_files(copy, head, left_out, missing=missing_files) if refs else {}
+            _check_sizes({f"large file {sha256}": path for sha256, path in files.items()}, "lfs_file_bytes_max", limits)
             for portion in portions(refs, head):
                 for _ in written(url, name, portion, pack, output):
                     version, pack = version + 1, None
@@ -53,13 +69,29 @@ def import_(url: str, source: str, name: str, output: Output, *, missing_files: 
     except BaseException:  # Ctrl-C, or a full disk
         _remove(url, repository, version)
         raise
-    counts = {what.split("/")[1]: sum(ref.startswith(what) for ref in refs) for what in NAMESPACES}
-    result = {"repo_id": str(repository), "source": shown(source), "head": head, **counts, "large_files": len(files)}
+    counts = {what.split("/")[1]: sum(ref.startswith(what) for ref in refs) for what in STANDARD}
+    counts["other_refs"] = len(refs) - sum(counts.values())
+    result = {
+        "repo_id": str(repository),
+        "source": shown(source),
+        "head": head,
+        **counts,
+        "large_files": len(files),
+        "left_out": left_out,
+    }
     told = f"imported {name}: {counted(counts['heads'], 'branch', 'branches')}, {counted(counts['tags'], 'tag')}"
     told += f", {counted(counts['notes'], 'note')}"
+    told += f", {counted(counts['other_refs'], 'other ref')}" if counts["other_refs"] else ""
     told += f", {counted(len(files), 'large file')}" if files else ""
-    output.result(result, f"{told}\nclone it with: git clone {clone_url(url, name)}")
+    output.result(result, "\n".join([told, *listed(left_out), f"clone it with: git clone {clone_url(url, name)}"]))
     return result
+
+
+def _check_sizes(files: Mapping[str, Path], setting: str, limits: Mapping[str, int]) -> None:
+    """Refuses before the upload. A node of an earlier release states no limits."""
+    for what, path in files.items():
+        if (size := path.stat().st_size) > limits.get(setting, size):
+            raise CommandError(f"{what} has {size:,} bytes, and the limit is {limits[setting]:,}; raise {setting} on the nodes")
 
 
 def _remove(url: str, repository: RepositoryName, version: int) -> bool:

@@ -6,21 +6,18 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from node.command.importing.selection import Selection
 from node.command.output import CommandError, Output
 
-NAMESPACES = ("refs/heads/", "refs/tags/", "refs/notes/")
-"""GitHub and others have more, such as pull requests. They are not copied."""
 
-
-def default_branch(source: str) -> str | None:
-    """The branch that a clone checks out."""
-    return branch_in(_git("ls-remote", "--symref", source, "HEAD", "refs/heads/*"))
+def list_refs(source: str) -> str:
+    return _git("ls-remote", "--symref", "--", source)
 
 
 def branch_in(listing: str) -> str | None:
     """From ``git ls-remote --symref``. A server that does not tell it still tells the commit; ``None``: no such branch."""
     refs, pointed = {}, None
-    for line in listing.splitlines():
+    for line in filter(None, listing.split("\n")):
         value, _, ref = line.partition("\t")
         if value.startswith("ref: ") and ref == "HEAD":
             pointed = value.removeprefix("ref: ")
@@ -28,27 +25,31 @@ def branch_in(listing: str) -> str | None:
             refs[ref] = value
     if pointed in refs:
         return pointed
-    same = [ref for ref, oid in refs.items() if ref != "HEAD" and oid == refs.get("HEAD")]
+    same = [ref for ref, oid in refs.items() if ref.startswith("refs/heads/") and oid == refs.get("HEAD")]
     return next((ref for ref in ("refs/heads/main", "refs/heads/master", *same) if ref in same), None)
 
 
-def download(source: str, copy: Path, output: Output) -> tuple[dict[str, str], Path | None]:
-    """(ref → object name, the one pack with all objects)."""
+def download(source: str, copy: Path, selection: Selection, output: Output) -> tuple[dict[str, str], Path | None]:
+    """Returns the selected refs with their values, and one pack with all objects."""
     output.progress(f"reading {shown(source)}")
-    # A clone takes branches and tags by itself. Without --no-local it would copy a near repository file by file.
-    notes = "remote.origin.fetch=+refs/notes/*:refs/notes/*"
-    _git("-c", "clone.defaultRemoteName=origin", "clone", "--bare", "--no-local", "--template=", "-c", notes, source, str(copy))
+    # A clone takes branches and tags by itself. Without --no-local it would copy a local repository file by file.
+    others = [f"--config=remote.origin.fetch=+{pattern}:{pattern}" for pattern in selection.patterns]
+    _git(
+        "-c", "clone.defaultRemoteName=origin", "clone", "--bare", "--no-local", "--template=", *others, "--", source, str(copy)
+    )
+    if (copy / "shallow").exists():
+        raise CommandError("the source is a shallow clone; run git fetch --unshallow there, or import its origin")
     here = f"--git-dir={copy}"
-    listing = _git(here, "for-each-ref", "--format=%(refname) %(objectname)", *NAMESPACES)
+    lines = (line.partition(" ") for line in _git(here, "for-each-ref", "--format=%(refname) %(objectname)").split("\n"))
     packs = list(copy.glob("objects/pack/*.pack"))
-    if len(packs) > 1:
+    if len(packs) > 1 or any(copy.glob("objects/??/*")):  # a static web server sends loose objects
         _git(here, "repack", "-a", "-d", "--quiet")
         packs = list(copy.glob("objects/pack/*.pack"))
-    return dict(line.split(" ") for line in listing.splitlines()), packs[0] if packs else None
+    return {ref: oid for ref, _, oid in lines if ref and selection.accepts(ref)}, packs[0] if packs else None
 
 
-def large_files(copy: Path, head: str | None, output: Output, *, missing: bool) -> dict[str, Path]:
-    """Downloads the files of Git LFS that any commit points to. ``missing``: those that cannot be had are left out."""
+def large_files(copy: Path, head: str | None, left_out: list[str], *, missing: bool) -> dict[str, Path]:
+    """Downloads the files of Git LFS that any commit points to. ``missing``: those that are unavailable are left out."""
     here, problem = f"--git-dir={copy}", ""
     if shutil.which("git-lfs"):
         if _run(here, "-c", "lfs.storage=lfs", "lfs", "fetch", "--all", "origin").returncode:
@@ -56,9 +57,9 @@ def large_files(copy: Path, head: str | None, output: Output, *, missing: bool) 
     elif head and not _run(here, "grep", "--quiet", "filter=lfs", head, "--", "*.gitattributes").returncode:
         problem = "it has large files, and git-lfs is not installed (apt-get install git-lfs)"
     if problem and not missing:
-        raise CommandError(f"{problem}; to go on without those files, add --missing-files")
+        raise CommandError(f"{problem}; to continue without those files, add --missing-files")
     if problem:
-        output.warning(problem)
+        left_out.append(f"large files: {problem}")
     return {path.name: path for path in sorted(copy.glob("lfs/objects/??/??/*"))}
 
 
@@ -79,6 +80,8 @@ def _run(*arguments: str) -> "subprocess.CompletedProcess[str]":
     """Its progress and its questions go to the terminal."""
     kept = {name: value for name, value in os.environ.items() if name not in ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE")}
     try:
-        return subprocess.run(["git", *arguments], env=kept, stdout=subprocess.PIPE, text=True, check=False)
+        return subprocess.run(
+            ["git", *arguments], env=kept, stdout=subprocess.PIPE, encoding="utf-8", errors="surrogateescape", check=False
+        )
     except FileNotFoundError as error:
         raise CommandError("git is not installed; run: apt-get install git") from error

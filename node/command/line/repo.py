@@ -1,11 +1,12 @@
 """``gitquorum repo …``"""
 
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Literal
 
 import typer
 
-from node.command.line.options import At, Json, RepoName, Yes, commands, confirm, url_of
+from node.command.line.options import At, Json, RepoName, Yes, commands, confirm, confirm_on_terminal, url_of
 from node.command.output import Output
 
 app = commands("Repositories, and who may do what with them.")
@@ -44,6 +45,9 @@ def import_(
     context: typer.Context,
     source: Annotated[str, typer.Argument(help="URL or folder, as for git clone.", metavar="URL")],
     name: RepoName,
+    skip_invalid_refs: Annotated[
+        bool, typer.Option("--skip-invalid-refs", help="Leave out refs whose names are too long or not UTF-8.")
+    ] = False,
     missing_files: Annotated[
         bool, typer.Option("--missing-files", help="Go on without large files that cannot be had.")
     ] = False,
@@ -56,7 +60,9 @@ def import_(
     """
     from node.command.importing import importing
 
-    importing.import_(url_of(context, node), source, name, Output(as_json), missing_files=missing_files)
+    importing.import_(
+        url_of(context, node), source, name, Output(as_json), missing_files=missing_files, skip_invalid_refs=skip_invalid_refs
+    )
 
 
 @app.command()
@@ -186,6 +192,41 @@ def job(
         jobs.remove(url, name, job, output)
     else:
         jobs.admit(url, name, job, output, issuer=issuer, subject=subject, claims=claim or (), may="read" if read else "write")
+
+
+@app.command()
+def reflog(
+    context: typer.Context,
+    name: RepoName,
+    ref: Annotated[str, typer.Argument(help="A branch, tag or full ref name. Default: all.", show_default=False)] = "",
+    limit: Annotated[int, typer.Option(min=1, max=1_000_000, help="Number of updates to show.")] = 50,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Show who created, moved and deleted refs, newest first."""
+    from node.command import undo
+
+    undo.reflog(url_of(context, node), name, ref, Output(as_json), limit=limit)
+
+
+@app.command()
+def restore_ref(
+    context: typer.Context,
+    name: RepoName,
+    ref: Annotated[str, typer.Argument(help="A branch, tag or full ref name.")],
+    before: Annotated[
+        int | None, typer.Option(min=1, metavar="VERSION", help="The version in repo reflog to undo. Default: the last.")
+    ] = None,
+    as_: Annotated[str, typer.Option("--as", metavar="NAME", help="Create this ref instead, and leave REF unchanged.")] = "",
+    yes: Yes = False,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Bring back a deleted or overwritten branch or tag. Protection applies as for a push."""
+    from node.command import undo
+
+    ask = partial(confirm_on_terminal, yes=yes)
+    undo.restore_ref(url_of(context, node), name, ref, Output(as_json), ask, before=before, as_=as_)
 
 
 @app.command()

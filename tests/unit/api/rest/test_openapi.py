@@ -42,6 +42,8 @@ def test_every_path_of_the_issue_is_there_and_no_internal_one() -> None:
         ("GET", f"{one}/sweep"),
         ("POST", f"{one}/sweep"),
         ("GET", f"{one}/history"),
+        ("GET", f"{one}/reflog"),
+        ("POST", f"{one}/restore-ref"),
         ("GET", "/transactions/{transaction_id}"),
         ("GET", "/whoami"),
         ("GET", "/access"),

@@ -39,7 +39,7 @@ SIGNED_IN = {
     "/archive/main.tar.gz": 200,
 }
 """What a reader gets beyond that."""
-ADMINS = {"/settings": 200}
+ADMINS = {"/settings": 200, f"/restore?ref=refs/heads/topic&to={'1' * 40}": 200}
 
 OF_A_REPOSITORY = OPEN | SIGNED_IN | ADMINS
 OF_THE_SITE = ("/", "/?q=e", "/acme", "/-/sign-in", "/-/new", "/-/account", "/-/cluster", "/-/push/20260101-0")

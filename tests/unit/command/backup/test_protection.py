@@ -67,7 +67,7 @@ def test_an_interrupted_restore_is_protected_and_the_next_run_finishes_it(node, 
 
 def test_on_another_cluster_a_rule_does_not_pass_to_a_namesake(node, tmp_path):
     with operated(tmp_path) as other:
-        other.do("PATCH", "/access", {"ada": {"kind": "user"}})
+        other.do("PATCH", "/access", {"ada": {"kind": "user"}, "eve": {"kind": "user"}})
         left_out = "\n".join(restore(other.url, node.backup, Recorder())["left_out"])
         assert records(other)[WEB]["protect"] == {"refs/heads/release/*": {"push": []}}
         assert records(other)["acme/old"] == {"archived": True}

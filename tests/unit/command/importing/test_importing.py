@@ -128,7 +128,7 @@ def test_without_a_source_nothing_is_created(node: Server) -> None:
 def test_what_fails_half_way_leaves_nothing(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "half")
 
-    def cut(source: str, copy: Path, output: Any) -> None:
+    def cut(source: str, *_: Any) -> None:
         raise CommandError("git clone failed, for the reason above")
 
     monkeypatch.setattr(importing, "download", cut)
@@ -154,9 +154,9 @@ def test_a_refused_push_says_why_and_leaves_nothing(node: Server) -> None:
 def test_what_somebody_else_pushed_meanwhile_is_not_deleted(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "raced")
 
-    def overtaken(source: str, copy: Path, output: Any) -> Any:
+    def overtaken(*arguments: Any) -> Any:
         node.git("push", "--quiet", node.url("team/raced"), "develop", cwd=path)
-        return download(source, copy, output)
+        return download(*arguments)
 
     download = importing.download
     monkeypatch.setattr(importing, "download", overtaken)
@@ -225,6 +225,7 @@ def test_a_report_that_breaks_off_is_an_unknown_outcome(node: Server) -> None:
     path = source_of(node, "broken")
     with answering(Answers()) as server:
         server.answer("POST /repos", 201, {"version": 1})
+        server.answer("GET /repos/team/broken", 200, {})
         server.answer("POST /team/broken.git/git-receive-pack", 200, b"0005\x01001f\x01000eunpack")
         with pytest.raises(CommandError, match="outcome unknown") as unknown:
             import_(server.url, str(path), "team/broken", Recorder())
@@ -245,3 +246,57 @@ def test_a_report_that_breaks_off_is_an_unknown_outcome(node: Server) -> None:
 )
 def test_the_default_branch_is_found_though_an_old_server_does_not_name_it(listing: str, found: str | None) -> None:
     assert branch_in(listing) == found
+
+
+def test_everything_that_is_left_out_or_changed_is_listed(node):
+    path = source_of(node, "listed")
+    node.git("symbolic-ref", "refs/heads/alias", "refs/heads/topic", cwd=path)
+    node.git("branch", "line\u2028separator", cwd=path)
+    node.git("checkout", "--detach", cwd=path)
+    node.git("update-ref", f"refs/replace/{'1' * 40}", node.commit(path, "detached"), cwd=path)
+    result = import_(address(node), str(path), "team/listed", Recorder())
+    named = [line.partition(":")[0] for line in result["left_out"]]
+    assert named == ["refs/heads/alias", "refs/pull/* (1 ref)", "refs/replace/* (1 ref)", "HEAD"]
+    assert result["heads"] == 4
+
+
+@pytest.mark.parametrize(("name", "branch", "reason"), [("latin", b"caf\xe9", "UTF-8"), ("long", b"x" * 251, "250 bytes")])
+def test_an_invalid_ref_name_is_refused_before_the_download_or_skipped(node, name, branch, reason):
+    path = node.work(name)
+    tip = node.git("rev-parse", "HEAD", cwd=path).out.strip()
+    (path / ".git/packed-refs").write_bytes(b"%b refs/heads/%b\n" % (tip.encode(), branch))
+    with pytest.raises(CommandError, match=f"--skip-invalid-refs\n.*{reason}"):
+        import_(address(node), str(path), f"team/{name}", output := Recorder())
+    assert not output.said
+    (line,) = import_(address(node), str(path), f"team/{name}", output, skip_invalid_refs=True)["left_out"]
+    assert reason in line
+    assert set(node.refs(f"team/{name}")) == {"refs/heads/main", "refs/tags/v1"}
+
+
+def test_shallow_and_sha256_sources_are_refused_by_name(node):
+    node.git("clone", "--depth=1", node.work("deep").as_uri(), "shallow")
+    node.git("init", "--object-format=sha256", "sha256")
+    node.commit(node.folder / "sha256", "one")
+    for name, reason in (("shallow", "git fetch --unshallow"), ("sha256", "SHA-256")):
+        with pytest.raises(CommandError, match=reason):
+            import_(address(node), str(node.folder / name), f"team/{name}", Recorder())
+        assert get(address(node), f"/repos/team/{name}").status == 404
+
+
+def test_a_pack_above_the_limit_is_not_uploaded(tmp_path):
+    with serve(tmp_path, pack_bytes_max=1024) as small:
+        with pytest.raises(CommandError, match="the limit is 1,024; raise pack_bytes_max"):
+            import_(address(small), str(small.work(commits=8)), "team/large", Recorder())
+        assert not any("receive-pack" in each["path"] for each in small.requests)
+
+
+def test_a_static_web_server_is_a_source(node):
+    path = node.work("static")
+    node.git("update-server-info", cwd=path)
+
+    def file(asked):
+        wanted = path / ".git" / asked.path.partition("?")[0].lstrip("/")
+        return (200, wanted.read_bytes(), {}) if wanted.is_file() else (404, b"", {})
+
+    with answering(Answers(otherwise=file)) as static:
+        assert import_(address(node), static.url, "team/static", Recorder())["heads"] == 1

@@ -1,0 +1,109 @@
+"""``/repos/{owner}/{repo}/reflog`` and ``restore-ref``: bring back a deleted or overwritten ref."""
+
+import asyncio
+from typing import Annotated
+
+from fastapi import APIRouter, Depends, Query, Request, Response
+
+from api.access import by, client_of
+from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, VERSION_MAX, position_headers
+from api.problems import problem
+from api.rest.answers import answer, link_next, read_headers
+from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, WRITE_PROBLEMS, body_of, documented
+from api.rest.outcomes import committed, note, raise_aborted, unsettled
+from api.rest.parameters import Fresh, Limit, Name, only
+from api.rest.schemas.outcomes import Unsettled
+from api.rest.schemas.undo import RESTORE_BODY, RefChange, Reflog, RefRestored, RestoreRef
+from api.rest.tagged import TaggedRoute
+from node.config import Config
+from node.ports.service import Consistency, Service
+from node.protocol.change import RefUpdate
+from node.protocol.ids import ZERO_OID, Oid, RefName
+from node.protocol.outcome import OutcomeKind
+from node.service.undo import NotRestored, ReflogEntry, reflog, restore_ref
+
+RefFilter = Annotated[str, Query(max_length=1024, description="Only this ref. A short name matches a branch and a tag.")]
+Until = Annotated[int, Query(ge=0, le=VERSION_MAX, description="The newest version to show.")]
+
+
+class UndoRoutes:
+    """The application includes ``router``."""
+
+    def __init__(self, service: Service, config: Config) -> None:
+        self._service = service
+        self._config = config
+        self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
+        self.router.add_api_route(
+            "/repos/{owner}/{repo}/reflog",
+            self.reflog,
+            methods=["GET"],
+            operation_id="listReflog",
+            dependencies=[Depends(only("ref", "until", "limit"))],
+            responses=documented(
+                {200: Reflog},
+                ("bad-name", "repository-absent", *FRESHNESS_PROBLEMS),
+                headers={200: (VERSION_HEADER, DIGEST_HEADER, CONSISTENCY_HEADER, "Link")},
+            ),
+        )
+        self.router.add_api_route(
+            "/repos/{owner}/{repo}/restore-ref",
+            self.restore,
+            methods=["POST"],
+            operation_id="restoreRef",
+            dependencies=[Depends(only())],
+            openapi_extra=body_of(RESTORE_BODY),
+            responses=documented(
+                {200: RefRestored, 202: Unsettled},
+                ("bad-name", "repository-absent", "ref-not-restored", "read-unavailable", *BODY_PROBLEMS, *WRITE_PROBLEMS),
+                headers={202: ("Location",), 200: (VERSION_HEADER, DIGEST_HEADER)},
+            ),
+        )
+
+    async def reflog(
+        self, request: Request, name: Name, fresh: Fresh, ref: RefFilter = "", until: Until = VERSION_MAX, limit: Limit = 100
+    ) -> Response:
+        """Updates of refs, newest first. A page ends after a whole version, so it may exceed the limit."""
+        register = await self._service.read(name, fresh.consistency, fresh.at_least, client=self._client(request))
+        entries, following = await reflog(self._service, register, ref, until, limit)
+        headers = read_headers(register, fresh.consistency)
+        if following is not None:
+            headers |= link_next(request, ref=ref, until=following, limit=limit)
+        changes = await asyncio.to_thread(lambda: [_shown(entry) for entry in entries])
+        return answer(Reflog(repo_id=register.name, entries=changes, next=following), headers=headers)
+
+    async def restore(self, request: Request, name: Name) -> Response:
+        """Give a ref a former value. This is a push: protection, pre_receive and webhooks apply."""
+        check_media_type(request)
+        body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
+        asked = decode_json(body, RestoreRef)
+        update = RefUpdate(RefName(asked.ref), ZERO_OID if asked.expected is None else Oid(asked.expected), Oid(asked.to))
+        await self._service.read(name, Consistency.LINEARIZABLE, client=self._client(request))
+        try:
+            outcome = await restore_ref(self._service, name, update, by(request))
+        except NotRestored as error:
+            raise problem("ref-not-restored", f"{update.ref}: {error}.") from error
+        note(request, outcome)
+        if outcome.kind is OutcomeKind.UNKNOWN:
+            return unsettled(name, outcome)
+        if outcome.kind is OutcomeKind.ABORTED:
+            raise_aborted(outcome)
+        shown = RefRestored(**committed(name, outcome, self._config.me), ref=update.ref, old=asked.expected, new=update.new)
+        return answer(shown, 200, position_headers(outcome.position))
+
+    def _client(self, request: Request) -> str:
+        return client_of(self._service.access, request.state.who, request.scope)
+
+
+def _shown(entry: ReflogEntry) -> RefChange:
+    request, update = entry.request, entry.update
+    old, new = (None if oid == ZERO_OID else oid for oid in (update.old, update.new))
+    return RefChange(
+        version=entry.version,
+        ref=update.ref,
+        old=old,
+        new=new,
+        actor=request.actor,
+        at_ms=request.at_ms,
+        transaction_id=request.txn,
+    )

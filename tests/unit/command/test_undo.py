@@ -1,0 +1,117 @@
+"""``repo reflog`` and ``repo restore-ref`` against a real node, with stock git."""
+
+from itertools import count
+
+import pytest
+
+from node.command import undo
+from node.command.client import request
+from node.command.output import CommandError
+from node.service import undo as service
+from tests.cluster.harness import wait
+from tests.kit.command_cluster import Recorder
+from tests.kit.operated import operated
+
+TOPIC = "refs/heads/topic"
+NUMBERS = count()
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("node")
+    (hook := folder / "hook").write_text("#!/bin/sh\nif grep -q banned; then echo not this name; exit 1; fi\n")
+    hook.chmod(0o755)
+    with operated(folder, pre_receive=hook, hook_targets=("https://ci.example.org",)) as node:
+        node.work = node.server.work(commits=3)
+        node.commits = node.git("rev-list", "--reverse", "main", cwd=node.work).out.split()
+        yield node
+
+
+class Repository:
+    """``main`` and ``topic`` are created in version 2."""
+
+    def __init__(self, node):
+        self.node, self.name = node, f"acme/r{next(NUMBERS)}"
+        node.do("POST", "/repos", {"repo_id": self.name})
+        self.push("main~2:refs/heads/main", "main:topic")
+
+    def push(self, *refs):
+        self.node.git("push", "--force", self.node.remote(self.name), *refs, cwd=self.node.work)
+
+    def refs(self):
+        return self.node.server.refs(self.name)
+
+    def reflog(self, ref=""):
+        return undo.reflog(self.node.url, self.name, ref, Recorder())
+
+    def restore(self, ref, confirm=lambda question: None, **options):
+        return undo.restore_ref(self.node.url, self.name, ref, Recorder(), confirm, **options)
+
+
+@pytest.fixture
+def repo(node):
+    return Repository(node)
+
+
+def test_a_deleted_branch_and_tag_come_back_as_an_ordinary_push(node, repo):
+    repo.push("v1")
+    before = repo.refs()
+    repo.push(":topic", ":v1")
+    node.do("POST", "/hooks", {"name": "ci", "url": "https://ci.example.org/", "repos": [repo.name]})
+    for ref in ("topic", "topic", "v1"):
+        repo.restore(ref, confirm=pytest.fail)
+    assert repo.refs() == before
+    tip, entries = node.commits[2], repo.reflog("topic")
+    assert [(each["version"], each["old"], each["new"]) for each in entries] == [(5, None, tip), (4, tip, None), (2, None, tip)]
+    assert entries[0]["actor"] == "operator/node-1"
+    wait(lambda: TOPIC in str(node.server.service.cluster.receiver.events), 60, "the webhook is sent")
+
+
+def test_an_overwritten_branch_comes_back_in_place_or_under_another_name(node, repo):
+    repo.push("main~1:topic")
+    repo.push("main~2:topic")
+    repo.restore("topic")
+    repo.restore("topic", before=3, as_="rescued")
+    assert [repo.refs()[ref] for ref in (TOPIC, "refs/heads/rescued")] == node.commits[1:]
+
+
+def test_a_push_that_comes_in_between_is_not_overwritten(node, repo):
+    repo.push("main~2:topic")
+    with pytest.raises(CommandError, match="changed meanwhile"):
+        repo.restore("topic", confirm=lambda question: repo.push("main~1:topic"))
+    assert repo.refs()[TOPIC] == node.commits[1]
+
+
+def test_each_refusal_names_its_cause(node, repo):
+    repo.push(":topic", "main:refs/tags/main")
+    node.do("PATCH", "/access", {repo.name: {"protect": {TOPIC: {"push": ["admin"]}, "refs/heads/frozen": {"push": []}}}})
+    before = repo.refs()
+    for ref, options, reason in (
+        ("topic", {"as_": "frozen"}, "protected"),
+        ("topic", {"as_": "banned"}, "not this name"),
+        ("topic", {"as_": "main"}, "exists"),
+        ("topic", {"as_": "a..b"}, "ref name"),
+        ("topic", {"before": 9}, "in version 9"),
+        ("main", {}, "ambiguous"),
+        ("heads/main", {}, "since it was created"),
+        ("typo", {}, "never had"),
+    ):
+        with pytest.raises(CommandError, match=reason):
+            repo.restore(ref, **options)
+    for to, status in (("0" * 40, 409), ("1" * 40, 409), ("main", 422)):
+        body = {"ref": "refs/tags/main", "to": to, "expected": node.commits[2]}
+        assert request(node.url, "POST", f"/repos/{repo.name}/restore-ref", body=body).status == status
+    assert repo.refs() == before
+
+
+def test_the_reflog_is_paged_and_ends_at_the_creation(node, repo, monkeypatch):
+    for ref in (":topic", "main:a", "main:b"):
+        repo.push(ref)
+    whole = repo.reflog()
+    assert node.do("GET", f"/repos/{repo.name}/reflog?limit=2")["next"] == 3
+    monkeypatch.setattr(service, "VERSIONS_MAX", 1)
+    assert repo.reflog() == whole
+    assert [entry["version"] for entry in repo.reflog("topic")] == [3, 2]
+    node.do("DELETE", f"/repos/{repo.name}")
+    node.do("POST", "/repos", {"repo_id": repo.name})
+    assert repo.reflog() == []
