@@ -10,6 +10,9 @@ from node.protocol.ids import TxnId
 VERSION = __version__
 """Of this program."""
 
+TCP_NOTSENT_LOWAT = 25
+"""Linux's value. A Python that was built with old kernel headers, such as conda-forge's, lacks the name."""
+
 
 class SystemClock:
     """Monotonic seconds for deadlines, wall time for people."""

@@ -139,7 +139,11 @@ class GitExchange:
         if kind.retry_after_s is not None:
             headers.append((b"retry-after", b"%d" % kind.retry_after_s))
         said = printable_lines(problem.detail or kind.advice)
-        if in_band and self.stock_git and kind.status == HTTPStatus.SERVICE_UNAVAILABLE:
+        if (
+            in_band
+            and self.stock_git
+            and (kind.status == HTTPStatus.SERVICE_UNAVAILABLE or kind.slug == "malformed-git-request")
+        ):
             await self.answer(HTTPStatus.OK, in_band, pkt(b"ERR " + said.encode()[:ERR_BYTES_MAX]), headers)
             return
         if self.stock_git:

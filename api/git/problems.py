@@ -14,6 +14,7 @@ from node.ports.errors import (
     AccessRefused,
     Busy,
     FetchBroke,
+    FetchRefused,
     ReadUnavailable,
     RepositoryAbsent,
     StorageError,
@@ -63,6 +64,8 @@ def problem_of(error: Exception) -> Problem:
             return problem("read-unavailable", str(error))
         case Busy():
             return problem("busy", str(error))
+        case FetchRefused():
+            return git_problem("malformed-git-request", str(error))
         case StorageError() | FetchBroke():
             return problem("storage-failed", str(error))
         case TooManyBytes() | BodyTooLarge():

@@ -33,6 +33,8 @@ class PushRequest:
     capabilities: frozenset[bytes] = frozenset()
     shallow: tuple[Oid, ...] = ()
     options: tuple[bytes, ...] = ()
+    refusal: str = ""
+    """The limit that the request exceeds. It belongs in the report: git shows only the number of an HTTP status."""
 
     @property
     def atomic(self) -> bool:
@@ -66,6 +68,7 @@ class PushRequestParser:
         self._shallow: list[Oid] = []
         self._options: list[bytes] = []
         self._in_options = False
+        self._refusal = ""
 
     def feed(self, data: bytes) -> PushRequest | None:
         """The request, once its last flush packet is here.
@@ -100,8 +103,9 @@ class PushRequestParser:
                 self._on_capabilities(capabilities)
         elif match := _SHALLOW.fullmatch(line):
             if len(self._shallow) >= SHALLOW_LINES_MAX:
-                raise BadPushRequest(f"more than {SHALLOW_LINES_MAX} shallow lines")
-            self._shallow.append(Oid(match[1].decode()))
+                self._refusal = f"at most {SHALLOW_LINES_MAX} shallow commits: run git fetch --unshallow"
+            else:
+                self._shallow.append(Oid(match[1].decode()))
         elif line.startswith(b"push-cert"):
             raise BadPushRequest("signed pushes are not offered here")
         else:
@@ -117,8 +121,9 @@ class PushRequestParser:
 
     def _on_option(self, option: bytes) -> None:
         if len(self._options) >= PUSH_OPTIONS_MAX or len(option) > PUSH_OPTION_BYTES_MAX:
-            raise BadPushRequest(f"at most {PUSH_OPTIONS_MAX} push options of {PUSH_OPTION_BYTES_MAX} bytes each")
-        self._options.append(option)
+            self._refusal = f"at most {PUSH_OPTIONS_MAX} push options of {PUSH_OPTION_BYTES_MAX} bytes each"
+        else:
+            self._options.append(option)
 
     def _request(self) -> PushRequest:
-        return PushRequest(tuple(self._commands), self._capabilities, tuple(self._shallow), tuple(self._options))
+        return PushRequest(tuple(self._commands), self._capabilities, tuple(self._shallow), tuple(self._options), self._refusal)

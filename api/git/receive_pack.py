@@ -12,7 +12,7 @@ from time import monotonic
 from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
 from api.git.push_parser import BadPushRequest, PushRequest, PushRequestParser
-from api.git.report_status import remark, report
+from api.git.report_status import LimitExceeded, remark, report
 from api.git.side_band import RESULT, SideBand
 from api.visits import Told, Visit
 from node.access.rules import Credential, Ruling
@@ -113,6 +113,8 @@ async def _push(
     """What became of it, or why nothing was written. Before the answer has begun a status says the latter best, but not to git,
     which shows no more of a push's status than its number."""
     try:
+        if request.refusal:
+            return LimitExceeded(request.refusal)
         outcome = await service.push(
             name,
             request.commands,
@@ -147,4 +149,6 @@ def _note(visit: Visit, outcome: Outcome | NodeError) -> None:
         case AccessRefused():
             visit.tell("failed" if outcome.decision.answer is Ruling.UNKNOWN else "refused", str(outcome))
         case _:
-            visit.tell("refused" if isinstance(outcome, PackRefused | RepositoryAbsent) else "failed", str(outcome))
+            visit.tell(
+                "refused" if isinstance(outcome, PackRefused | LimitExceeded | RepositoryAbsent) else "failed", str(outcome)
+            )

@@ -20,6 +20,10 @@ UNPACK_FAILED = "unpacker error"
 BUSY = "too busy, nothing was written"
 
 
+class LimitExceeded(NodeError):
+    """The request was refused before its pack was read."""
+
+
 def report(commands: Sequence[Command], outcome: Outcome | NodeError, *, atomic: bool, url: str) -> bytes:
     """How the pack fared, then a line per command. ``url`` is this node's: an unknown outcome can be asked for there."""
     match outcome:
@@ -27,7 +31,7 @@ def report(commands: Sequence[Command], outcome: Outcome | NodeError, *, atomic:
             unpack, reasons = "ok", _reasons(commands, outcome, atomic=atomic, url=url)
         case Busy():
             unpack, reasons = f"{BUSY}: {outcome}", {command.ref: BUSY for command in commands}
-        case PreReceiveBroke():
+        case PreReceiveBroke() | LimitExceeded():
             unpack, reasons = "ok", {command.ref: str(outcome) for command in commands}
         case _:
             unpack, reasons = str(outcome), {command.ref: UNPACK_FAILED for command in commands}

@@ -33,6 +33,7 @@ from api.server.client_transport import ClientTransport
 from api.server.limits import Limits
 from api.visits import Visits, visit_of
 from node.counts import Load
+from node.system import TCP_NOTSENT_LOWAT
 
 PLUG_BYTES = 16 * 1024
 """Of a file that is sent, so much at once is read and written as usual: asyncio tells then when the socket has room again."""
@@ -153,8 +154,7 @@ class Connection(HttpToolsProtocol):
         # answer of two writes waits 40 ms for the client's delayed acknowledgement.
         connected = transport.get_extra_info("socket")
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if hasattr(socket, "TCP_NOTSENT_LOWAT"):  # Linux, macOS
-            connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)
+        connected.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES)
         transport.set_write_buffer_limits(high=0)  # "may write" means that nothing is left to be sent before it
         self._encrypted = transport.get_extra_info("sslcontext") is not None
         super().connection_made(ClientTransport(transport, self.loop, self._limits))

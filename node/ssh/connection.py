@@ -17,6 +17,7 @@ from node.access.ssh_keys import fingerprint_of
 from node.ssh import words
 from node.ssh.relay import relay
 from node.ssh.words import Broke, Goodbye, Known, Offered, Proved
+from node.system import TCP_NOTSENT_LOWAT
 
 Options = asyncssh.SSHServerConnectionOptions
 
@@ -86,7 +87,7 @@ async def serve(options: Options, client: socket.socket, line: socket.socket) ->
     """Returns when the client or the node has gone. ``options`` is this process's own."""
     loop, server = asyncio.get_running_loop(), Server(line)
     loop.set_exception_handler(lambda _, context: server.broke(context.get("exception") or context["message"]))
-    client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
+    client.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
     options.protocol_factory = lambda: server
     transport, _ = await loop.connect_accepted_socket(partial(_Connection, loop, options, server.has_room), client)
     loop.add_reader(line, server.hear)

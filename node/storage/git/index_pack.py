@@ -51,6 +51,9 @@ LOOK_MS = 100
 WHOLE_FILES = "if a large file was changed, send it whole: git -c core.bigFileThreshold=16m push"
 """A change of a file costs git twice the file's size in memory, a whole one next to nothing."""
 
+_STAND_IN = "base"
+"""The alternate of a process that waits: an empty repository, until ``point`` links the packs of the real one into it."""
+
 _RESULT = re.compile(rb"^pack\t([0-9a-f]{40})$", re.MULTILINE)
 
 _SKELETON = {
@@ -101,7 +104,9 @@ class IndexPack:
     @property
     def ready(self) -> bool:
         """Whether it runs, and its folder is still there."""
-        return self._spawned is not None and self._spawned.process.poll() is None and os.path.isdir(f"{self.folder}/info")
+        return (
+            self._spawned is not None and self._spawned.process.poll() is None and os.path.isdir(f"{self.folder}/{_STAND_IN}")
+        )
 
     def start(self, repository: Path | None) -> Spawned:
         """Without a repository it waits for ``point``."""
@@ -110,6 +115,9 @@ class IndexPack:
         os.mkdir(f"{self.folder}/info")
         if repository is not None:
             name_alternate(self.folder, repository)
+        else:
+            os.makedirs(f"{self.folder}/{_STAND_IN}/objects")
+            name_alternate(self.folder, Path(self.folder, _STAND_IN))
         arguments = ["index-pack", "--stdin", "--fix-thin", _STRICT, f"--max-input-size={git.limits.pack_bytes_max}"]
         environment = git.environment(_SETTINGS, {"GIT_DIR": str(git.home), "GIT_OBJECT_DIRECTORY": self.folder})
         self._spawned = git.spawn(arguments, environment, git.home)
@@ -123,7 +131,7 @@ class IndexPack:
     def point(self, repository: Path) -> None:
         """Tells a git that has waited whose push it is, before the first byte."""
         assert self._spawned is not None
-        name_alternate(self.folder, repository)
+        os.symlink(f"{repository}/objects/pack", f"{self.folder}/{_STAND_IN}/objects/pack")
         self._spawned.reads_in(repository)
         self._spawned.began_at = time.monotonic()
         self._git.memory.add(self._spawned)

@@ -1,8 +1,8 @@
 """Judges a small pack in one job of one thread, by a ``git index-pack`` that already waits for it.
 
-git looks at alternates only when it wants an object, and it wants none before it has read a pack's header. So a process can be
-started before there is a push, and hear of its repository with the pack (G1). That saves about two thirds of the time. Few
-processes wait, and they end when the node is idle.
+git opens packs only when it needs an object, and it needs none before it has read a pack's header. So a process can start
+before there is a push, and get its repository's packs with it (G1). Its list of alternates does not change meanwhile: git 2.56
+reads that at its start. This saves about two thirds of the time. Few processes wait, and they end when the node is idle.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ import structlog
 
 from node.ports.errors import DiskRefused, PackRefused
 from node.protocol.ids import TxnId
-from node.storage.git.index_pack import Indexed, IndexPack
+from node.storage.git.index_pack import Indexed, IndexPack, name_alternate
 from node.storage.git.packfile import scan
 from node.storage.git.process import Git
 from node.tasks import Tasks
@@ -89,6 +89,8 @@ class Judge:
             if waited and _LACKS.search(str(refused)):
                 return None
             raise
+        if waited:
+            name_alternate(process.folder, repository)  # or later processes would open each pack by two paths
         if parents is None:
             raise PackRefused("pack cannot be read")
         return replace(indexed, parents=parents)

@@ -44,7 +44,7 @@ class DiskSpool:
 
 def _in_memory(descriptor: int, *places: int) -> bool:
     """Whether the bytes at these places can be had without the disk. False also where the system cannot tell."""
-    if not hasattr(os, "RWF_NOWAIT"):  # Linux has it
+    if not hasattr(os, "RWF_NOWAIT"):  # conda-forge's Python is built without preadv2
         return False
     try:
         return all(os.preadv(descriptor, [bytearray(1)], at, os.RWF_NOWAIT) == 1 for at in places)

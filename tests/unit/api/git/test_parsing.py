@@ -101,13 +101,18 @@ def test_deletes_alone_come_without_a_pack() -> None:
         line(Command("refs/heads/a", A, B), b"atomic") * 2,
         pkt(b"A" * 40 + b" " + b"b" * 40 + b" refs/heads/a"),
         pkt(b"shallow x"),
-        encoded([Command("refs/heads/a", A, B)], b"push-options", [b"o"] * (PUSH_OPTIONS_MAX + 1)),
-        encoded([Command("refs/heads/a", A, B)], b"push-options", [b"o" * (PUSH_OPTION_BYTES_MAX + 1)]),
     ],
 )
 def test_what_no_client_sends_is_refused(data: bytes) -> None:
     with pytest.raises(BadPushRequest):
         parse(data)
+
+
+@pytest.mark.parametrize("options", [[b"o"] * (PUSH_OPTIONS_MAX + 1), [b"o" * (PUSH_OPTION_BYTES_MAX + 1)]])
+def test_options_beyond_the_limit_are_dropped_and_the_push_is_refused(options):
+    request = PushRequestParser(10**6).feed(encoded([Command("refs/heads/a", A, B)], b"push-options", options))
+    assert request.options == tuple(options[:-1])
+    assert request.refusal == "at most 256 push options of 4096 bytes each"
 
 
 def test_a_delimiter_is_no_part_of_a_push() -> None:

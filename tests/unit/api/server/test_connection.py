@@ -424,15 +424,13 @@ async def test_a_client_that_does_not_read_is_cut_off_and_costs_bounded_memory(t
         if scope["type"] == "lifespan":
             return await lifespan(receive, send)
         await send({"type": "http.response.start", "status": 200, "headers": []})
-        while (await asyncio.wait_for(_departed(scope, receive), 0.0001)) is None:
+        while not gone.is_set():
+            await asyncio.sleep(0)  # after the cut, send returns at once
             await send({"type": "http.response.body", "body": b"x" * 65_536, "more_body": True})
             written += 65_536
         ended.set()
 
     gone = asyncio.Event()
-
-    async def _departed(scope: Any, receive: Any) -> bool | None:
-        return True if gone.is_set() else None
 
     async with serving(tmp_path, app=fountain) as server:
         client = await server.connect()

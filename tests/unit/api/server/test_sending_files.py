@@ -139,6 +139,9 @@ async def test_what_the_system_has_no_longer_in_memory_is_read_on_a_thread(
     spool = DiskSpool(tmp_path, threads)
     await spool.append(b"one two ")
     await spool.append(b"three")
+    monkeypatch.delattr(os, "RWF_NOWAIT", raising=False)
+    assert await spool.read(4, 6) == b"two th"
+    monkeypatch.setattr(os, "RWF_NOWAIT", 8, raising=False)
     monkeypatch.setattr(os, "preadv", lambda *_: 1)
     part = await spool.read(4, 6)
     assert isinstance(part, Stored)

@@ -463,26 +463,26 @@ async def test_a_warm_process_whose_folder_was_removed_is_not_used(tmp_path: Pat
     await store.close()
 
 
-async def test_a_git_that_looked_for_objects_too_early_does_not_have_the_last_word(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.parametrize("blind", [False, True])
+async def test_a_push_needs_a_second_git_only_if_the_warm_one_missed_objects(tmp_path, monkeypatch, blind):
     store = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0))
     register = await created(store)
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
-    told, point = list[str](), index_pack.name_alternate
+    await asyncio.sleep(0.2)  # git has read its alternates, if it does so at its start
+    told, index = [], index_pack.IndexPack.index
 
-    def late(folder: str, repository: Path) -> None:
-        """G2."""
-        told.append(Path(folder).name)
-        if not told[-1].startswith(".warm-"):
-            point(folder, repository)
+    def counted(process, pack):
+        told.append(Path(process.folder).name)
+        return index(process, pack)
 
-    monkeypatch.setattr(index_pack, "name_alternate", late)
+    monkeypatch.setattr(index_pack.IndexPack, "index", counted)
+    if blind:  # G2
+        monkeypatch.setattr(index_pack.IndexPack, "point", lambda process, repository: None)
     more = history(1, b"more\n", things[-1])
     await pushed(store, register, pack_of(*more), {MAIN: more[-1].oid}, "two")
-    assert [name.startswith(".warm-") for name in told] == [True, False]
+    assert [name.startswith(".warm-") for name in told] == ([True, False] if blind else [True])
     await store.close()
 
 
