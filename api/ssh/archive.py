@@ -9,7 +9,7 @@ from api.git.fetch_request import BadFetchRequest
 from api.git.pkt import packets
 from api.ssh.call import Call
 from node.ports.errors import FetchBroke
-from node.ports.objects import RemoteArchive
+from node.ports.object_reader import RemoteArchive
 
 _ARGUMENT = re.compile(rb"argument (?:--(?:format|prefix)(?:=[^\0]*)?|-[0-9vl]|--verbose|--list|--|[^-\0][^\0]*)")
 

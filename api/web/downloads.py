@@ -21,7 +21,7 @@ from api.web.look import Look, Page
 from api.web.places import guess, place_of, rev_of
 from node.pages.jobs import BEYOND_GIT, IMAGES, Made
 from node.ports.errors import Busy, FetchBroke, NodeError, TooSlow
-from node.ports.objects import Export
+from node.ports.object_reader import Export
 from node.protocol.ids import Digest
 from node.protocol.lfs import LargeFile
 

@@ -20,8 +20,9 @@ from node.protocol.ids import ORIGIN, ZERO_OID, Ballot, Digest, NodeId, Oid, Rep
 from node.protocol.messages import InlinePack
 from node.protocol.quorum import VoterSet
 from node.protocol.register import DEFAULT_HEAD, Register
+from node.storage.git.locations import STAGE
 from node.storage.git.placed import Sources
-from node.storage.git.repositories import STAGE, Repositories
+from node.storage.git.repositories import Repositories
 from node.storage.journal.journal import SqliteJournal
 
 AT_ONCE = 500

@@ -22,7 +22,9 @@ from dulwich.pack import PackData
 from node.fakes.files import MemoryFiles
 from node.ports.errors import DiskRefused, NoAnswer, NodeError, PackRefused, PeerUnreachable, RepositoryAbsent, TransportError
 from node.ports.lives import Origin, Origins
-from node.ports.objects import EMPTY_PACK, NEW_GROUND, Export, Finding, Ground, RemoteArchive, Spend, Suspicion
+from node.ports.object_checker import Finding, Spend, Suspicion
+from node.ports.object_reader import Export, RemoteArchive
+from node.ports.objects import EMPTY_PACK, NEW_GROUND, Ground
 from node.ports.transport import Answers, Letter, Mailbox
 from node.protocol.change import Change, ChangeKind, Needs, PackRef, RefUpdate
 from node.protocol.ids import Digest, NodeId, Oid, RefName, RepoId, TxnId
@@ -386,6 +388,7 @@ class FakeObjects:
         self.free = 1 << 40
         self.streams_open = 0
         self.files = MemoryFiles()
+        self.reader = self.checker = self.repairer = self.cleanup = self
 
     def check(self, method: str) -> None:
         if method in self.failures:

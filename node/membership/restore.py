@@ -79,8 +79,8 @@ class Restoring:
     async def _keep_copy(self) -> None:
         """The folder may have the last copy of pushes that are given up. Their packs would be removed as strays (K4)."""
         store, label = self._context.store, f"before-loss-{self._context.journal.identity.incarnation}"
-        for name in await store.namesakes(self._repository):
-            if kept := await store.keep_copy(name, self._register.packs, label):
+        for name in await store.cleanup.namesakes(self._repository):
+            if kept := await store.cleanup.keep_copy(name, self._register.packs, label):
                 log.warning("repository kept aside", repository=name, kept=kept)
 
     async def _learn_history(self, synced: int) -> None:
@@ -115,7 +115,9 @@ class Restoring:
 
     async def _unsorted(self, synced: int) -> bool:
         """Whether a folder may have packs from before a deletion, or from after it. Only the last value says which stay."""
-        return synced < self._register.deleted_at_version and bool(await self._context.store.namesakes(self._repository))
+        return synced < self._register.deleted_at_version and bool(
+            await self._context.store.cleanup.namesakes(self._repository)
+        )
 
     async def _apply(self, synced: int) -> int:
         """Apply what was learned. Returns the version up to which all is on stable storage. A file of the wrong kind, or
@@ -185,7 +187,7 @@ class Restoring:
         if (synced := (await self._load()).synced) < self._register.position.version:
             await self._apply(synced)  # the journal may have the only copy of the last packs
         try:
-            kept = await context.store.rescue(self._register, label)
+            kept = await context.store.cleanup.rescue(self._register, label)
         except DiskFailed as error:  # a repeated fsync would succeed and prove nothing
             context.journal.fail(f"{self._repository} could not be kept aside durably: {error}")
             raise

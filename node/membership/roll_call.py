@@ -46,7 +46,7 @@ async def _lack(context: Context, repository: RepoId) -> str:
         register = loaded.register
         if loaded.aside or not register.exists or loaded.synced < register.position.version:
             return ""  # the scrub or the replica sees to it already
-        absent = await context.store.verify_presence(register.name, register.needs(0).packs)
+        absent = await context.store.checker.verify_presence(register.name, register.needs(0).packs)
     except (JournalDamaged, WrongKind) as error:
         return str(error)
     return absent[0].detail if absent else ""

@@ -6,7 +6,8 @@ from pathlib import Path
 from typing import Protocol
 
 from node.ports.journal import Changed
-from node.ports.objects import Export, RemoteArchive, Stored
+from node.ports.object_reader import Export, RemoteArchive
+from node.ports.objects import Stored
 from node.protocol.register import Register
 
 

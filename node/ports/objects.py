@@ -1,15 +1,19 @@
 """Objects: quarantines of pushes, the stage of packs, and the bare repositories that git reads."""
 
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
-from typing import IO, Literal, NamedTuple, Protocol
+from typing import IO, NamedTuple, Protocol
 
 from node.ports.large_files import FileStore
+from node.ports.object_checker import IntegrityChecker
+from node.ports.object_cleanup import Cleanup
+from node.ports.object_reader import ObjectReader
+from node.ports.object_repairer import Repairer
 from node.ports.packing import Joinery, Strays
 from node.protocol.change import Change, Needs, PackRef, RefUpdate
-from node.protocol.ids import Digest, Oid, RefName, RepoId, TxnId
+from node.protocol.ids import Digest, Oid, RefName, TxnId
 from node.protocol.messages import InlinePack
 from node.protocol.names import RepositoryName
 from node.protocol.refs import RefTable
@@ -99,49 +103,6 @@ class Quarantine(Protocol):
     ) -> None: ...
 
 
-@dataclass(frozen=True, slots=True)
-class Finding:
-    """A part of a repository on disk that is not what the journal says."""
-
-    part: str
-    """refs, HEAD, config, pack, index, objects, or repository (it cannot be checked)."""
-    detail: str
-    pack: PackRef | None = None
-    """The pack that must be downloaded again, if any."""
-
-    def __str__(self) -> str:
-        return f"{self.part}: {self.detail}"
-
-
-PART_INDEX = "multi-pack-index"
-INDEX_OVER_PACKS = f"objects/pack/{PART_INDEX}"
-
-
-@dataclass(frozen=True, slots=True)
-class Suspicion:
-    """Files of a repository that another program touched, or that were never checked."""
-
-    first: bool
-    """This process sees the repository for the first time: nothing is known of any file."""
-    files: Mapping[str, int] = field(default_factory=dict)
-    """By path in the repository: a signature of the file's state."""
-    looked: int = field(default=0, compare=False)
-    """Number of files that were compared."""
-
-    def __bool__(self) -> bool:
-        return self.first or bool(self.files)
-
-    @property
-    def packs(self) -> frozenset[str]:
-        """Names of packs with suspicious files."""
-        packs = (file for file in self.files if file.endswith((".pack", ".idx")))
-        return frozenset(file.rpartition("/")[2].rpartition(".")[0] for file in packs)
-
-
-Spend = Callable[[int], Awaitable[None]]
-"""Called with the number of bytes just read. Returns when as many may be read again."""
-
-
 class ObjectStore(Protocol):
     """Bare Git repositories, quarantines, and the stage: packs of changes not yet applied, by checksum."""
 
@@ -157,6 +118,18 @@ class ObjectStore(Protocol):
 
     @property
     def files(self) -> FileStore: ...
+
+    @property
+    def reader(self) -> ObjectReader: ...
+
+    @property
+    def checker(self) -> IntegrityChecker: ...
+
+    @property
+    def repairer(self) -> Repairer: ...
+
+    @property
+    def cleanup(self) -> Cleanup: ...
 
     async def receive(
         self,
@@ -199,14 +172,6 @@ class ObjectStore(Protocol):
     def at_hand(self, change: Change, along: Sequence[InlinePack] = ()) -> tuple[InlinePack, ...] | None:
         """``stage_inline`` for ``along``, then ``missing``, in one step that does not wait: all packs of ``change``, if they
         are in memory now. ``None``: the caller takes the longer way. Raises what ``stage_inline`` raises."""
-        ...
-
-    async def read_small(self, name: str, packs: Sequence[PackRef]) -> tuple[InlinePack, ...]:
-        """Those of these small packs that are in memory or in repository ``name``, in one read, for a peer that is behind."""
-        ...
-
-    async def read_blobs(self, name: str, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
-        """The content of small files in repository ``name``, without those that are missing or damaged."""
         ...
 
     async def stage_downloaded(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
@@ -253,148 +218,17 @@ class ObjectStore(Protocol):
         new files."""
         ...
 
-    async def remove_leftovers(self, packs_in_use: set[str] | None) -> Mapping[str, int]:
-        """At start, under the data directory's lock: remove orphaned quarantines, staged packs that are not in use (``None``:
-        unknown, all are kept), and trash of deleted repositories. Returns the number of each."""
-        ...
-
-    async def tidy(self, name: str, *, at_start: bool) -> Mapping[str, int]:
-        """Remove stale ``*.lock`` and ``tmp_*`` from a repository; after the start, only those that are older than this
-        process. Returns the number of each."""
-        ...
-
-    def folders(self) -> AsyncGenerator[str, None]:
-        """The names of all repositories on disk, in no order."""
-        ...
-
-    async def namesakes(self, key: RepoId) -> Sequence[str]:
-        """The names on disk that are ``key`` with any capitals."""
-        ...
-
-    async def trash(self, name: str) -> None:
-        """Take a deleted repository away; ``sweep`` removes it."""
-        ...
-
-    async def keep_aside(self, name: str) -> str:
-        """Put a folder that the journal does not know out of service. Returns its new place."""
-        ...
-
-    async def keep_copy(self, name: str, listed: Collection[str], label: str) -> str:
-        """If the folder has a pack that is not ``listed``: keep a copy out of service, once for a label. Returns its place."""
-        ...
-
     async def close(self) -> None:
         """End downloads, processes and threads. Work that a thread has begun is finished."""
-        ...
-
-    async def open_pack(self, name: str, pack: PackRef, index: bool, offset: int) -> AsyncIterator[bytes] | None:
-        """Bytes of a pack (or index) from stage or repository ``name``; ``None`` if it is in neither."""
-        ...
-
-    def upload_pack(self, name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
-        """The answer of ``git upload-pack --stateless-rpc`` to one request, streamed with back-pressure; the process is
-        ended when the iterator is closed. ``protocol`` is the client's ``Git-Protocol`` header (checked), or empty.
-
-        Raises, while it is read:
-            RepositoryAbsent: it is not on this disk.
-            FetchBroke: git failed. If no piece was returned yet, the error has git's answer until then.
-        """
         ...
 
     def spool(self) -> "Spool":
         """A place for bytes that several readers need; created with the first byte."""
         ...
 
-    def export(self, name: str, wanted: "Export | RemoteArchive") -> AsyncGenerator[bytes, None]:
-        """Streamed like ``upload_pack``, and raises the same."""
-        ...
-
-    async def size_bytes(self, name: str) -> int:
-        """Disk usage of a repository."""
-        ...
-
-    async def suspicion(self, name: str) -> Suspicion:
-        """Which files of the repository are not as this program left them. Looks at every file's stat, and at no content."""
-        ...
-
-    async def trust(self, name: str, suspicion: Suspicion) -> None:
-        """The files in ``suspicion`` were checked, and are correct or repaired."""
-        ...
-
-    async def verify_refs(self, register: Register) -> Sequence[Finding]:
-        """Read refs, HEAD and configuration from the disk, bypassing all caches, and compare them with ``register``."""
-        ...
-
-    async def verify_pack(self, name: str, pack: PackRef, spend: Spend) -> Finding | None:
-        """Read pack and index from the disk and compare them with their checksums."""
-        ...
-
-    async def verify_presence(self, name: str, packs: Sequence[PackRef]) -> Sequence[Finding]:
-        """Which of these packs are missing or have the wrong length. Their content is not read."""
-        ...
-
-    async def whole_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
-        """Those of these small packs whose files have the right checksums. ``verify_pack`` says more of the others."""
-        ...
-
-    async def verify_index(self, name: str) -> Finding | None:
-        """Whether the index over all packs, if there is one, is as git wrote it."""
-        ...
-
-    async def verify_objects(self, name: str) -> Finding | None:
-        """git's own check, at low priority: every ref leads to existing objects, and the index over all packs is intact.
-
-        Raises:
-            StorageError: git could not check; nothing is known.
-        """
-        ...
-
-    async def rescue(self, register: Register, label: str) -> str:
-        """Take a repository out of service, with all its objects, and its refs under ``refs/rescued/{label}/``. Returns its new
-        place, or empty if there is no repository."""
-        ...
-
-    async def repair_refs(self, register: Register) -> None:
-        """``materialise``, and restore the configuration."""
-        ...
-
-    async def repair_index(self, name: str) -> None:
-        """Rebuild the index over all packs."""
-        ...
-
-    async def restore_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        """Replace these packs on disk with the given copies, whose checksums are correct. ``sync`` makes them durable."""
-        ...
-
-    async def stage_anew(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
-        """``stage_downloaded`` for a damaged or missing pack, ignoring what is staged of it."""
-        ...
-
-    async def restore_pack(self, name: str, pack: PackRef) -> None:
-        """Replace this pack on disk with the staged one. ``sync`` makes that durable."""
-        ...
-
     def free_bytes(self) -> int:
         """Free space on the disk that holds the data directory, as it was a moment ago; never waits for the disk."""
         ...
-
-
-@dataclass(frozen=True, slots=True)
-class Export:
-    """A download: a file's bytes, a commit as a patch, or its tree as an archive whose paths begin with ``prefix``."""
-
-    form: Literal["blob", "patch", "tar.gz", "zip"]
-    oid: str
-    prefix: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class RemoteArchive:
-    """What ``git archive --remote`` asks for. The caller has checked its options."""
-
-    request: bytes
-    version: int
-    """Of the repository: the request names refs."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,9 +21,9 @@ from node.protocol.ids import NodeId, Position
 from node.protocol.messages import History, HistoryPage
 from node.protocol.register import Register
 from node.protocol.set_aside import SetAside
-from node.protocol.snapshot import Snapshot
 from node.replica.applier import Applier
 from node.replica.context import Context
+from node.replica.journal_writer import JournalWriter
 from node.replica.packs import Packs
 from node.replica.snapshots import NoSnapshot, staged_snapshot
 from node.tasks import Tasks
@@ -91,19 +91,18 @@ class Learner(Protocol):
     @property
     def peers(self) -> tuple[NodeId, ...]: ...
 
-    async def learn(self, proved: Sequence[Step]) -> None: ...
-
-    async def skip_to(self, snapshot: Snapshot) -> None: ...
-
     def alarm(self, reason: str, *, set_aside: bool) -> None: ...
 
 
 class CatchingUp:
     """One repository's catch-up. At most one is under way; further calls join it."""
 
-    def __init__(self, context: Context, replica: Learner, packs: Packs, applier: Applier, tasks: Tasks) -> None:
+    def __init__(
+        self, context: Context, replica: Learner, writer: JournalWriter, packs: Packs, applier: Applier, tasks: Tasks
+    ) -> None:
         self._context = context
         self._replica = replica
+        self._writer = writer
         self._packs = packs
         self._applier = applier
         self._tasks = tasks
@@ -157,7 +156,9 @@ class CatchingUp:
             except TakeSnapshot as why:
                 log.info("history is not the way", repository=replica.register.repository, reason=str(why))
                 here = replica.register
-                await replica.skip_to(await staged_snapshot(self._context, self._packs, here, holders, self._known_committed))
+                await self._writer.skip_to(
+                    await staged_snapshot(self._context, self._packs, here, holders, self._known_committed)
+                )
         except HistoryRefused as error:
             replica.alarm(str(error), set_aside=error.divergent)
         except (CatchUpFailed, NoSnapshot, TransportError, StorageError, PackRefused, Busy) as error:
@@ -168,7 +169,7 @@ class CatchingUp:
         async with aclosing(history) as parts:
             async for part in parts:
                 self._applier.deleted_at_version = max(self._applier.deleted_at_version, part.deleted_at_version)
-                await self._replica.learn(part.steps)
+                await self._writer.learn(part.steps)
 
 
 async def staged_history(

@@ -1,27 +1,25 @@
-"""One repository on this node: feeds events to its machine (``protocol/replica.py``) and performs the effects.
+"""One repository on this node: feeds events to its machine (``protocol/replica.py``) and dispatches the effects.
 
 Everything runs on the event loop. The results of writes, staging and catch-up are events again; a small push needs no task. A
 caller that needs a version waits until it is applied, git until it is placed (``applier.py``).
-``letters.py`` has the requests and replies of voters, ``waiting_clients.py`` the clients.
+
+    letters.py         requests and replies of voters     journal_writer.py   writes to the journal
+    staging.py         objects for a vote                 commits.py          what follows a commit
+    catch_up.py        missed changes                     waiting_clients.py  clients that wait for an outcomepy`` the clients.
 """
 
 import asyncio
 import math
 from collections import deque
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, ExitStack, suppress
-from functools import partial
+from contextlib import AbstractAsyncContextManager
 
 import structlog
 
 from node.access.records import REGISTER
 from node.faults import FaultPoint
-from node.ports.errors import DiskRefused, HistorySkipped, NodeError, NotAMember, ReadUnavailable, StorageError
+from node.ports.errors import NodeError, NotAMember, ReadUnavailable
 from node.ports.journal import Loaded
-from node.protocol.acceptor import AcceptOp, CommitOp, Op, SnapshotOp, WriteVerdict
-from node.protocol.catch_up import Step
-from node.protocol.certificate import Certificate
-from node.protocol.change import REPLACING, Change, ChangeKind
 from node.protocol.effects import (
     Aborted,
     Alarm,
@@ -47,27 +45,27 @@ from node.protocol.events import (
     Decided,
     Enrolled,
     Event,
-    ObjectsStaged,
     Received,
     Requested,
     SettleNow,
     Submitted,
     Suspected,
     Tick,
-    Written,
 )
 from node.protocol.ids import Digest, NodeId, Oid, Position, RepoId
-from node.protocol.messages import Commit, HistoryEntry, InlinePack, Promise, Status, TransportReply, TransportRequest, refused
+from node.protocol.messages import Commit, Promise, Status, TransportReply, TransportRequest, refused
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
 from node.protocol.replica import Replica, machines
 from node.protocol.set_aside import Cause, SetAside
-from node.protocol.snapshot import Snapshot
-from node.replica.applier import Applier, Writing, unwritten
+from node.replica.applier import Applier
 from node.replica.catch_up import CatchingUp
+from node.replica.commits import Commits
 from node.replica.context import Context
+from node.replica.journal_writer import JournalWriter
 from node.replica.letters import Letters
 from node.replica.packs import Packs
+from node.replica.staging import Staging
 from node.replica.times import Stopwatch
 from node.replica.waiting_clients import WaitingClients
 from node.tasks import Tasks
@@ -89,8 +87,6 @@ class ReplicaHost:
         self.repository = repository
         self.readers = 0
         """Reads under way, which wait for this object."""
-        self.accepted_at = context.clock.now()
-        """When the change in doubt was first accepted here, or loaded."""
         self._context = context
         config = context.config
         self.voter, self.coordinator = machines(
@@ -110,22 +106,21 @@ class ReplicaHost:
         self._timer_at = math.inf
         self._next: deque[Event] = deque()
         """Results that were there at once. The machine gets them after the effects that are being performed."""
-        self._writing = 0
         self._tasks = Tasks(repository=repository)
         self._alarms = Tasks(repository=repository)
         """Writes of alarms to the journal. Closing this object waits for them instead of cancelling them."""
         self._closed: SetAside | None = None
         self._settling = False
-        self._certified: Position | None = None
-        """The last commit that came with its certificate: history need not be read to check it."""
-        self._staging: dict[Digest, asyncio.Lock] = {}
         self.packs = Packs(context, repository)
         self._letters = Letters(context, repository, self.packs, self._tasks)
         self._applier = Applier(context, self, loaded, self.packs, self._tasks)
         self._answers = WaitingClients(context, self._applier, self._tasks)
-        self._catching_up = CatchingUp(context, self, self.packs, self._applier, self._tasks)
+        self._writer = JournalWriter(context, self, self._letters, self._applier, self._tasks)
+        self._commits = Commits(context, self, self._applier, self._answers, self._tasks)
+        self._staging = Staging(context, self.packs, self.feed, self._tasks)
+        self._catching_up = CatchingUp(context, self, self._writer, self.packs, self._applier, self._tasks)
         self.suspect(context.peers.suspected)
-        self._feed(Tick())
+        self.feed(Tick())
 
     # ------------------------------------------------------------ what a node asks of it
 
@@ -142,12 +137,16 @@ class ReplicaHost:
     @property
     def busy(self) -> bool:
         """Whether this object must stay in memory. An alarm, for example, may not be in the journal yet."""
-        waiting = self._letters.owed or self._answers or self._writing or self._tasks or self.readers or self.aside
+        waiting = self._letters.owed or self._answers or self._writer.pending or self._tasks or self.readers or self.aside
         return bool(waiting) or self._applier.busy or self.coordinator.busy or self.voter.record.in_doubt is not None
 
     @property
     def in_doubt(self) -> bool:
         return self.voter.record.in_doubt is not None
+
+    @property
+    def accepted_at(self) -> float:
+        return self._writer.accepted_at
 
     @property
     def closed(self) -> bool:
@@ -180,7 +179,7 @@ class ReplicaHost:
             return
         request = self._letters.receive(sender, number, message)
         try:
-            self._feed(Requested(request, sender, message, obstacle))
+            self.feed(Requested(request, sender, message, obstacle))
         except NodeError as error:
             if not isinstance(message, Commit):
                 self._letters.reply(request, refused(message, str(error)))
@@ -192,7 +191,7 @@ class ReplicaHost:
             return
         if not isinstance(message, Promise):
             self._context.transactions.heard(sender, message)
-        self._feed(Received(sender, message, self._context.peers.lives.incarnations))
+        self.feed(Received(sender, message, self._context.peers.lives.incarnations))
 
     async def submit(self, submitted: Submitted, watch: Stopwatch | None = None) -> Outcome:
         """Submit a client's request. Returns its outcome, at the latest at its deadline plus the time for an abort.
@@ -206,7 +205,7 @@ class ReplicaHost:
         answer = self._answers.expect(txn)
         try:
             self._context.transactions.begin(self.repository, submitted.kind, submitted.request, watch)
-            self._feed(submitted)
+            self.feed(submitted)
         except BaseException:
             self._answers.forget(txn)
             raise
@@ -215,15 +214,18 @@ class ReplicaHost:
     def set_aside(self, aside: SetAside) -> None:
         """End votes and reads from this object. Nothing is written: the caller does that, or the next start replays."""
         self._tell_alarm(str(aside), set_aside=True)
-        self._feed(aside)
+        self.feed(aside)
         self._applier.set_aside()
+
+    def set_aside_durably(self, aside: SetAside) -> None:
+        """Like ``set_aside``, and writes the reason to the journal."""
+        self.feed(aside)
+        self._keep_aside(aside)
 
     def alarm(self, reason: str, *, set_aside: bool) -> None:
         """Something happened that must never happen. With ``set_aside`` this replica is set aside, and no repair ends that."""
         if set_aside:
-            aside = SetAside(Cause.HISTORY, reason)
-            self._feed(aside)
-            self._keep_aside(aside)
+            self.set_aside_durably(SetAside(Cause.HISTORY, reason))
         else:
             self._tell_alarm(reason, set_aside=False)
 
@@ -243,15 +245,15 @@ class ReplicaHost:
 
     def suspect(self, nodes: frozenset[NodeId]) -> None:
         """The set of suspected nodes has changed."""
-        self._feed(Suspected(nodes))
+        self.feed(Suspected(nodes))
 
     def enrolled(self, node: NodeId, incarnation: int) -> None:
         """R4: a newer incarnation of a node is durable on this node. Called before that node is answered."""
-        self._feed(Enrolled(node, incarnation))
+        self.feed(Enrolled(node, incarnation))
 
     def settle(self, version: int) -> None:
         """R5: a reader learned of a change accepted on this committed version that stays in doubt."""
-        self._feed(SettleNow(version))
+        self.feed(SettleNow(version))
 
     def catch_up(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None) -> None:
         """Learn history up to ``version`` in the background; calls join. See ``effects.CatchUp``."""
@@ -318,7 +320,7 @@ class ReplicaHost:
             return {}
         if await self._applier.place_objects(PLACE_S) < register.position.version:
             raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
-        return await self._context.store.read_blobs(register.name, oids)
+        return await self._context.store.reader.read_blobs(register.name, oids)
 
     async def close(self, reason: str = STOPPING) -> None:
         """End every task and timer. Waiting peers are refused; waiting clients get ``unknown``."""
@@ -340,7 +342,7 @@ class ReplicaHost:
     def peers(self) -> tuple[NodeId, ...]:
         return self.register.voters.others(self._context.config.me)
 
-    def _feed(self, event: Event) -> None:
+    def feed(self, event: Event) -> None:
         """Give one event to the machine, and perform its effects in order."""
         if self._closed:
             return
@@ -350,7 +352,7 @@ class ReplicaHost:
             self._perform(effect)
         self._letters.sent()
         while self._next:
-            self._feed(self._next.popleft())
+            self.feed(self._next.popleft())
 
     def _broke(self, error: Exception) -> None:
         """The machine's effects are lost, so the waiting requests are answered here. Peers are refused, as by any replica that
@@ -363,9 +365,9 @@ class ReplicaHost:
     def _perform(self, effect: Effect) -> None:
         match effect:
             case Write(op, certificate):
-                self._write(op, certificate)
+                self._writer.write(op, certificate)
             case WriteLater(op, certificate):
-                self._write_later(op, certificate)
+                self._writer.write_later(op, certificate)
             case Decide():
                 self._decide(effect)
             case Send(to, message):
@@ -373,13 +375,14 @@ class ReplicaHost:
             case Reply(number, message):
                 self._letters.reply(number, message)
             case StageObjects(change, holders, packs):
-                self._stage(change, holders, packs)
+                if staged := self._staging.stage(change, holders, packs):
+                    self._next.append(staged)
             case CatchUp(version, holders, known_committed):
                 self.catch_up(version, holders, known_committed)
             case Apply():
-                self._apply(effect)
-            case CheckHistory(certificate) if certificate.position != self._certified:
-                self._tasks.spawn(self._check_history(certificate))
+                self._commits.apply(effect)
+            case CheckHistory(certificate) if certificate.position != self._commits.certified:
+                self._tasks.spawn(self._commits.check_history(certificate))
             case Discard(change):
                 self._tasks.spawn(self._context.store.discard(change))
             case Aborted(change, reason):
@@ -409,105 +412,7 @@ class ReplicaHost:
 
     def _ring(self) -> None:
         self._timer, self._timer_at = None, math.inf
-        self._feed(Tick())
-
-    # ------------------------------------------------------------ the journal
-
-    def _write(self, op: Op, certificate: Certificate | None) -> None:
-        """One conditional write, whose result is an event. An acceptance is written with its small packs."""
-        change = None
-        if isinstance(op, AcceptOp):
-            change = op.change
-            if op.ballot.node == self.voter.me:
-                self._context.transactions.proposed(op)
-        if change is not None and change.kind is ChangeKind.UPLOAD:
-            self._tasks.spawn(self._accept_files(op, change))
-        elif change is None or not change.packs:
-            self._write_with(op, certificate, ())
-        elif (packs := self._context.store.at_hand(change)) is not None:
-            self._write_with(op, certificate, packs)
-        else:
-            self._tasks.spawn(self._accept_large(op, change))
-
-    async def _accept_large(self, op: Op, change: Change) -> None:
-        store = self._context.store
-        try:
-            if missing := await store.missing(change):
-                raise DiskRefused(f"objects are missing: {missing[0].name}")
-        except Exception as error:
-            self._not_written(op, error)
-        else:
-            self._write_with(op, None, store.inline(change.packs))
-
-    async def _accept_files(self, op: Op, change: Change) -> None:
-        """L1: the files stay from the look at them until the journal names them."""
-        files = self._context.store.files
-        with ExitStack() as stack:
-            stack.enter_context(files.kept(change.files))
-            try:
-                if lacking := await files.lacking(change.files, durably=True):
-                    raise DiskRefused(f"large file {lacking[0].sha256} is missing")
-            except Exception as error:
-                self._not_written(op, error)
-            else:
-                kept = stack.pop_all()
-                self._write_with(op, None, ()).add_done_callback(lambda _: kept.close())
-
-    def _write_with(self, op: Op, certificate: Certificate | None, packs: tuple[InlinePack, ...]) -> Writing:
-        context = self._context
-        writing = context.journal.write(op, at_ms=context.clock.wall_ms(), certificate=certificate, packs=packs)
-        writing.add_done_callback(partial(self._written, op, certificate, context.clock.now()))
-        self._writing += 1
-        return writing
-
-    def _written(self, op: Op, certificate: Certificate | None, began_at: float, writing: Writing) -> None:
-        self._writing -= 1
-        if (error := writing.exception()) is not None:
-            self._not_written(op, error)
-            return
-        verdict, record = writing.result()
-        if isinstance(op, AcceptOp) and verdict is WriteVerdict.DONE:
-            self._accepted(op, began_at)
-        self._feed(Written(op, verdict, record, certificate))
-
-    def _accepted(self, op: AcceptOp, began_at: float) -> None:
-        self._context.faults.hit(FaultPoint.AFTER_ACCEPT)
-        before, now = self.voter.record.in_doubt, self._context.clock.now()
-        if before is None or op.change is None or before.position != op.change.position:
-            self.accepted_at = now
-        if op.ballot.node == self.voter.me:
-            self._context.transactions.accepted(op, now - began_at)
-        else:
-            self._letters.accepted(op.ballot, now - began_at)
-
-    def _not_written(self, op: Op, error: BaseException) -> None:
-        """This node will never say that it promised anything here: for the machine this is a refusal."""
-        ours = not isinstance(error, StorageError)
-        said = repr(error) if ours else str(error)
-        log.error(
-            "journal refused a write", repository=self.repository, op=type(op).__name__, error=said, exc_info=ours and error
-        )
-        if ours and not self._closed:  # the write may or may not have happened: assume the worst
-            aside = SetAside(Cause.INTERNAL_ERROR, f"the journal was being written: {error!r}")
-            self._feed(aside)
-            self._keep_aside(aside)
-        self._feed(Written(op, WriteVerdict.REFUSED, self.voter.record))
-
-    def _write_later(self, op: CommitOp, certificate: Certificate | None) -> None:
-        """J1. Its packs are in the journal since the acceptance. J3: this object is busy until it is written."""
-        context = self._context
-        writing = context.journal.write(op, at_ms=context.clock.wall_ms(), certificate=certificate, later=True)
-        writing.add_done_callback(partial(self._written_later, op.change.position))
-        self._writing += 1
-        self._applier.unwritten(op.change.position.version, writing)
-
-    def _written_later(self, position: Position, writing: Writing) -> None:
-        """J2: if it failed, memory is ahead of the journal, and must not stay in use. A failed journal ends all votes."""
-        self._writing -= 1
-        if problem := unwritten(writing):
-            log.error("journal refused a write", repository=self.repository, op="CommitOp", error=problem)
-            if not (self._closed or self._context.journal.failed):
-                self.set_aside(SetAside(Cause.NOT_APPLIED, f"version {position.version} cannot be written: {problem}"))
+        self.feed(Tick())
 
     def _decide(self, decision: Decide) -> None:
         """C4: make the certificate."""
@@ -515,91 +420,6 @@ class ReplicaHost:
         context.transactions.decided(self.repository, decision.ballot)
         context.faults.hit(FaultPoint.BEFORE_DECISION)
         self._next.append(Decided(decision.change, self._letters.certificate(decision, self.register.voters.digest)))
-
-    def _apply(self, effect: Apply) -> None:
-        context, me, change, certificate = self._context, self._context.config.me, effect.change, effect.certificate
-        context.transactions.committed(change.requests)
-        if change.kind in REPLACING and not effect.snapshot:
-            context.report.replaced(change, self._applier.register)
-        mine = certificate is not None and certificate.ballot.node == me
-        context.moves.changed(effect.register, None if effect.snapshot else change.kind, mine=mine)
-        if certificate is not None:
-            self._certified = certificate.position
-            if certificate.ballot.node == me:
-                context.faults.hit(FaultPoint.BEFORE_COMMIT_SENT)
-        if effect.snapshot or change.kind is not ChangeKind.UPDATE:
-            self._tell_files(effect)
-        if effect.snapshot:
-            self._applier.skip_to(effect.register)
-            context.skipped.set()
-        else:
-            self._applier.add(change, effect.register)
-        for request in change.requests:
-            if request.node == me and request.txn not in self._answers:
-                self._tasks.spawn(self._settle_records(change, certificate))
-                break
-
-    def _tell_files(self, effect: Apply) -> None:
-        before, after = self._applier.register.files, effect.register.files
-        if effect.change.kind is ChangeKind.UPLOAD and not effect.snapshot:
-            self._context.files.committed(effect.change)
-        elif before.sum != after.sum:
-            self._tasks.spawn(self._stir_files())
-
-    async def _stir_files(self) -> None:
-        """The keeper reads the journal, which may not have the commit yet (J1)."""
-        with suppress(NodeError):
-            await self._context.journal.flush()
-        self._context.files.stirred.set()
-
-    async def _settle_records(self, change: Change, certificate: Certificate | None) -> None:
-        entry = HistoryEntry(change, certificate, self._context.clock.wall_ms())
-        by = f"decided by {certificate.ballot.node} at ballot {certificate.ballot}" if certificate else "found in history"
-        await self._context.transactions.settle(change, OutcomeKind.COMMITTED, by, entry)
-
-    async def _check_history(self, certificate: Certificate) -> None:
-        """V3: a commit at or below this node's version. The same digest is acknowledged, another one is an alarm."""
-        version = certificate.position.version
-        try:
-            entries = await self._context.journal.history(self.repository, version - 1, 1)
-        except HistorySkipped:
-            return  # K10 compares it when it comes
-        if not entries:
-            return
-        if entries[0].change.position != certificate.position:
-            self.alarm(
-                f"version {version} is {entries[0].change.position} here and {certificate.position} elsewhere", set_aside=True
-            )
-        elif entries[0].certificate is None:
-            await self._context.journal.add_certificate(certificate)
-
-    # ------------------------------------------------------------ objects
-
-    def _stage(self, change: Change, holders: tuple[NodeId, ...], packs: tuple[InlinePack, ...]) -> None:
-        try:
-            here = bool(packs) and self._context.store.at_hand(change, packs) is not None
-        except NodeError as error:
-            self._next.append(ObjectsStaged(change.position.digest, str(error)))
-            return
-        if here:
-            self._next.append(ObjectsStaged(change.position.digest))
-        else:
-            self._tasks.spawn(self._stage_slowly(change, holders, packs))
-
-    async def _stage_slowly(self, change: Change, holders: tuple[NodeId, ...], packs: tuple[InlinePack, ...]) -> None:
-        digest = change.position.digest
-        lock = self._staging.setdefault(digest, asyncio.Lock())
-        problem = "staging broke off"
-        try:
-            async with lock:
-                problem = await self.packs.stage_change(change, holders, packs) or await self._context.files.for_vote(change)
-        except NodeError as error:
-            problem = str(error) or type(error).__name__
-        finally:
-            self._staging.pop(digest, None)
-            self._feed(ObjectsStaged(digest, problem))  # in any case: the machine waits for this event
-
-    # ------------------------------------------------------------ doubt, history
 
     def _settle(self) -> None:
         if not self._settling:
@@ -616,38 +436,8 @@ class ReplicaHost:
                 await self.wait_applied(highest.committed.version, self._context.config.prepare_timeout_s)
             if self.in_doubt:
                 log.info("settling a doubt", repository=self.repository, accepted=str(self.voter.record.accepted_ballot))
-                self._feed(SettleNow())
+                self.feed(SettleNow())
         except NodeError as error:
             log.info("doubt not settled yet", repository=self.repository, reason=str(error))
         finally:
             self._settling = False
-
-    async def learn(self, proved: Sequence[Step]) -> None:
-        """R2: commit proven changes whose objects are staged, in order. The journal takes writes in the order of the calls, and
-        writes that wait together share one fsync. If a commit arrived meanwhile, the journal refuses the write that no longer
-        fits, and those that follow it."""
-        store = self._context.store
-        writes = []
-        for step in proved:
-            if step.change.position.version <= self.register.position.version:
-                continue
-            if step.needs_objects and (missing := await store.missing(step.change)):
-                raise DiskRefused(f"objects are missing: {missing[0].name}")
-            packs = store.inline(step.change.packs) if step.needs_objects else ()
-            writes.append((CommitOp(self.repository, step.change), step.certificate, packs))
-        if writes:
-            await asyncio.wait([self._write_with(op, certificate, packs) for op, certificate, packs in writes])
-
-    async def skip_to(self, snapshot: Snapshot) -> None:
-        """K9: commit a proved snapshot whose objects are staged."""
-        store, needs = self._context.store, snapshot.register.needs(self.register.position.version)
-        if missing := await store.missing(needs):  # a small one may have left memory while large ones came
-            await store.discard(needs)
-            raise DiskRefused(f"objects are missing: {missing[0].name}")
-        op = SnapshotOp(self.repository, snapshot.entry.change, snapshot.register)
-        writing = self._write_with(op, snapshot.entry.certificate, store.inline(needs.packs))
-        await asyncio.wait([writing])
-        if self._context.journal.failed:
-            return  # O4: the next start may find the snapshot in the journal
-        if writing.exception() or writing.result()[0] is not WriteVerdict.DONE:
-            await store.discard(needs)

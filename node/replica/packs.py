@@ -39,7 +39,7 @@ class Packs:
     async def link(self, packs: tuple[PackRef, ...], parent: RepoId) -> tuple[PackRef, ...]:
         """For a fork: stage those that ``parent`` has on this disk. Returns the others. Raises ``StorageError``."""
         store = self._context.store
-        for name in await store.namesakes(parent):
+        for name in await store.cleanup.namesakes(parent):
             packs = tuple([pack for pack in packs if not await store.stage_linked(name, pack)])
         return packs
 

@@ -43,7 +43,7 @@ async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
     for repository in dict.fromkeys((*dict(unsynced), *in_doubt)):
         with suppress(JournalDamaged, WrongKind, PermissionDenied):  # met again below, and reported there
             swept.update(await _sweep_one(store, await journal.load(repository, config.voters)))
-    swept.update(await store.remove_leftovers(await _packs_in_use(journal)))
+    swept.update(await store.cleanup.remove_leftovers(await _packs_in_use(journal)))
     for repository, synced in unsynced:
         async with _aside_if_damaged(journal, repository):
             await replay_one(config, journal, store, repository, synced)
@@ -59,7 +59,7 @@ def orphaned(name: str, register: Register) -> bool:
 
 
 async def keep_aside(store: ObjectStore, name: str) -> None:
-    log.warning("repository kept aside", repository=name, kept=await store.keep_aside(name))
+    log.warning("repository kept aside", repository=name, kept=await store.cleanup.keep_aside(name))
 
 
 @asynccontextmanager
@@ -95,19 +95,19 @@ async def _sweep_one(store: ObjectStore, loaded: Loaded) -> Counter[str]:
     """A deletion that was not synced may have left folders under other capitals, beside the one that replay finds."""
     register, swept = loaded.register, Counter[str]()
     if register.deleted_at_version > loaded.synced:
-        for name in await store.namesakes(register.repository):
+        for name in await store.cleanup.namesakes(register.repository):
             if orphaned(name, register):
-                await store.trash(name)
+                await store.cleanup.trash(name)
                 swept["repositories"] += 1
     if register.exists:
-        swept.update(await store.tidy(register.name, at_start=True))
+        swept.update(await store.cleanup.tidy(register.name, at_start=True))
     return swept
 
 
 async def _sweep_all(config: Config, journal: Journal, store: ObjectStore) -> Counter[str]:
     """After the loss of a journal, files that no row names may be all that is left, if an operator accepts a loss (R4)."""
     swept = Counter[str]()
-    async with aclosing(store.folders()) as names:
+    async with aclosing(store.cleanup.folders()) as names:
         async for name in names:
             try:
                 register = (await journal.load(RepositoryName.parse(name).key, config.voters)).register
@@ -118,7 +118,7 @@ async def _sweep_all(config: Config, journal: Journal, store: ObjectStore) -> Co
                 await keep_aside(store, name)
                 swept["repositories"] += 1
             else:
-                swept.update(await store.tidy(name, at_start=True))
+                swept.update(await store.cleanup.tidy(name, at_start=True))
     return swept
 
 

@@ -175,7 +175,7 @@ class ClientService:
                 raise RepositoryAbsent(f"repository {register.name} was deleted while this fetch waited")
             begun, repairs = False, self._healing.repair_number(register.repository)
             try:
-                git = self._context.store.upload_pack(register.name, protocol=wanted.protocol, request=wanted.body)
+                git = self._context.store.reader.upload_pack(register.name, protocol=wanted.protocol, request=wanted.body)
                 async with aclosing(git) as pieces:
                     piece = await anext(pieces, b"")
                     await self._healing.whole(register)  # git copies a byte that was changed meanwhile, and says nothing
@@ -200,4 +200,4 @@ class ClientService:
     async def size_bytes(self, name: RepositoryName) -> int:
         replica = await self._registry.get(name.key)
         await replica.place()
-        return await self._context.store.size_bytes(replica.applied_register.name or str(name))
+        return await self._context.store.reader.size_bytes(replica.applied_register.name or str(name))

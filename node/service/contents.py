@@ -6,7 +6,8 @@ from contextlib import aclosing
 from node.ports.contents import Folder
 from node.ports.errors import FetchBroke, FetchRefused, ReadUnavailable, RepositoryAbsent
 from node.ports.journal import Changed
-from node.ports.objects import Export, RemoteArchive, Stored
+from node.ports.object_reader import Export, RemoteArchive
+from node.ports.objects import Stored
 from node.ports.service import Waiting
 from node.protocol.register import Register
 from node.replica.context import Context
@@ -64,7 +65,7 @@ class RepositoryContents:
     async def _pieces(self, register: Register, export: Export | RemoteArchive) -> AsyncGenerator[bytes, None]:
         await self.folder(register)
         try:
-            async with aclosing(self._context.store.export(register.name, export)) as pieces:
+            async with aclosing(self._context.store.reader.export(register.name, export)) as pieces:
                 async for piece in pieces:
                     yield piece
         except FetchBroke as broke:

@@ -93,7 +93,7 @@ class PeerHistory:
                 chosen.append(pack)
                 left -= size
         try:
-            return await self._context.store.read_small(register.name, chosen) if chosen else ()
+            return await self._context.store.reader.read_small(register.name, chosen) if chosen else ()
         except NodeError as error:
             log.info("small packs not included", repository=register.repository, error=str(error))
             self._context.damage_signs.tell(register, str(error))

@@ -241,7 +241,7 @@ class PeerService:
         inline = next(iter(self._store.inline([message.pack])), None) or await self._journal.inline_pack(message.pack)
         if inline is not None:
             return _once((inline.index if message.index else inline.pack)[message.offset :])
-        stream = await self._store.open_pack(replica.register.name, message.pack, message.index, message.offset)
+        stream = await self._store.reader.open_pack(replica.register.name, message.pack, message.index, message.offset)
         return None if stream is None else self._watched(stream, sender, message, replica.applied_register)
 
     async def _watched(

@@ -91,7 +91,7 @@ class NodeSnapshots:
             return
         try:
             for index in (False, True):
-                if (stream := await store.open_pack(register.name, pack, index, 0)) is None:
+                if (stream := await store.reader.open_pack(register.name, pack, index, 0)) is None:
                     return
                 try:
                     async for chunk in stream:

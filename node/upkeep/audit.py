@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager
 
 from node.ports.errors import JournalDamaged, PermissionDenied, StorageError
-from node.ports.objects import Finding, Spend
+from node.ports.object_checker import Finding, Spend
 from node.ports.surroundings import Clock
 from node.protocol.change import PackRef
 from node.protocol.ids import RepoId
@@ -87,7 +87,9 @@ class Examiner:
             raise NotLooked(f"{repository} was deleted meanwhile")
         if not broken and not found:
             try:
-                wrong = await store.verify_index(register.name) or (await store.verify_objects(register.name) if fsck else None)
+                wrong = await store.checker.verify_index(register.name) or (
+                    await store.checker.verify_objects(register.name) if fsck else None
+                )
             except PermissionDenied:
                 raise
             except StorageError as error:
@@ -103,12 +105,12 @@ class Examiner:
         can be found: an unchanged pack still contains what it contained. Without ``lengths`` it looks at no other
         packs. Raises what ``findings`` raises."""
         async with self.still(repository) as register:
-            found = [*await self._context.store.verify_refs(register)]
+            found = [*await self._context.store.checker.verify_refs(register)]
         if not register.exists or any(finding.part == "repository" for finding in found):
             return found
         if lengths or packs is None or packs:
             found += await self._broken(register, _at_once, packs, lengths=lengths)
-        index = await self._context.store.verify_index(register.name)
+        index = await self._context.store.checker.verify_index(register.name)
         return [*found, *([index] if index is not None else [])]
 
     @asynccontextmanager
@@ -128,12 +130,12 @@ class Examiner:
         if self._registry.peek(repository) is None:
             loaded = await self._context.journal.load(repository, self._context.config.voters)
             if loaded.aside or loaded.synced >= loaded.register.position.version:
-                found = await self._context.store.verify_refs(loaded.register)
+                found = await self._context.store.checker.verify_refs(loaded.register)
                 if self._registry.peek(repository) is None:
                     return loaded.register, found
         await (await self._registry.get(repository)).place()
         async with self.still(repository) as register:
-            return register, await self._context.store.verify_refs(register)
+            return register, await self._context.store.checker.verify_refs(register)
 
     async def register(self, repository: RepoId) -> Register:
         replica = self._registry.peek(repository)
@@ -150,12 +152,12 @@ class Examiner:
         listed = [pack for pack in register.needs(0).packs if lengths or named is None or pack.name in named]
         for at in range(0, len(listed), PACKS_PAGE):
             packs = listed[at : at + PACKS_PAGE]
-            absent = await store.verify_presence(register.name, packs)
+            absent = await store.checker.verify_presence(register.name, packs)
             broken += absent
             gone = {finding.pack for finding in absent}
             to_read = [pack for pack in packs if (named is None or pack.name in named) and pack not in gone]
             for pack in await self._not_seen_whole(register, to_read, spend):
-                if (wrong := await store.verify_pack(register.name, pack, spend)) is not None:
+                if (wrong := await store.checker.verify_pack(register.name, pack, spend)) is not None:
                     broken.append(wrong)
         now = await self.register(register.repository) if broken else register
         if now.deleted_at_version != register.deleted_at_version:
@@ -165,7 +167,7 @@ class Examiner:
     async def _not_seen_whole(self, register: Register, packs: Sequence[PackRef], spend: Spend) -> list[PackRef]:
         """Reads the small ones in one job. Returns those that need a check of their own, which takes seven."""
         small = [pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= INLINE_PACK_BYTES_MAX]
-        whole = await self._context.store.whole_packs(register.name, small) if small else frozenset()
+        whole = await self._context.store.checker.whole_packs(register.name, small) if small else frozenset()
         if whole:
             await spend(sum(pack.size_bytes + pack.index_size_bytes for pack in whole))
         return [pack for pack in packs if pack not in whole]

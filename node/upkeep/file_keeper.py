@@ -18,7 +18,7 @@ import structlog
 
 from node.logs import Throttle
 from node.ports.errors import NodeError, StorageError
-from node.ports.objects import Spend
+from node.ports.object_checker import Spend
 from node.ports.upkeep import RepairReport
 from node.protocol.lfs import LargeFile
 from node.protocol.register import Register

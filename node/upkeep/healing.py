@@ -25,7 +25,7 @@ import structlog
 
 from node.latest import Latest
 from node.ports.errors import NodeError, PermissionDenied, ReadUnavailable
-from node.ports.objects import Suspicion
+from node.ports.object_checker import Suspicion
 from node.ports.surroundings import Clock
 from node.protocol.ids import RepoId
 from node.protocol.register import Register
@@ -228,7 +228,7 @@ class Healing:
         async with comparisons.turn:
             if comparisons.ended <= too_old:
                 comparisons.begun += 1
-                comparisons.last = await self._context.store.suspicion(register.name)
+                comparisons.last = await self._context.store.checker.suspicion(register.name)
                 comparisons.ended = comparisons.begun
             return comparisons.last
 
@@ -239,7 +239,7 @@ class Healing:
             log.warning("files changed by others", repository=register.repository, files=files[:5], count=len(files))
         problem, _ = await self._examined(register, suspicion.packs, lengths=suspicion.first)
         if not problem:
-            await self._context.store.trust(register.name, suspicion)
+            await self._context.store.checker.trust(register.name, suspicion)
         return problem
 
     async def _everything(self, register: Register, sign: str, pauses: Pauses) -> str:

@@ -19,7 +19,7 @@ log = structlog.get_logger()
 
 async def look_at_folders(context: Context, registry: Registry) -> None:
     """Raises ``StorageError``; ``NotAMember`` if the node begins to rejoin."""
-    async with aclosing(context.store.folders()) as names:
+    async with aclosing(context.store.cleanup.folders()) as names:
         async for name in names:
             with suppress(JournalDamaged, WrongKind, PermissionDenied):  # the scrub reports these; the next pass tries again
                 await _look(context, registry, name)
@@ -31,11 +31,11 @@ async def _look(context: Context, registry: Registry, name: str) -> None:
         return
     key = RepositoryName.parse(name).key
     if not orphaned(name, (await context.journal.load(key, context.config.voters)).register):
-        if removed := await context.store.tidy(name, at_start=False):
+        if removed := await context.store.cleanup.tidy(name, at_start=False):
             log.info("leftovers removed", repository=name, swept=dict(removed))
         return
     replica = await registry.get(key)
     async with replica.still() as placed:  # it may be created or deleted at this moment
         settled = placed is not None and placed.position == replica.register.position and not replica.aside
-        if settled and orphaned(name, replica.register) and name in await context.store.namesakes(key):
+        if settled and orphaned(name, replica.register) and name in await context.store.cleanup.namesakes(key):
             await keep_aside(context.store, name)

@@ -30,7 +30,7 @@ from node.ports.errors import (
     TransportError,
     WrongKind,
 )
-from node.ports.objects import Finding
+from node.ports.object_checker import Finding
 from node.ports.upkeep import RepairReport
 from node.protocol.ids import RepoId
 from node.protocol.messages import (
@@ -227,7 +227,9 @@ class Repair:
                     # More was damaged meanwhile. The next look finds it, and reads again what was to be repaired.
                     unsure |= {pack.name for pack in packs}
                     lengths = True
-                lengths = lengths or bool(packs and await self._context.store.verify_presence(name, packs))  # lost again
+                lengths = lengths or bool(
+                    packs and await self._context.store.checker.verify_presence(name, packs)
+                )  # lost again
                 findings = await self._examiner.glance(repository, unsure, lengths=lengths)
                 if not findings:
                     async with self._examiner.still(repository) as register:

@@ -15,7 +15,7 @@ from node.ports.errors import (
     PackRefused,
     TransportError,
 )
-from node.ports.objects import PART_INDEX, Finding
+from node.ports.object_checker import PART_INDEX, Finding
 from node.protocol.change import Needs, PackRef
 from node.protocol.ids import ORIGIN, Digest, NodeId, RepoId
 from node.protocol.messages import (
@@ -55,12 +55,12 @@ class FileRepair:
         parts = {finding.part for finding in findings if finding.pack is None}
         if parts - {PART_INDEX}:
             async with self._examiner.still(repository) as register:
-                await self._durably(repository, self._context.store.repair_refs(register))
+                await self._durably(repository, self._context.store.repairer.repair_refs(register))
             actions.append("refs, HEAD and configuration written from the journal")
         if PART_INDEX in parts:
             async with self._examiner.still(repository) as register:
                 name = register.name
-            await self._context.store.repair_index(name)
+            await self._context.store.repairer.repair_index(name)
             self._context.moves.checked(register)  # K5: its bitmap is gone
             actions.append("the index over all packs made again")
 
@@ -129,7 +129,9 @@ class FileRepair:
             right = (inline for inline in page.packs if inline.sha256 in missing and matches(inline, missing[inline.sha256]))
             if found := [(missing.pop(inline.sha256), inline) for inline in right]:
                 async with self._undeleted(register) as now:
-                    await self._context.store.restore_small(register.name, [it for it in found if it[0].name in now.packs])
+                    await self._context.store.repairer.restore_small(
+                        register.name, [it for it in found if it[0].name in now.packs]
+                    )
             if not any(pack.sha256 in missing for entry in page.entries for pack in entry.change.packs):
                 return
 
@@ -142,13 +144,13 @@ class FileRepair:
                 return self._context.peers.download(peer, message, stall_s=self._context.config.stage_stall_timeout_s)
 
             try:
-                await self._context.store.stage_anew(pack, read)
+                await self._context.store.repairer.stage_anew(pack, read)
             except (TransportError, PackRefused) as error:
                 failures.append(f"{peer}: {error}")
             else:
                 async with self._undeleted(register) as now:
                     if pack.name in now.packs:
-                        await self._context.store.restore_pack(register.name, pack)
+                        await self._context.store.repairer.restore_pack(register.name, pack)
                 await self._context.store.discard(Needs(register.repository, ORIGIN, (pack,)))
                 return
         raise Unrepaired(f"{pack.name} cannot be downloaded ({'; '.join(failures) or 'there is no other voter'})")

@@ -122,7 +122,7 @@ class JournalRepair:
             try:
                 await journal.inline_pack(pack)
             except JournalDamaged:
-                if register.exists and await store.verify_pack(register.name, pack, self._examiner.pace.spend) is None:
+                if register.exists and await store.checker.verify_pack(register.name, pack, self._examiner.pace.spend) is None:
                     await journal.care.drop_pack(pack.sha256)
                     actions.append(f"{pack.name} dropped from the journal, the repository holds it")
                 else:

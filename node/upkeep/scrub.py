@@ -20,7 +20,7 @@ from weakref import WeakValueDictionary
 import structlog
 
 from node.ports.errors import DamagedPart, JournalDamaged, NodeError, PermissionDenied, StorageError
-from node.ports.objects import Finding
+from node.ports.object_checker import Finding
 from node.ports.upkeep import RepairPlan, RepairReport, ScrubState
 from node.protocol.ids import RepoId
 from node.protocol.set_aside import Cause

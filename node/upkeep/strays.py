@@ -97,7 +97,7 @@ class StrayRemoval:
             await asyncio.sleep(SYNC_LOOK_S)
         else:
             raise NotNow(f"version {register.position.version} is not synced")
-        if absent := await self._context.store.verify_presence(register.name, register.needs(0).packs):
+        if absent := await self._context.store.checker.verify_presence(register.name, register.needs(0).packs):
             self._context.damage_signs.tell(register, absent[0].detail)
             raise NotNow(absent[0].detail)
 

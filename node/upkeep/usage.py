@@ -73,6 +73,6 @@ class Usage:
     async def _size(self, name: str) -> int:
         await asyncio.sleep(1 / PER_S)
         try:
-            return await self._context.store.size_bytes(name)
+            return await self._context.store.reader.size_bytes(name)
         except RepositoryAbsent:  # its folder is not written yet, or was just deleted
             return 0

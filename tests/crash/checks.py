@@ -8,8 +8,8 @@ from typing import Any
 
 from node.protocol.ids import Ballot, RepoId, TxnId
 from node.protocol.register import Register
+from node.storage.git.locations import QUARANTINE, STAGE, TRASH
 from node.storage.git.multi_pack_index import bitmap_of
-from node.storage.git.repositories import QUARANTINE, STAGE, TRASH
 from tests.crash.scripts import PUSHES_MAX
 from tests.crash.subject import Subject
 from tests.crash.values import NAME, B

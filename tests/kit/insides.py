@@ -150,7 +150,9 @@ def held_packs(store: DiskObjects) -> set[str]:
 
 def remembered_repositories(store: DiskObjects) -> dict[str, int]:
     """The size of each dictionary that is kept by repository."""
-    return {name: len(value) for name, value in vars(store._repositories).items() if isinstance(value, dict)}
+    repositories = store._repositories
+    parts = (repositories, repositories.locations, repositories.writes, repositories.indexes)
+    return {name: len(value) for part in parts for name, value in vars(part).items() if isinstance(value, dict)}
 
 
 def forget_small_packs(store: DiskObjects) -> None:

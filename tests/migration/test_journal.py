@@ -71,7 +71,7 @@ async def test_the_scrub_replaces_an_old_git_config_without_a_finding(data):
         register = (await journal.load("alice/busy", VOTERS)).register
     store = DiskObjects(data, GitLimits())
     try:
-        assert not await store.verify_refs(register)
+        assert not await store.checker.verify_refs(register)
     finally:
         await store.close()
     assert (data / "Alice/Busy.git/config").read_bytes() == CONFIG

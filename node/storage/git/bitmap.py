@@ -11,7 +11,7 @@ from itertools import product
 from pathlib import Path
 
 from node.ports.errors import PackRefused
-from node.ports.objects import INDEX_OVER_PACKS, PART_INDEX
+from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX
 from node.protocol.change import PackRef
 from node.protocol.ids import Oid
 from node.storage.files import fsync

@@ -21,7 +21,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from node.ports.objects import INDEX_OVER_PACKS, Suspicion
+from node.ports.object_checker import INDEX_OVER_PACKS, Suspicion
 
 FILES_MAX = 50_000
 """For all repositories together, some 10 MB. The repository whose last check is oldest is forgotten first."""

@@ -54,14 +54,14 @@ class DiskJoinery:
         return await self._make(name, packs, "--revs", roots)
 
     async def check(self, name: str, joined: PackRef, replaced: Sequence[PackRef]) -> None:
-        await self._check(joined, lambda _, base: _difference(base, _bases(self._repositories.need(name), replaced)))
+        await self._check(joined, lambda _, base: _difference(base, _bases(self._repositories.locations.need(name), replaced)))
 
     async def check_swept(self, swept: PackRef, roots: Collection[Oid]) -> None:
         await self._check(swept, lambda bench, base: _surplus(bench, base, roots))
 
     async def pointed_to(self, name: str, packs: Sequence[PackRef], staged: Sequence[PackRef]) -> set[Digest]:
         def search(bench: Bench) -> set[Digest]:
-            bases = {pack: Path(pack_base(self._repositories.need(name), pack)) for pack in packs}
+            bases = {pack: Path(pack_base(self._repositories.locations.need(name), pack)) for pack in packs}
             for pack, base in (bases | {pack: self._stage.base(pack) for pack in staged}).items():
                 bench.take(base)
                 verify_files(pack, *(Path(f"{base}{suffix}") for suffix in _SUFFIXES))
@@ -71,24 +71,24 @@ class DiskJoinery:
 
     async def reached_bytes(self, name: str, roots: Collection[Oid]) -> int:
         def measure(bench: Bench) -> int:
-            bench.borrow(self._repositories.need(name))
+            bench.borrow(self._repositories.locations.need(name))
             return int(bench.git(["rev-list", "--objects", "--disk-usage", "--stdin"], roots)) if roots else 0
 
         return await self._in_turn(measure)
 
     async def in_bitmap(self, name: str) -> AbstractSet[str]:
         def named() -> set[str]:
-            folder = self._repositories.need(name)
+            folder = self._repositories.locations.need(name)
             return named_in_index(folder) if bitmap_of(folder) else set()
 
         return await self._git.threads.run(named)
 
     async def make_bitmap(self, register: Register) -> None:
         def make(bench: Bench) -> None:
-            folder, packs = self._repositories.need(register.name), register.needs(0).packs
+            folder, packs = self._repositories.locations.need(register.name), register.needs(0).packs
             _bases(folder, packs)  # a bitmap would keep the mistakes of a damaged index
             files = make_bitmap(bench, folder, packs, {ref.oid for ref in register.refs.values()})
-            self._repositories.adopt_index(register.name, files, packs)
+            self._repositories.indexes.adopt_index(register.name, files, packs)
 
         await at_bench(self._git, self._quarantine, NICE, make)
 
@@ -101,7 +101,7 @@ class DiskJoinery:
         staged: list[PackRef] = []
 
         def make(bench: Bench) -> PackRef:
-            repository, linked = self._repositories.need(name), bench.folder / "pack"
+            repository, linked = self._repositories.locations.need(name), bench.folder / "pack"
             for pack, suffix in product(packs, _SUFFIXES):
                 os.link(pack_base(repository, pack) + suffix, linked / f"{pack.name}{suffix}")
             for pack in packs:

@@ -14,7 +14,8 @@ from pathlib import Path
 
 from node.protocol.names import BadRepositoryName, RepositoryName
 from node.storage.git.index_pack import remove
-from node.storage.git.repositories import QUARANTINE, STAGE, Repositories
+from node.storage.git.locations import QUARANTINE, STAGE
+from node.storage.git.repositories import Repositories
 
 
 def remove_leftovers(data_dir: Path, repositories: Repositories, packs_in_use: set[str]) -> Mapping[str, int]:

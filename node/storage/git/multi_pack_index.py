@@ -14,7 +14,7 @@ from collections.abc import Set as AbstractSet
 from hashlib import sha1
 from pathlib import Path
 
-from node.ports.objects import INDEX_OVER_PACKS, PART_INDEX
+from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX
 from node.storage.git.process import Git
 
 SAID_CHARS_MAX = 500

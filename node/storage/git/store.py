@@ -10,47 +10,42 @@
 This layer decides nothing: only the journal knows what is committed. All work on files happens in threads.
 """
 
-import asyncio
 import os
 import shutil
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import closing, suppress
-from functools import partial
-from itertools import islice
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
-from typing import IO
 
 from node.counts import Histogram, Load
-from node.ports.errors import DiskFailed, StorageError, WrongKind
-from node.ports.objects import NEW_GROUND, Export, Finding, Ground, RemoteArchive, Spend, Suspicion
+from node.ports.errors import StorageError
+from node.ports.objects import NEW_GROUND, Ground
 from node.ports.packing import GIT_VERSION_MIN
 from node.protocol.change import Change, ChangeKind, Needs, PackRef
-from node.protocol.ids import Oid, RepoId, TxnId
+from node.protocol.ids import Oid, TxnId
 from node.protocol.messages import InlinePack
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
-from node.storage.git import verify
-from node.storage.git.blobs import read_blobs
+from node.storage.git.checker import DiskChecker
+from node.storage.git.cleanup import DiskCleanup
 from node.storage.git.index_pack import HOME_PARTS, make_home
 from node.storage.git.joinery import DiskJoinery
-from node.storage.git.leftovers import on_disk, remove_leftovers, staged, tidy
+from node.storage.git.locations import HOME, QUARANTINE, RESCUED, STAGE, TRASH
 from node.storage.git.multi_pack_index import NEW_PACKS
-from node.storage.git.placed import HIDDEN, Sources, pack_base
+from node.storage.git.placed import Sources, pack_base
 from node.storage.git.process import Git, GitLimits, version_of
 from node.storage.git.quarantine import Intake, IntakeTurns, ReceivedObjects
-from node.storage.git.repositories import HOME, QUARANTINE, RESCUED, STAGE, TRASH, Repositories
+from node.storage.git.reader import DiskReader
+from node.storage.git.repairer import DiskRepairer
+from node.storage.git.repositories import Repositories
 from node.storage.git.spool import DiskSpool
 from node.storage.git.stage import DiskStage
 from node.storage.git.strays import DiskStrays
-from node.storage.git.upload_pack import export, safe_protocol, upload_pack
 from node.storage.lfs.disk import DiskFiles
 from node.storage.threads import Threads
 
-READ_BYTES = 256 * 1024
 THREADS_SPARE = 8
 FREE_S = 1.0
-FOLDERS_PAGE = 256
 
 
 class DiskObjects:
@@ -64,7 +59,6 @@ class DiskObjects:
         own = (QUARANTINE, STAGE, TRASH, *(f"{HOME}/{part}" for part in HOME_PARTS))
         self._own = [f"{self._data_dir}/{name}" for name in own]
         self._closed = False
-        self._opened_at_ns = time.time_ns() - 10**8  # file systems have coarser clocks
         self._free, self._free_at = shutil.disk_usage(self._data_dir).free, time.monotonic()
         self._threads = Threads(limits.pushes_max + limits.fetches_max + THREADS_SPARE)
         self._git = Git(self._data_dir / HOME, limits, self._threads)
@@ -75,6 +69,10 @@ class DiskObjects:
         self.files = DiskFiles(self._data_dir, self._data_dir / RESCUED / "large-files", self._spare_bytes)
         self._strays = DiskStrays(self._git, self._repositories, self._stage)
         self.strays = self._strays if (version_of(f"git version {self._git.version}") or ()) >= GIT_VERSION_MIN else None
+        self.reader = DiskReader(self._git, self._repositories, self._stage)
+        self.checker = DiskChecker(self._git, self._repositories, self._strays)
+        self.cleanup = DiskCleanup(self._threads, self._repositories, self._stage)
+        self.repairer = DiskRepairer(self._git, self._repositories, self._stage, self.cleanup)
 
     @property
     def load(self) -> Load:
@@ -95,7 +93,7 @@ class DiskObjects:
         return self._git.seconds
 
     def path(self, name: str) -> Path:
-        return self._repositories.path(name)
+        return self._repositories.locations.path(name)
 
     # ------------------------------------------------------------ receiving and staging
 
@@ -123,11 +121,13 @@ class DiskObjects:
 
     def _absent(self, change: Change | Needs, packs: Sequence[PackRef]) -> tuple[PackRef, ...]:
         # The register's key is the repository's name in lower case; its folder may be spelled with capitals.
-        name = self._repositories.spelled(change.repository)
+        name = self._repositories.locations.spelled(change.repository)
         leaving = self._stage.leaving  # K4: read before the disk is
         going = leaving.names if leaving and leaving.repository == name else frozenset()
         unstaged = (pack for pack in packs if not self._stage.has(pack))
-        return tuple(pack for pack in unstaged if not name or pack.name in going or not self._repositories.has_pack(name, pack))
+        return tuple(
+            pack for pack in unstaged if not name or pack.name in going or not self._repositories.locations.has_pack(name, pack)
+        )
 
     async def stage_inline(self, packs: Iterable[tuple[PackRef, InlinePack]]) -> None:
         await self._stage.add_small(list(packs))
@@ -147,21 +147,11 @@ class DiskObjects:
         self._stage.hold(change, packs)
         return held
 
-    async def read_small(self, name: str, packs: Sequence[PackRef]) -> tuple[InlinePack, ...]:
-        held = self.inline(packs)
-        here = {inline.sha256 for inline in held}
-        others = [pack for pack in packs if pack.sha256 not in here]
-        return (*held, *(await self._threads.run(self._repositories.read_packs, name, others) if others else ()))
-
-    async def read_blobs(self, name: str, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
-        newest = self._repositories.newest_pack.get(name, "")
-        return await self._threads.run(lambda: read_blobs(self._git, self._repositories.need(name), oids, newest))
-
     async def stage_downloaded(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
         await self._stage.download(pack, read)
 
     async def stage_linked(self, name: str, pack: PackRef) -> bool:
-        folder = await self._threads.run(self._repositories.find, name)
+        folder = await self._threads.run(self._repositories.locations.find, name)
         return folder is not None and await self._stage.link(pack_base(folder, pack), pack)
 
     async def discard(self, change: Change | Needs) -> None:
@@ -202,116 +192,14 @@ class DiskObjects:
         self._stage.release_up_to(register.repository, register.position.version)
 
     async def sync(self, name: str) -> str:
-        await self._threads.finish(self._repositories.sync, name)
+        await self._threads.finish(self._repositories.writes.sync, name)
         if self._repositories.packs_came(name, NEW_PACKS):
             # If git cannot be started, the repository is only slower; the sync is complete.
             with suppress(StorageError):
-                return await self._threads.finish(self._repositories.index_packs, self._git, name)
+                return await self._threads.finish(self._repositories.indexes.index_packs, self._git, name)
         return ""
 
-    async def remove_leftovers(self, packs_in_use: set[str] | None) -> Mapping[str, int]:
-        if packs_in_use is None:
-            packs_in_use = await self._threads.run(staged, self._data_dir)
-        self._stage.keep_always(packs_in_use)
-        return await self._threads.finish(remove_leftovers, self._data_dir, self._repositories, packs_in_use)
-
-    async def tidy(self, name: str, *, at_start: bool) -> Mapping[str, int]:
-        return await self._threads.finish(tidy, self._repositories, name, None if at_start else self._opened_at_ns)
-
-    async def folders(self) -> AsyncGenerator[str, None]:
-        with closing(on_disk(self._data_dir)) as names:
-            while page := await self._threads.finish(lambda: list(islice(names, FOLDERS_PAGE))):
-                for name in page:
-                    yield name
-
-    async def namesakes(self, key: RepoId) -> Sequence[str]:
-        return await self._threads.run(self._repositories.namesakes, key)
-
-    async def trash(self, name: str) -> None:
-        await self._threads.finish(self._repositories.trash, name)
-
-    async def keep_aside(self, name: str) -> str:
-        return await self._threads.finish(self._repositories.keep_aside, name)
-
-    async def keep_copy(self, name: str, listed: Collection[str], label: str) -> str:
-        return await self._threads.finish(self._repositories.keep_copy, name, listed, label)
-
-    async def size_bytes(self, name: str) -> int:
-        return await self._threads.run(self._repositories.size_bytes, name)
-
-    # ------------------------------------------------------------ scrub and repair
-
-    async def suspicion(self, name: str) -> Suspicion:
-        return await self._threads.run(self._repositories.suspicion, name)
-
-    async def trust(self, name: str, suspicion: Suspicion) -> None:
-        await self._threads.run(self._repositories.trust, name, suspicion)
-
-    async def verify_presence(self, name: str, packs: Sequence[PackRef]) -> Sequence[Finding]:
-        return await self._threads.run(verify.verify_presence, self._repositories, name, packs)
-
-    async def whole_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
-        return await self._threads.run(verify.whole_packs, self._repositories, name, packs)
-
-    async def verify_index(self, name: str) -> Finding | None:
-        return await self._threads.run(verify.verify_index, self._repositories, name)
-
-    async def verify_refs(self, register: Register) -> Sequence[Finding]:
-        return await self._threads.run(verify.verify_refs, self._repositories, register)
-
-    async def verify_pack(self, name: str, pack: PackRef, spend: Spend) -> Finding | None:
-        files = await self._threads.run(verify.pack_files, self._repositories, name, pack)
-        if not files:
-            return Finding("pack", f"{pack.name} is not here in full length", pack)
-        for path, part, wanted in files:
-            if await self._hashed(path, spend) != wanted:
-                return Finding(part, f"{pack.name} is not what was written", pack)
-        return None
-
-    async def _hashed(self, path: Path, spend: Spend) -> str:
-        try:
-            hashing = await self._threads.run(verify.Hashing, path)
-        except (DiskFailed, WrongKind):
-            return ""
-        try:
-            while count := await self._threads.finish(hashing.step):
-                await spend(count)
-        except (DiskFailed, WrongKind):
-            return ""  # a file that cannot be read is as damaged as one with wrong content
-        finally:
-            hashing.close()
-        return hashing.hexdigest()
-
-    async def verify_objects(self, name: str) -> Finding | None:
-        async with self._strays.kept(name):
-            return await self._threads.finish(verify.verify_objects, self._git, self._repositories, name)
-
-    async def rescue(self, register: Register, label: str) -> str:
-        return await self._threads.finish(self._repositories.rescue, register, label)
-
-    async def repair_refs(self, register: Register) -> None:
-        try:
-            await self._threads.finish(self._repositories.rewrite, register)
-        except DiskFailed as error:
-            raise StorageError(f"it cannot be written: {error}") from error  # there was no fsync yet, so none has failed
-        if register.exists:
-            await self._threads.finish(self._repositories.sync, register.name)
-
-    async def repair_index(self, name: str) -> None:
-        with suppress(StorageError):  # without the index the repository is only slower
-            await self.tidy(name, at_start=False)  # git stops at a lock that a crash has left
-            await self._threads.finish(partial(self._repositories.index_packs, self._git, name, anew=True))
-
-    async def restore_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        await self._threads.finish(self._repositories.restore_small, name, packs, self._stage.folder)
-
-    async def stage_anew(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
-        self._stage.keep(pack.sha256)  # a change may have released it a minute ago; it must not be removed now
-        await self._threads.finish(self._stage.forget, pack)  # the staged file may be the damaged one, under another name
-        await self._stage.download(pack, read)
-
-    async def restore_pack(self, name: str, pack: PackRef) -> None:
-        await self._threads.finish(self._repositories.restore_pack, name, pack, self._stage.folder)
+    # ------------------------------------------------------------ the data directory
 
     def free_bytes(self) -> int:
         """The result of the last look, normally at most a second old: every prepare asks, and a disk may be slow to answer. So
@@ -338,46 +226,6 @@ class DiskObjects:
     def _spare_bytes(self) -> int:
         return self.free_bytes() - self._limits.free_bytes_min
 
-    # ------------------------------------------------------------ reading
-
-    async def open_pack(self, name: str, pack: PackRef, index: bool, offset: int) -> AsyncIterator[bytes] | None:
-        held = self._stage.small.get(pack.sha256)
-        if held is not None:
-            return _memory((held.index if index else held.pack)[offset:])
-        opening = self._threads.finish(self._open, name, pack, index, offset)
-        try:
-            file = await opening
-        except asyncio.CancelledError:
-            if opening.exception() is None and (unwanted := opening.result()) is not None:
-                unwanted.close()
-            raise
-        if file is not None:
-            self._stage.asked(pack.sha256)
-        return None if file is None else _Reading(file, self._threads)
-
-    def _open(self, name: str, pack: PackRef, index: bool, offset: int) -> IO[bytes] | None:
-        folder = self._repositories.find(name)
-        suffix, size = (".idx", pack.index_size_bytes) if index else (".pack", pack.size_bytes)
-        paths = [f"{self._stage.base(pack)}{suffix}"]
-        if folder is not None:
-            paths += [pack_base(folder, pack) + each for each in ((suffix, HIDDEN) if index else (suffix,))]
-        for path in paths:
-            try:
-                file = Path(path).open("rb", buffering=0)  # noqa: SIM115 - its reader closes it
-            except FileNotFoundError:
-                continue
-            if os.fstat(file.fileno()).st_size == size:
-                file.seek(offset)
-                return file
-            file.close()
-        return None
-
-    def upload_pack(self, name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
-        return upload_pack(self._git, partial(self._repositories.need, name), safe_protocol(protocol), request)
-
-    def export(self, name: str, wanted: Export | RemoteArchive) -> AsyncGenerator[bytes, None]:
-        return export(self._git, partial(self._repositories.need, name), wanted)
-
     def spool(self) -> DiskSpool:
         return DiskSpool(self._data_dir / QUARANTINE, self._threads)
 
@@ -388,28 +236,3 @@ class DiskObjects:
         await self._shared.judge.close()
         self.files.close()
         self._threads.close()
-
-
-async def _memory(content: bytes) -> AsyncIterator[bytes]:
-    yield content
-
-
-class _Reading:
-    """The bytes of an open file, read in threads. The file is closed at its end, or by ``aclose``."""
-
-    def __init__(self, file: IO[bytes], threads: Threads) -> None:
-        self._file = file
-        self._threads = threads
-
-    def __aiter__(self) -> "_Reading":
-        return self
-
-    async def __anext__(self) -> bytes:
-        chunk = b"" if self._file.closed else await self._threads.finish(self._file.read, READ_BYTES)
-        if not chunk:
-            self._file.close()
-            raise StopAsyncIteration
-        return chunk
-
-    async def aclose(self) -> None:
-        self._file.close()

@@ -21,7 +21,7 @@ from pathlib import Path
 from weakref import WeakValueDictionary
 
 from node.ports.errors import PackRefused
-from node.ports.objects import INDEX_OVER_PACKS
+from node.ports.object_checker import INDEX_OVER_PACKS
 from node.ports.packing import PackFiles
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
 from node.protocol.register import Register
@@ -58,15 +58,15 @@ class DiskStrays:
             yield
 
     async def survey(self, name: str) -> PackFiles:
-        return await self._threads.run(lambda: _survey(self._repositories.need(name) / "objects" / "pack"))
+        return await self._threads.run(lambda: _survey(self._repositories.locations.need(name) / "objects" / "pack"))
 
     async def leave_out(self, name: str, strays: AbstractSet[str]) -> None:
         async with self.kept(name):
-            await self._threads.finish(self._repositories.leave_out, name, frozenset(strays))
+            await self._threads.finish(self._repositories.indexes.leave_out, name, frozenset(strays))
 
     async def outlast_gits(self, name: str) -> None:
-        earlier = self._git.reading(self._repositories.path(name))
-        while earlier := earlier & self._git.reading(self._repositories.path(name)):  # noqa: ASYNC110  (threads end them)
+        earlier = self._git.reading(self._repositories.locations.path(name))
+        while earlier := earlier & self._git.reading(self._repositories.locations.path(name)):  # noqa: ASYNC110  (threads end them)
             await asyncio.sleep(LOOK_S)
 
     async def remove(
@@ -83,15 +83,15 @@ class DiskStrays:
                 return await self._threads.finish(self._remove, leaving, hide)
             finally:
                 self._stage.leaving = None
-                self._repositories.left_out.pop(name, None)
+                self._repositories.indexes.left_out.pop(name, None)
 
     def _remove(self, leaving: Leaving, hide: AbstractSet[str]) -> tuple[int, int]:
         """The lock is taken for each pack, so that no push waits long (K8)."""
         name, count, freed = leaving.repository, 0, 0
-        folder = self._repositories.need(name)
+        folder = self._repositories.locations.need(name)
         for pack in sorted(leaving.names - named_in_index(folder)):
             base = f"{folder}/objects/pack/{pack}"
-            with self._repositories.removing(name) as gone:
+            with self._repositories.writes.removing(name) as gone:
                 if pack in leaving.spared:
                     continue
                 if pack in hide:
@@ -106,10 +106,10 @@ class DiskStrays:
         await self._threads.finish(self._drop_torn, name, listed)
 
     def _drop_torn(self, name: str, listed: Collection[str]) -> None:
-        folder = self._repositories.find(name)
+        folder = self._repositories.locations.find(name)
         if folder is None or not (packs := folder / "objects" / "pack").is_dir():
             return
-        with self._repositories.removing(name) as gone:
+        with self._repositories.writes.removing(name) as gone:
             indexed = named_in_index(folder)
             torn = {pack for pack in _survey(packs).shown | indexed if pack not in listed and _torn(packs, pack)}
             if torn & indexed:

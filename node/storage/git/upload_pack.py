@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from node.ports.errors import FetchBroke, FetchRefused
-from node.ports.objects import Export, RemoteArchive
+from node.ports.object_reader import Export, RemoteArchive
 from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, git_words
 
 HELD_BYTES = 1024**2

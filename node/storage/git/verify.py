@@ -16,7 +16,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from node.ports.errors import RepositoryAbsent, StorageError
-from node.ports.objects import INDEX_OVER_PACKS, PART_INDEX, Finding
+from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX, Finding
 from node.protocol.change import PackRef
 from node.protocol.ids import Oid, RefName
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
@@ -26,10 +26,10 @@ from node.storage.errors import is_environmental, mentions_environment
 from node.storage.files import fsync
 from node.storage.git.imprint import FOREIGN
 from node.storage.git.layout import CONFIG, usable
+from node.storage.git.locations import Locations
 from node.storage.git.multi_pack_index import beside_index, trailed
 from node.storage.git.placed import holds, pack_base
 from node.storage.git.process import Git
-from node.storage.git.repositories import Repositories
 
 READ_BYTES = 1024 * 1024
 SHOWN_MAX = 3
@@ -42,10 +42,10 @@ _OLD_CONFIG = CONFIG.replace(_ANY + _REACHABLE, _REACHABLE + _ANY)
 """As release c5eb477 wrote it. That is not damage: it is replaced without a finding."""
 
 
-def verify_refs(repositories: Repositories, register: Register) -> list[Finding]:
+def verify_refs(locations: Locations, register: Register) -> list[Finding]:
     """Blocking. The caller makes sure that no change is being applied."""
     try:
-        folder = repositories.find(register.name) if register.name else None
+        folder = locations.find(register.name) if register.name else None
     except StorageError as error:
         return [Finding("repository", str(error))]
     if not register.exists:
@@ -159,9 +159,9 @@ def _raise_environmental(error: OSError) -> None:
         raise error
 
 
-def pack_files(repositories: Repositories, name: str, pack: PackRef) -> list[tuple[Path, str, str]]:
+def pack_files(locations: Locations, name: str, pack: PackRef) -> list[tuple[Path, str, str]]:
     """(path, description, sha256) of pack and index, if both exist in full length. Blocking."""
-    folder = repositories.find(name)
+    folder = locations.find(name)
     base = folder / "objects" / "pack" / pack.name if folder else None
     if base is None or not holds(base, pack):
         return []
@@ -171,16 +171,16 @@ def pack_files(repositories: Repositories, name: str, pack: PackRef) -> list[tup
     ]
 
 
-def verify_presence(repositories: Repositories, name: str, packs: Sequence[PackRef]) -> list[Finding]:
+def verify_presence(locations: Locations, name: str, packs: Sequence[PackRef]) -> list[Finding]:
     """The packs that do not exist in full length. Blocking."""
-    folder = repositories.find(name)
+    folder = locations.find(name)
     absent = (pack for pack in packs if folder is None or not holds(pack_base(folder, pack), pack))
     return [Finding("pack", f"{pack.name} is not here in full length", pack) for pack in absent]
 
 
-def whole_packs(repositories: Repositories, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
+def whole_packs(locations: Locations, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
     """The small packs whose files have the right checksums. Blocking."""
-    folder = repositories.find(name)
+    folder = locations.find(name)
     return frozenset(
         pack
         for pack in packs
@@ -219,9 +219,9 @@ class Hashing:
         os.close(self._descriptor)
 
 
-def verify_index(repositories: Repositories, name: str) -> Finding | None:
+def verify_index(locations: Locations, name: str) -> Finding | None:
     """Verifies the trailers of the index over all packs, and of its bitmap. Blocking."""
-    if (folder := repositories.find(name)) is None:
+    if (folder := locations.find(name)) is None:
         return None
     for path in (folder / INDEX_OVER_PACKS, *beside_index(folder / "objects" / "pack")):
         with suppress(FileNotFoundError):  # there is none, or it was replaced meanwhile
@@ -230,14 +230,14 @@ def verify_index(repositories: Repositories, name: str) -> Finding | None:
     return None
 
 
-def verify_objects(git: Git, repositories: Repositories, name: str) -> Finding | None:
+def verify_objects(git: Git, locations: Locations, name: str) -> Finding | None:
     """``git fsck --connectivity-only`` at low priority. Blocking.
 
     Raises:
         StorageError: git could not check (out of memory, out of time), so there is no result.
     """
     try:
-        folder = repositories.need(name)
+        folder = locations.need(name)
     except RepositoryAbsent as error:
         return Finding("repository", str(error))
     environment = git.environment({}, {"GIT_DIR": str(folder)})

@@ -34,7 +34,7 @@ async def test_an_abandoned_attempt_ends_its_restoring_before_the_next_one_asks(
         await cluster.settle(2)
         box = cluster[B]
         runtime, base = box.runtime, (await cluster[B].replica()).register.position
-        rescue, restore, slow = box.store.rescue, Restoring.restore, [True]
+        rescue, restore, slow = box.store.cleanup.rescue, Restoring.restore, [True]
 
         async def rescued(register: Register, label: str) -> str:
             if slow:
@@ -53,7 +53,7 @@ async def test_an_abandoned_attempt_ends_its_restoring_before_the_next_one_asks(
         wrong = Change(NAME.key, base, ChangeKind.DELETE, (WRONG,))
         await box.journal.write(CommitOp(NAME.key, wrong), at_ms=1)
         assert (await cluster.push(A, 2, 1)).kind is COMMITTED
-        box.store.rescue = rescued  # type: ignore[method-assign]
+        box.store.cleanup.rescue = rescued  # type: ignore[method-assign]
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(Restoring, "restore", restored)
             await until(lambda: not runtime.membership.refusal, 50.0)

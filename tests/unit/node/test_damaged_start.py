@@ -10,7 +10,7 @@ import pytest
 
 from node.ports.errors import DamagedPart
 from node.protocol.lives import MemberState
-from node.storage.git.repositories import RESCUED
+from node.storage.git.locations import RESCUED
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
 from node.upkeep.leftovers import look_at_folders
 from tests.crash.scripts import all_scripts
@@ -128,7 +128,7 @@ async def test_f4_a_pack_that_was_placed_before_its_commit_is_whole_after_a_powe
         assert (await node.replica()).in_doubt
         found = {file.suffix: file.read_bytes() for file in folder.glob("objects/pack/pack-*")}
         assert found == ({} if torn == "gone" else {".pack": pack.inline.pack, ".idx": pack.inline.index})
-        assert await node.store.verify_objects(str(NAME)) is None
+        assert await node.store.checker.verify_objects(str(NAME)) is None
     finally:
         await node.stop()
 
@@ -139,7 +139,7 @@ async def test_a_deletion_is_synced_before_the_journal_says_so(tmp_path: Path, m
     node = subject(tmp_path, "second")
     await node.start()
     try:
-        monkeypatch.setattr("node.storage.git.repositories.fsync", synced.append)
+        monkeypatch.setattr("node.storage.git.write_tracker.fsync", synced.append)
         assert await node.delete()
         await node.settle()
         assert (folder.exists(), synced) == (False, [str(folder.parent)])

@@ -22,7 +22,6 @@ from node.protocol.register import Register
 from node.storage import files
 from node.storage.errors import refusal
 from node.storage.files import write_all, write_anew
-from node.storage.git import repositories
 from node.storage.git import stage as stage_module
 from node.storage.git import store as store_module
 from node.storage.git.packfile import describe
@@ -313,7 +312,7 @@ async def test_an_index_over_packs_that_cannot_be_written_is_no_failed_sync(
         asked.append(True)
         raise OSError(errno.EAGAIN, os.strerror(errno.EAGAIN))
 
-    monkeypatch.setattr(repositories, "write_index", unstarted)
+    monkeypatch.setattr("node.storage.git.pack_indexes.write_index", unstarted)
     monkeypatch.setattr(store_module, "NEW_PACKS", 0)
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
     try:

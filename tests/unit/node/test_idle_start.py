@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from bench.growth.idlers import Idlers, name_of
-from node.storage.git.repositories import RESCUED
+from node.storage.git.locations import RESCUED
 from tests.crash.subject import Subject
 from tests.crash.values import A, config
 from tests.kit.runtime import until

@@ -102,7 +102,7 @@ async def test_a_pack_that_its_change_does_not_name_is_refused_and_another_holde
         async def rotten(name: str, packs: Sequence[PackRef]) -> tuple[InlinePack, ...]:
             return tuple(InlinePack(pack.sha256, b"rotten", b"rotten") for pack in packs)
 
-        cluster[A].store.read_small = rotten  # type: ignore[method-assign]
+        cluster[A].store.reader.read_small = rotten  # type: ignore[method-assign]
         await cluster[C].start()
         await cluster.settle(5)
         assert len(await cluster.positions()) == 1

@@ -260,10 +260,10 @@ async def test_what_is_committed_while_a_replica_is_repaired_is_not_taken_for_ap
             await go.wait()
             box.store.failures["apply"] = DiskFull("disk full")
             await box.store.stage_inline([(pack, inline)])
-            await replica._write_with(CommitOp(KEY, entry.change), entry.certificate, (inline,))
+            await replica._writer._write_with(CommitOp(KEY, entry.change), entry.certificate, (inline,))
 
         replica._tasks.spawn(learn())
-        look = box.store.verify_objects
+        look = box.store.checker.verify_objects
 
         async def looked(name: str) -> None:
             found = await look(name)
@@ -271,9 +271,9 @@ async def test_what_is_committed_while_a_replica_is_repaired_is_not_taken_for_ap
             await asyncio.sleep(0.01)
             assert found is None
 
-        box.store.verify_objects = looked  # type: ignore[method-assign]
+        box.store.checker.verify_objects = looked  # type: ignore[method-assign]
         box.store.repositories[str(NAME)].refs.clear()
-        await repair(box.runtime).run(KEY, [], await box.store.verify_refs(replica.register))
+        await repair(box.runtime).run(KEY, [], await box.store.checker.verify_refs(replica.register))
         box.store.failures.clear()
         cluster.network.down.clear()
         await cluster.settle(20)

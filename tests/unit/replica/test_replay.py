@@ -121,10 +121,10 @@ async def test_what_is_of_the_wrong_kind_keeps_no_node_from_starting(
     assert loaded.aside is not None
     assert loaded.aside.cause is Cause.DAMAGED, "the scrub will look at it"
     if repaired:
-        await store.repair_refs(value)
-        assert await store.verify_refs(value) == []
+        await store.repairer.repair_refs(value)
+        assert await store.checker.verify_refs(value) == []
     else:
-        assert await store.verify_refs(value)
+        assert await store.checker.verify_refs(value)
 
 
 async def damaged(journal: SqliteJournal, sql: str) -> None:
@@ -217,7 +217,7 @@ async def test_a_deleted_folder_goes_although_its_name_is_back_with_other_capita
         value = value.applied(change)
     await store.apply((change,), value, ())  # a power cut has kept the new folder, and brought back the old one
     await replay(CONFIG, journal, store)
-    assert await store.namesakes(old.key) == [str(new)]
+    assert await store.cleanup.namesakes(old.key) == [str(new)]
 
 
 async def test_a_deletion_is_not_applied_again_where_packs_of_what_came_after_it_are(

@@ -108,9 +108,9 @@ async def test_a_scrub_that_cannot_open_files_finds_no_damage(tmp_path, monkeypa
         monkeypatch.setattr(verify, "Hashing", fail)
         monkeypatch.setattr(verify, "_content", fail)
         with pytest.raises(raised):
-            await store.verify_refs(register)
+            await store.checker.verify_refs(register)
         with pytest.raises(raised):
-            await store.verify_pack(register.name, register.needs(0).packs[0], AsyncMock())
+            await store.checker.verify_pack(register.name, register.needs(0).packs[0], AsyncMock())
     finally:
         await store.close()
 

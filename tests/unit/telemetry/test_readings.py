@@ -139,7 +139,7 @@ async def test_sizes_are_counted_only_for_a_scrape_and_named_only_by_wish() -> N
             asked.append(name)
             return int(name.removeprefix("alice/r"))
 
-        cluster[A].store.size_bytes = size_bytes
+        cluster[A].store.reader.size_bytes = size_bytes
         await asyncio.sleep(3600)
         assert not asked
         assert "repositories" not in figures(cluster), "0 would be wrong"

@@ -81,7 +81,7 @@ async def test_the_regular_rewrite_of_the_index_leaves_it_alone(tmp_path: Path) 
         await grown(cluster, None, 300)
         before = bitmap_of(folder := await covered(cluster, 1))
         store = cluster[A].store
-        assert store._repositories.index_packs(store._git, str(NAME)) == ""
+        assert store._repositories.indexes.index_packs(store._git, str(NAME)) == ""
         assert bitmap_of(folder) == before
 
 

@@ -10,7 +10,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from node.ports.errors import DamagedPart, JournalDamaged, ReadUnavailable, RepositoryAbsent, WrongKind
-from node.ports.objects import Finding, Spend, Suspicion
+from node.ports.object_checker import Finding, Spend, Suspicion
 from node.ports.service import Wanted
 from node.protocol.change import PackRef
 from node.protocol.ids import NodeId, Oid, RepoId
@@ -92,13 +92,13 @@ async def test_a_node_that_sends_a_rotten_pack_to_another_repairs_its_own() -> N
 async def test_a_repair_that_takes_long_goes_on_without_who_waited() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
-        repair = cluster[B].store.repair_refs
+        repair = cluster[B].store.repairer.repair_refs
 
         async def slow(register: Register) -> None:
             await asyncio.sleep(2 * HEAL_S)
             await repair(register)
 
-        cluster[B].store.repair_refs = slow  # type: ignore[method-assign]
+        cluster[B].store.repairer.repair_refs = slow  # type: ignore[method-assign]
         cluster[B].store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         cluster[B].store.suspicions[str(NAME)] = Suspicion(False, {"refs/heads/main": 1})
         began_at = asyncio.get_running_loop().time()
@@ -117,13 +117,13 @@ async def test_a_folder_that_goes_while_a_file_of_it_is_repaired_is_found_by_the
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         store = cluster[B].store
-        repair = store.repair_refs
+        repair = store.repairer.repair_refs
 
         async def gone(register: Register) -> None:
-            store.repair_refs = repair
+            store.repairer.repair_refs = repair
             raise WrongKind("nothing is where a folder should be")
 
-        store.repair_refs = gone
+        store.repairer.repair_refs = gone
         store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         store.suspicions[str(NAME)] = Suspicion(False, {"refs/heads/main": 1})
         await healing(cluster).whole(await applied(cluster))
@@ -141,15 +141,15 @@ async def test_a_pack_whose_repair_was_disturbed_is_read_again() -> None:
         store = cluster[B].store
         good = dict(store.repositories[str(NAME)].packs)
         damaged_pack(cluster, noticed=True)
-        stage_anew, disturbed = store.stage_anew, 0
+        stage_anew, disturbed = store.repairer.stage_anew, 0
 
         async def swept(pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
             nonlocal disturbed
             disturbed += 1
-            store.stage_anew = stage_anew
+            store.repairer.stage_anew = stage_anew
             raise WrongKind("nothing is where a folder should be")
 
-        store.stage_anew = swept
+        store.repairer.stage_anew = swept
         await healing(cluster).whole(await applied(cluster))
         assert disturbed == 1
         assert store.repositories[str(NAME)].packs == good
@@ -175,13 +175,13 @@ async def test_many_requests_for_unknown_objects_cause_few_looks_and_hide_no_dam
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         box, read = cluster[B], list[str]()
-        verify = box.store.verify_pack
+        verify = box.store.checker.verify_pack
 
         async def verified(name: str, pack: PackRef, spend: Spend) -> Finding | None:
             read.append(pack.name)
             return await verify(name, pack, spend)
 
-        box.store.verify_pack = verified  # type: ignore[method-assign]
+        box.store.checker.verify_pack = verified  # type: ignore[method-assign]
         value = await applied(cluster)
         for number in range(10_000):
             assert not await healing(cluster).failed(value, FOREIGN)
@@ -218,7 +218,7 @@ async def test_who_got_something_broken_and_asks_again_gets_what_is_right() -> N
         await pushed(cluster)
         store, found = cluster[B].store, list[bool]()
         damaged_pack(cluster, noticed=False)
-        verify, answer = store.verify_pack, store.upload_pack
+        verify, answer = store.checker.verify_pack, store.reader.upload_pack
 
         async def slow(name: str, pack: PackRef, spend: Spend) -> Finding | None:
             await asyncio.sleep(0.1)
@@ -228,8 +228,8 @@ async def test_who_got_something_broken_and_asks_again_gets_what_is_right() -> N
             found.append(all(pack.pack != b"wrong" for pack in store.repositories[name].packs.values()))
             return answer(name, protocol=protocol, request=request)
 
-        store.verify_pack = slow  # type: ignore[method-assign]
-        store.upload_pack = answered  # type: ignore[method-assign]
+        store.checker.verify_pack = slow  # type: ignore[method-assign]
+        store.reader.upload_pack = answered  # type: ignore[method-assign]
         for _ in range(2):
             async with aclosing(cluster[B].service.upload_pack(await applied(cluster), Wanted(b"all", "", b"all"))) as fetch:
                 await chunks_of(fetch)
@@ -241,13 +241,13 @@ async def test_a_read_waits_for_a_replica_that_is_set_aside_while_it_is_repaired
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
-        verify = box.store.verify_refs
+        verify = box.store.checker.verify_refs
 
         async def slow(register: Register) -> Sequence[Finding]:
             await asyncio.sleep(1)
             return await verify(register)
 
-        box.store.verify_refs = slow  # type: ignore[method-assign]
+        box.store.checker.verify_refs = slow  # type: ignore[method-assign]
         box.journal.damaged[KEY, DamagedPart.VALUE, 0] = JournalDamaged(KEY, DamagedPart.VALUE, "a test says so")
         while not (await box.replica()).aside:  # noqa: ASYNC110  (there is nobody who could tell)
             await asyncio.sleep(0.01)
@@ -298,7 +298,7 @@ async def test_what_is_quickly_seen_is_repaired_before_all_packs_are_read() -> N
             await asyncio.sleep(60)
             return None
 
-        cluster[B].store.verify_pack = large  # type: ignore[method-assign]
+        cluster[B].store.checker.verify_pack = large  # type: ignore[method-assign]
         cluster[B].store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         healing(cluster).doubt(await applied(cluster), "version 3 cannot be applied: something else is where a file should be")
         await cluster.settle(1)
@@ -333,14 +333,14 @@ async def test_requests_that_meet_what_nobody_can_repair_do_not_put_off_the_next
 async def test_what_two_looks_find_is_repaired_once() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
-        name, fetched, fetch = damaged_pack(cluster, noticed=True), list[str](), cluster[B].store.stage_anew
+        name, fetched, fetch = damaged_pack(cluster, noticed=True), list[str](), cluster[B].store.repairer.stage_anew
 
         async def slow(pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
             fetched.append(pack.name)
             await asyncio.sleep(1)
             await fetch(pack, read)
 
-        cluster[B].store.stage_anew = slow  # type: ignore[method-assign]
+        cluster[B].store.repairer.stage_anew = slow  # type: ignore[method-assign]
         value = await applied(cluster)
         healing(cluster).doubt(value, f"{name} cannot be read")
         await healing(cluster).whole(value)
@@ -382,7 +382,7 @@ async def test_a_refusal_for_unknown_objects_does_not_wait_for_a_look_at_everyth
             await asyncio.sleep(60)
             return None
 
-        cluster[B].store.verify_pack = large  # type: ignore[method-assign]
+        cluster[B].store.checker.verify_pack = large  # type: ignore[method-assign]
         assert not await healing(cluster).failed(await applied(cluster), FOREIGN)
 
 
@@ -394,7 +394,7 @@ async def test_a_fault_of_ours_in_a_look_refuses_nobody() -> None:
         async def faulty(register: Register) -> Sequence[Finding]:
             raise ValueError("a test says so")
 
-        cluster[B].store.verify_refs = faulty  # type: ignore[method-assign]
+        cluster[B].store.checker.verify_refs = faulty  # type: ignore[method-assign]
         cluster[B].store.suspicions[str(NAME)] = Suspicion(False, {"HEAD": 1})
         fetch = cluster[B].service.upload_pack(await applied(cluster), Wanted(b"all", "", b"all"))
         assert await chunks_of(fetch) == b"pack for all"
@@ -423,12 +423,12 @@ async def test_a_damaged_ref_is_repaired_without_a_look_at_every_pack() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         store = cluster[B].store
-        store.verify_presence = AsyncMock(wraps=store.verify_presence)
+        store.checker.verify_presence = AsyncMock(wraps=store.checker.verify_presence)
         store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         store.suspicions[str(NAME)] = Suspicion(False, {"refs/heads/main": 1})
         await healing(cluster).whole(await applied(cluster))
         assert store.repositories[str(NAME)].refs[MAIN] == oid(2)
-        assert not store.verify_presence.called
+        assert not store.checker.verify_presence.called
 
 
 @simulated
@@ -440,7 +440,7 @@ async def test_fetches_share_a_comparison_but_none_that_began_before_them() -> N
             await asyncio.sleep(0.1)
             return Suspicion(False, looked=10_000)
 
-        compared = cluster[B].store.suspicion = AsyncMock(wraps=slow)
+        compared = cluster[B].store.checker.suspicion = AsyncMock(wraps=slow)
         value = await applied(cluster)
         await asyncio.gather(*(healing(cluster).whole(value) for _ in range(16)))
         assert compared.call_count == 2
@@ -470,14 +470,14 @@ async def test_a_pack_that_is_lost_again_while_it_is_repaired_is_downloaded_agai
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         store = cluster[B].store
-        packs, restore = store.repositories[str(NAME)].packs, store.restore_pack
+        packs, restore = store.repositories[str(NAME)].packs, store.repairer.restore_pack
         before = dict(packs)
 
         async def lost_again(name: str, pack: PackRef) -> None:
-            store.restore_pack = restore
+            store.repairer.restore_pack = restore
             del packs[pack.sha256]
 
-        store.restore_pack = lost_again
+        store.repairer.restore_pack = lost_again
         damaged_pack(cluster, noticed=True)
         await healing(cluster).whole(await applied(cluster))
         assert packs == before
@@ -509,7 +509,7 @@ async def test_what_git_read_while_a_pack_was_damaged_reaches_no_client() -> Non
                 else b"good"
             )
 
-        cluster[B].store.upload_pack = answered  # type: ignore[method-assign]
+        cluster[B].store.reader.upload_pack = answered  # type: ignore[method-assign]
         assert await chunks_of(cluster[B].service.upload_pack(await applied(cluster), Wanted(b"all", "", b"all"))) == b"good"
         assert next(runs) == 3
 

@@ -10,7 +10,7 @@ import pytest
 
 from node.access.rules import Credential
 from node.ports.errors import DamagedPart, DiskFull, JournalDamaged, NotAMember, ReadUnavailable, StorageError, WrongKind
-from node.ports.objects import Finding
+from node.ports.object_checker import Finding
 from node.ports.service import Consistency
 from node.ports.upkeep import RepairPlan
 from node.protocol.ids import Oid, RefName, RepoId
@@ -335,7 +335,7 @@ async def test_a_pass_ends_where_its_node_begins_to_rejoin() -> None:
         await cluster.create(A, RepositoryName("zoe", "last"))
         await cluster.settle(3)
         box = cluster[B]
-        verify, looked = box.store.verify_refs, list[str]()
+        verify, looked = box.store.checker.verify_refs, list[str]()
 
         async def lost(register: Register) -> Sequence[Finding]:
             looked.append(register.name)
@@ -343,7 +343,7 @@ async def test_a_pass_ends_where_its_node_begins_to_rejoin() -> None:
             box.runtime.rejoin("a test says so")
             return await verify(register)
 
-        box.store.verify_refs = lost  # type: ignore[method-assign]
+        box.store.checker.verify_refs = lost  # type: ignore[method-assign]
         await look(cluster, B)
         assert looked == [str(NAME)]
 
@@ -376,14 +376,14 @@ async def test_a_fault_of_ours_in_one_repository_keeps_no_other_from_being_looke
         await cluster.create(A, RepositoryName("zoe", "last"))
         await cluster.settle(3)
         box = cluster[B]
-        verify = box.store.verify_refs
+        verify = box.store.checker.verify_refs
 
         async def broken(register: Register) -> Sequence[Finding]:
             if register.repository == KEY:
                 raise ValueError("a test says so")
             return await verify(register)
 
-        box.store.verify_refs = broken  # type: ignore[method-assign]
+        box.store.checker.verify_refs = broken  # type: ignore[method-assign]
         box.store.repositories["zoe/last"].head = RefName("refs/heads/wrong")
         state = await look(cluster, B)
         assert (state.found, state.repaired, state.skipped) == (1, 1, 1)
@@ -430,14 +430,14 @@ def test_a_set_aside_replica_is_looked_at_again_soon_after_a_failed_look(fault: 
             box = cluster[B]
             await box.crash()
             await box.journal.set_aside(KEY, SetAside(Cause.DAMAGED, "replay found something"))
-            verify, faults = box.store.verify_objects, [fault]
+            verify, faults = box.store.checker.verify_objects, [fault]
 
             async def looked(name: str) -> Finding | None:
                 if faults:
                     raise faults.pop()
                 return await verify(name)
 
-            box.store.verify_objects = looked  # type: ignore[method-assign]
+            box.store.checker.verify_objects = looked  # type: ignore[method-assign]
             await box.start()
             await cluster.settle(30)
             assert not faults
@@ -456,7 +456,7 @@ async def test_what_is_too_much_for_git_is_read_again_ever_more_rarely() -> None
         async def beyond(name: str) -> Finding | None:
             raise StorageError("git fsck could not look: out of memory")
 
-        box.store.verify_objects = beyond  # type: ignore[method-assign]
+        box.store.checker.verify_objects = beyond  # type: ignore[method-assign]
         care = box.runtime.care
         care._again[KEY] = 0.0, RETRY_S_MAX
         assert not await care._guarded(KEY)
@@ -530,7 +530,7 @@ async def test_nobody_looks_at_one_repository_twice_at_once() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
-        verify, looking, most = box.store.verify_objects, 0, 0
+        verify, looking, most = box.store.checker.verify_objects, 0, 0
 
         async def looked(name: str) -> Finding | None:
             nonlocal looking, most
@@ -540,7 +540,7 @@ async def test_nobody_looks_at_one_repository_twice_at_once() -> None:
             looking -= 1
             return await verify(name)
 
-        box.store.verify_objects = looked  # type: ignore[method-assign]
+        box.store.checker.verify_objects = looked  # type: ignore[method-assign]
         box.runtime.care.begin(None)
         damage = JournalDamaged(KEY, DamagedPart.VALUE, "met by a vote")
         box.journal.damaged[KEY, DamagedPart.VALUE, 0] = damage
@@ -579,7 +579,7 @@ async def test_a_repair_ends_where_its_node_begins_to_rejoin_and_is_taken_up_whe
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
-        membership, repair, ended = box.runtime.membership, box.store.repair_refs, list[str]()
+        membership, repair, ended = box.runtime.membership, box.store.repairer.repair_refs, list[str]()
 
         async def slow(register: Register) -> None:
             try:
@@ -588,7 +588,7 @@ async def test_a_repair_ends_where_its_node_begins_to_rejoin_and_is_taken_up_whe
             finally:
                 ended.append(box.service.state().waits_for)
 
-        box.store.repair_refs = slow  # type: ignore[method-assign]
+        box.store.repairer.repair_refs = slow  # type: ignore[method-assign]
         box.store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         await look(cluster, B, 2)
         assert "damaged, being repaired" in box.service.state().problem
@@ -625,7 +625,7 @@ async def test_between_thorough_passes_git_checks_only_what_has_changed() -> Non
         await cluster.create(A, RepositoryName("zoe", "idle"))
         await cluster.settle(30)
         store = cluster[A].store
-        with patch.object(store, "verify_objects", wraps=store.verify_objects) as fsck:
+        with patch.object(store.checker, "verify_objects", wraps=store.checker.verify_objects) as fsck:
             await cluster.settle(30)
             assert fsck.call_count == 0
             await cluster.push(A, 3, 2, content=b"third")

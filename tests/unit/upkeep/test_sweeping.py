@@ -398,14 +398,14 @@ async def test_a_repair_does_not_bring_a_swept_pack_back_for_a_push_to_stand_on(
         await until(lambda: replica.synced >= register.position.version)
         folder, garbage = store.path(str(NAME)), register.needs(0).packs[-1]
         (folder / "objects/pack" / f"{garbage.name}.pack").unlink()
-        real, downloaded, go_on = store.stage_anew, asyncio.Event(), asyncio.Event()
+        real, downloaded, go_on = store.repairer.stage_anew, asyncio.Event(), asyncio.Event()
 
         async def slow(*arguments: Any) -> None:  # a download that takes longer than the sweep
             await real(*arguments)
             downloaded.set()
             await go_on.wait()
 
-        store.stage_anew = slow
+        store.repairer.stage_anew = slow
         repair = asyncio.create_task(cluster[B].runtime.care.repair(NAME.key))
         await asyncio.wait_for(downloaded.wait(), 30)
         await mark(cluster)

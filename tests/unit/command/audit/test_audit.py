@@ -59,7 +59,7 @@ async def live(recorded: Recorded) -> None:
         for name in (REGISTER, NAME):
             recorded.entries += await cluster[A].journal.history(name.key, 0, 100)
         wanted = set().union(*(blobs_of(entry.change) for entry in recorded.entries))
-        recorded.blobs = await cluster[A].store.read_blobs(str(REGISTER), wanted)
+        recorded.blobs = await cluster[A].store.reader.read_blobs(str(REGISTER), wanted)
         recorded.config = cluster.config(A)
 
 

@@ -44,7 +44,7 @@ async def test_a_pack_that_cannot_be_read_ends_early_so_that_other_repositories_
     context: Any = Mock()
     context.store.inline.return_value = ()
     context.journal.inline_pack = AsyncMock(return_value=None)
-    context.store.open_pack = AsyncMock(side_effect=StorageError("EIO"))
+    context.store.reader.open_pack = AsyncMock(side_effect=StorageError("EIO"))
     stream = await NodeSnapshots(context, Mock(get=AsyncMock(return_value=Mock())), Mock(), Mock()).pack(Mock(), "pack-1")
     assert stream is not None
     assert [chunk async for chunk in stream] == []

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.objects import INDEX_OVER_PACKS, Suspicion
+from node.ports.object_checker import INDEX_OVER_PACKS, Suspicion
 from node.storage.git.imprint import FOREIGN, Imprints
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
@@ -25,10 +25,10 @@ async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
 
 
 async def trusted(objects: DiskObjects, name: str) -> None:
-    first = await objects.suspicion(name)
+    first = await objects.checker.suspicion(name)
     assert first.first
-    await objects.trust(name, first)
-    assert await objects.suspicion(name) == NONE
+    await objects.checker.trust(name, first)
+    assert await objects.checker.suspicion(name) == NONE
 
 
 async def test_what_this_program_writes_is_no_suspicion(objects: DiskObjects) -> None:
@@ -39,15 +39,15 @@ async def test_what_this_program_writes_is_no_suspicion(objects: DiskObjects) ->
         after = value.applied(change)
         await objects.apply((change,), after, ())
         value = after
-        assert await objects.suspicion(value.name) == NONE, number
+        assert await objects.checker.suspicion(value.name) == NONE, number
     await objects.sync(value.name)
-    for write in (objects.materialise, objects.repair_refs):
+    for write in (objects.materialise, objects.repairer.repair_refs):
         await write(value)
-        assert await objects.suspicion(value.name) == NONE
+        assert await objects.checker.suspicion(value.name) == NONE
     git("-C", objects.path(value.name), "multi-pack-index", "write")
-    assert set((await objects.suspicion(value.name)).files) == {INDEX_OVER_PACKS}, "git called by hand is somebody else"
-    await objects.repair_index(value.name)
-    assert await objects.suspicion(value.name) == NONE
+    assert set((await objects.checker.suspicion(value.name)).files) == {INDEX_OVER_PACKS}, "git called by hand is somebody else"
+    await objects.repairer.repair_index(value.name)
+    assert await objects.checker.suspicion(value.name) == NONE
 
 
 async def test_nobody_is_suspected_while_it_is_being_written_to(objects: DiskObjects) -> None:
@@ -57,7 +57,7 @@ async def test_nobody_is_suspected_while_it_is_being_written_to(objects: DiskObj
 
     async def look() -> None:
         while True:
-            seen.append(await objects.suspicion(value.name))
+            seen.append(await objects.checker.suspicion(value.name))
 
     looking = asyncio.create_task(look())
     for _ in range(50):
@@ -98,11 +98,11 @@ async def test_every_file_that_somebody_touched_is_named(
     folder = objects.path(value.name)
     path = next(folder.glob(pattern))
     harm(path)
-    suspicion = await objects.suspicion(value.name)
+    suspicion = await objects.checker.suspicion(value.name)
     assert set(suspicion.files) == {str(path.relative_to(folder))}
     assert suspicion.packs == ({path.stem} if path.stem.startswith("pack-") else set())
-    await objects.trust(value.name, suspicion)
-    assert await objects.suspicion(value.name) == NONE
+    await objects.checker.trust(value.name, suspicion)
+    assert await objects.checker.suspicion(value.name) == NONE
 
 
 @pytest.mark.parametrize("name", FOREIGN)
@@ -112,10 +112,10 @@ async def test_a_file_that_changes_what_git_reads_is_named_and_removed(objects: 
     path = objects.path(value.name) / name
     path.parent.mkdir(exist_ok=True)
     path.write_text("x\n")
-    assert set((await objects.suspicion(value.name)).files) == {name}
-    assert [found.part for found in await objects.verify_refs(value)] == ["config"]
-    await objects.repair_refs(value)
-    assert await objects.suspicion(value.name) == NONE
+    assert set((await objects.checker.suspicion(value.name)).files) == {name}
+    assert [found.part for found in await objects.checker.verify_refs(value)] == ["config"]
+    await objects.repairer.repair_refs(value)
+    assert await objects.checker.suspicion(value.name) == NONE
     assert not path.exists()
 
 
@@ -127,10 +127,10 @@ async def test_a_folder_that_is_closed_or_gone_is_damage_and_is_repaired(objects
     folder = objects.path(value.name) / name
     for harm in (lambda: folder.chmod(0), lambda: folder.rename(objects.path(value.name).with_name("elsewhere"))):
         harm()
-        assert name in (await objects.suspicion(value.name)).files
-        assert [found.part for found in await objects.verify_refs(value)] == ["repository"]
-        await objects.repair_refs(value)
-        assert await objects.verify_refs(value) == []
+        assert name in (await objects.checker.suspicion(value.name)).files
+        assert [found.part for found in await objects.checker.verify_refs(value)] == ["repository"]
+        await objects.repairer.repair_refs(value)
+        assert await objects.checker.verify_refs(value) == []
 
 
 async def test_what_changes_while_it_is_examined_is_not_trusted(objects: DiskObjects) -> None:
@@ -138,10 +138,10 @@ async def test_what_changes_while_it_is_examined_is_not_trusted(objects: DiskObj
     await trusted(objects, value.name)
     head = objects.path(value.name) / "HEAD"
     flipped(head)
-    suspicion = await objects.suspicion(value.name)
+    suspicion = await objects.checker.suspicion(value.name)
     emptied(head)
-    await objects.trust(value.name, suspicion)
-    assert set((await objects.suspicion(value.name)).files) == {"HEAD"}
+    await objects.checker.trust(value.name, suspicion)
+    assert set((await objects.checker.suspicion(value.name)).files) == {"HEAD"}
 
 
 async def test_a_folder_that_is_gone_is_noticed_and_so_is_a_link_in_its_place(objects: DiskObjects) -> None:
@@ -149,9 +149,9 @@ async def test_a_folder_that_is_gone_is_noticed_and_so_is_a_link_in_its_place(ob
     await trusted(objects, value.name)
     folder = objects.path(value.name)
     folder.rename(folder.with_name("elsewhere"))
-    assert "HEAD" in (await objects.suspicion(value.name)).files
+    assert "HEAD" in (await objects.checker.suspicion(value.name)).files
     folder.symlink_to(folder.with_name("elsewhere"))
-    assert await objects.suspicion(value.name)
+    assert await objects.checker.suspicion(value.name)
 
 
 def test_memory_is_bounded(tmp_path: Path) -> None:
@@ -177,9 +177,9 @@ async def test_a_pack_that_somebody_wrote_to_is_known_after_a_restart_too(object
     async def after_a_start() -> Suspicion:
         again = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
         try:
-            found = await again.suspicion(value.name)
-            await again.trust(value.name, found)
-            assert await again.suspicion(value.name) == NONE
+            found = await again.checker.suspicion(value.name)
+            await again.checker.trust(value.name, found)
+            assert await again.checker.suspicion(value.name) == NONE
             return found
         finally:
             await again.close()

@@ -14,8 +14,8 @@ from node.protocol.change import PackRef
 from node.protocol.ids import Digest
 from node.protocol.messages import InlinePack
 from node.storage.git import joinery
+from node.storage.git.locations import QUARANTINE, STAGE
 from node.storage.git.packfile import Pack
-from node.storage.git.repositories import QUARANTINE, STAGE
 from node.storage.git.store import DiskObjects
 from tests.kit.joined import all_joined, files_of, pack_files, with_pushes
 from tests.kit.storage import NAME, Thing, blob, chunked, git, history, pack_of, pushed, tag

@@ -36,24 +36,25 @@ async def test_leftovers_are_removed_counted_and_the_repository_is_untouched(obj
     for name in (f"{used}.pack", f"{used}.idx", f"{used}.pack.part", f"{unused}.pack", f"{unused}.idx", f"{unused}.idx.part"):
         (data / ".stage" / name).write_text("x")
     (data / ".trash" / "alice--old.git-1" / "objects").mkdir(parents=True)
-    assert await objects.remove_leftovers({used}) == {"quarantines": 2, "stages": 1, "trash": 1}
-    assert await objects.tidy(str(NAME), at_start=False) == {}, "this process may be writing them"
-    assert await objects.tidy(str(NAME), at_start=True) == {"locks": 3, "temporaries": 2}
+    assert await objects.cleanup.remove_leftovers({used}) == {"quarantines": 2, "stages": 1, "trash": 1}
+    assert await objects.cleanup.tidy(str(NAME), at_start=False) == {}, "this process may be writing them"
+    assert await objects.cleanup.tidy(str(NAME), at_start=True) == {"locks": 3, "temporaries": 2}
     assert sorted(path for path in folder.rglob("*")) == before
     assert len(list((data / ".stage").iterdir())) == 3
     assert list((data / ".quarantine").iterdir()) == list((data / ".trash").iterdir()) == []
     assert "error" not in git("-C", folder, "fsck", "--strict")
-    assert sum((await objects.remove_leftovers({used})).values()) == 0
+    assert sum((await objects.cleanup.remove_leftovers({used})).values()) == 0
 
 
 async def test_namesakes_are_found_whatever_their_capitals(objects: DiskObjects) -> None:
     for name in ("alice/Project", "Alice/pROJECT", "alice/other"):
         await created(objects, RepositoryName.parse(name))
-    assert sorted(await objects.namesakes(NAME.key)) == ["Alice/pROJECT", "alice/Project"]
+    assert sorted(await objects.cleanup.namesakes(NAME.key)) == ["Alice/pROJECT", "alice/Project"]
 
 
 async def test_what_is_remembered_of_repositories_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.storage.git.repositories.REMEMBERED_MAX", 2)
+    monkeypatch.setattr("node.storage.git.locations.REMEMBERED_MAX", 2)
     objects, things = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0)), history()
     try:
         for name in (RepositoryName("alice", f"P{number}") for number in range(5)):
@@ -72,8 +73,8 @@ async def test_what_is_not_ours_is_left_alone(objects: DiskObjects, tmp_path: Pa
     (data / "journal.db").write_text("truth")
     (data / "keys" / "private").mkdir(parents=True)
     (data / "notes" / "bad name.git").mkdir(parents=True)
-    await objects.remove_leftovers(set())
-    assert [name async for name in objects.folders()] == []
+    await objects.cleanup.remove_leftovers(set())
+    assert [name async for name in objects.cleanup.folders()] == []
     assert (data / "journal.db").read_text() == "truth"
     assert (data / "keys" / "private").is_dir()
     assert (data / "notes" / "bad name.git").is_dir()

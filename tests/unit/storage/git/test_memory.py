@@ -83,7 +83,7 @@ async def test_a_push_and_a_fetch_that_are_ended_hear_why(tmp_path: Path, monkey
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("node.storage.git.upload_pack._feed", lambda *_: asyncio.sleep(60))  # git waits for its request
         with pytest.raises(ShortOfMemory):
-            await anext(store.upload_pack(value.name, protocol="", request=b"0000"))
+            await anext(store.reader.upload_pack(value.name, protocol="", request=b"0000"))
     await store.close()
 
 

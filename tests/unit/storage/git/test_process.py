@@ -175,7 +175,7 @@ async def test_the_beginning_of_a_fetch_is_held_back(objects: DiskObjects, monke
     await pushed(objects, await created(objects), pack_of(*things), {MAIN: things[-1].oid}, "one")
     lines = [b"command=fetch", None, f"want {things[-1].oid}\n".encode(), b"no-progress\n", b"done\n", None]
     request = b"".join(b"0001" if line is None and number == 1 else pkt_line(line) for number, line in enumerate(lines))
-    answer = objects.upload_pack(str(NAME), protocol="version=2", request=request)
+    answer = objects.reader.upload_pack(str(NAME), protocol="version=2", request=request)
     assert b"packfile" in await anext(answer)
     (pack,) = objects.path(str(NAME)).glob("objects/pack/*.pack")
     os.truncate(pack, 0)
@@ -189,7 +189,7 @@ async def test_what_git_cannot_answer_is_told_with_its_answer(objects: DiskObjec
         (b"0032want " + b"12" * 20 + b"\n0000", "upload-pack: not our ref", b"ERR upload-pack: not our ref"),
     ):
         with pytest.raises(FetchBroke, match=said) as broke:
-            await anext(objects.upload_pack(str(NAME), protocol="", request=request))
+            await anext(objects.reader.upload_pack(str(NAME), protocol="", request=request))
         assert answer in broke.value.answer
 
 
@@ -215,20 +215,20 @@ async def test_a_running_node_makes_its_own_folders_again(
 
 async def test_an_absent_repository_is_said_before_anything_starts(objects: DiskObjects) -> None:
     with pytest.raises(RepositoryAbsent):
-        await anext(objects.upload_pack(str(NAME), protocol="version=2", request=b"0000"))
+        await anext(objects.reader.upload_pack(str(NAME), protocol="version=2", request=b"0000"))
 
 
 async def test_a_client_that_stops_reading_ends_the_process(objects: DiskObjects) -> None:
     things = history(1, os.urandom(4 * MIB))
     await pushed(objects, await created(objects), pack_of(*things), {MAIN: things[-1].oid}, "one")
     request = pkt_line(f"want {things[-1].oid} side-band-64k\n".encode()) + b"0000" + pkt_line(b"done\n")
-    answer = objects.upload_pack(str(NAME), protocol="", request=request)
+    answer = objects.reader.upload_pack(str(NAME), protocol="", request=request)
     assert await anext(answer)
     before = _children()
     assert before
     await answer.aclose()
     assert _children() == []
-    unread = objects.upload_pack(str(NAME), protocol="", request=request)
+    unread = objects.reader.upload_pack(str(NAME), protocol="", request=request)
     await unread.aclose()
     assert _children() == []
 

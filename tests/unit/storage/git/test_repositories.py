@@ -17,7 +17,7 @@ from node.protocol.ids import Oid, RefName
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
 from node.protocol.names import BadRepositoryName, RepositoryName
 from node.protocol.register import Register
-from node.storage.git import repositories
+from node.storage.git import repositories, write_tracker
 from node.storage.git import store as store_module
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
@@ -240,7 +240,7 @@ async def test_a_crash_after_any_step_of_apply_is_healed_by_applying_again(
                 await objects.apply((change,), after, received.inline)
             monkeypatch.setattr(os, "replace", real)
             assert "error" not in git("-C", folder, "fsck", "--strict")
-            await objects.tidy(FOLDER, at_start=True)
+            await objects.cleanup.tidy(FOLDER, at_start=True)
             await objects.apply((change,), after, received.inline)
             agree(objects, after)
 
@@ -286,13 +286,13 @@ async def test_sync_reaches_every_file_and_folder_that_was_touched(
 ) -> None:
     value, _ = await with_commits(objects)
     synced: set[Path] = set()
-    real = repositories.fsync
+    real = write_tracker.fsync
 
     def fsync(path: Path) -> None:
         synced.add(Path(path))
         real(path)
 
-    monkeypatch.setattr(repositories, "fsync", fsync)
+    monkeypatch.setattr("node.storage.git.write_tracker.fsync", fsync)
     await objects.sync(FOLDER)
     folder = objects.path(FOLDER)
     files = {path for path in folder.rglob("*") if path.is_file()}
@@ -310,8 +310,8 @@ async def test_sync_reaches_every_file_and_folder_that_was_touched(
 
 async def test_a_failed_sync_is_not_forgotten(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
     await created(objects)
-    real = repositories.fsync
-    monkeypatch.setattr(repositories, "fsync", lambda path: os.fsync(9999))
+    real = write_tracker.fsync
+    monkeypatch.setattr("node.storage.git.write_tracker.fsync", lambda path: os.fsync(9999))
     with pytest.raises(DiskRefused):
         await objects.sync(FOLDER)
     synced: list[Path] = []
@@ -320,7 +320,7 @@ async def test_a_failed_sync_is_not_forgotten(objects: DiskObjects, monkeypatch:
         synced.append(Path(path))
         real(path)
 
-    monkeypatch.setattr(repositories, "fsync", fsync)
+    monkeypatch.setattr("node.storage.git.write_tracker.fsync", fsync)
     await objects.sync(FOLDER)
     assert objects.path(FOLDER) / "config" in synced
 
@@ -336,7 +336,7 @@ async def test_a_sync_waits_for_the_one_that_has_taken_what_was_touched(
         begun.set()
         assert go_on.wait(10)
 
-    monkeypatch.setattr(repositories, "fsync", fsync)
+    monkeypatch.setattr("node.storage.git.write_tracker.fsync", fsync)
     first = asyncio.create_task(objects.sync(FOLDER))
     while not begun.is_set():  # noqa: ASYNC110  (it is set in a thread)
         await asyncio.sleep(0.01)
@@ -372,7 +372,7 @@ async def test_symbolic_links_are_not_followed_out(objects: DiskObjects, tmp_pat
         await created(objects)
     assert list(outside.iterdir()) == []
     with pytest.raises(StorageError, match="symbolic link"):
-        await objects.size_bytes(FOLDER)
+        await objects.reader.size_bytes(FOLDER)
 
 
 @pytest.mark.parametrize("name", ["../x", "a/../b", ".quarantine/x", "a", "a/b/c", "a/.git", "a/b.lock", ""])
@@ -383,9 +383,9 @@ async def test_bad_names_are_no_paths(objects: DiskObjects, name: str) -> None:
 
 async def test_size_is_known_and_absence_is_said(objects: DiskObjects) -> None:
     with pytest.raises(RepositoryAbsent):
-        await objects.size_bytes(FOLDER)
+        await objects.reader.size_bytes(FOLDER)
     await with_commits(objects)
-    assert await objects.size_bytes(FOLDER) > 500
+    assert await objects.reader.size_bytes(FOLDER) > 500
     assert objects.free_bytes() > 0
 
 

@@ -50,7 +50,7 @@ def changed(old: Thing) -> tuple[Thing, bytes]:
 async def served(objects: DiskObjects, tip: Oid) -> int:
     """Bytes of a clone."""
     request = pkt_line(f"want {tip} side-band-64k ofs-delta\n".encode()) + b"0000" + pkt_line(b"done\n")
-    answer = objects.upload_pack(str(NAME), protocol="", request=request)
+    answer = objects.reader.upload_pack(str(NAME), protocol="", request=request)
     return sum([len(chunk) async for chunk in answer])
 
 
@@ -62,7 +62,7 @@ async def test_a_file_larger_than_the_limit_on_memory_is_pushed_served_and_looke
     await pushed(objects, await created(objects), pack_of(tip, root, file, level=0), {MAIN: tip.oid}, "one")
     assert await served(objects, tip.oid) > 48 * MIB
     assert write_index(objects._git, objects.path(str(NAME))) == ""
-    assert await objects.verify_objects(str(NAME)) is None
+    assert await objects.checker.verify_objects(str(NAME)) is None
     await objects.close()
 
 

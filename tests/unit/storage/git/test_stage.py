@@ -76,7 +76,7 @@ async def large(source: DiskObjects) -> tuple[PackRef, Holder]:
 
 
 async def opened(store: DiskObjects, pack: PackRef, index: bool, offset: int = 0) -> AsyncIterator[bytes]:
-    chunks = await store.open_pack(str(NAME), pack, index, offset)
+    chunks = await store.reader.open_pack(str(NAME), pack, index, offset)
     assert chunks is not None
     return chunks
 
@@ -287,7 +287,7 @@ async def test_missing_finds_a_repository_that_is_spelled_with_capitals(objects:
     pack, inline = await small(source)
     change = moved(value, {}, [pack])
     await objects.apply((change,), value.applied(change), [inline])
-    objects._repositories._spelling.clear()
+    objects._repositories.locations.spelling.clear()
     assert await objects.missing(change) == ()
 
 
@@ -354,7 +354,7 @@ async def test_a_discarded_pack_can_be_claimed_again_for_a_while(objects: DiskOb
 
 async def test_open_pack_knows_what_is_not_here(objects: DiskObjects, source: DiskObjects) -> None:
     pack, _ = await large(source)
-    assert await objects.open_pack(str(NAME), pack, False, 0) is None
+    assert await objects.reader.open_pack(str(NAME), pack, False, 0) is None
 
 
 async def test_open_pack_serves_from_the_repository_and_can_be_closed_early(objects: DiskObjects) -> None:
@@ -376,7 +376,7 @@ async def test_open_pack_serves_from_the_repository_and_can_be_closed_early(obje
 async def test_a_peer_that_hangs_up_while_its_pack_is_opened_leaves_no_open_file(
     source: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (pack, _), files, real = await large(source), [], source._open
+    (pack, _), files, real = await large(source), [], source.reader._open
     loop = asyncio.get_running_loop()
 
     def overtaken(*arguments: Any) -> Any:
@@ -384,8 +384,8 @@ async def test_a_peer_that_hangs_up_while_its_pack_is_opened_leaves_no_open_file
         loop.call_soon_threadsafe(opening.cancel)
         return files[-1]
 
-    monkeypatch.setattr(source, "_open", overtaken)
-    opening = asyncio.create_task(source.open_pack(str(NAME), pack, False, 0))
+    monkeypatch.setattr(source.reader, "_open", overtaken)
+    opening = asyncio.create_task(source.reader.open_pack(str(NAME), pack, False, 0))
     with pytest.raises(asyncio.CancelledError):
         await opening
     assert files[0].closed

@@ -36,7 +36,7 @@ async def test_a_real_history_reaches_a_second_node_whole(tmp_path: Path) -> Non
     for pack in change.packs:
 
         async def read(index: bool, offset: int, pack=pack):  # type: ignore[no-untyped-def]
-            chunks = await first.open_pack(str(NAME), pack, index, offset)
+            chunks = await first.reader.open_pack(str(NAME), pack, index, offset)
             assert chunks is not None
             async for chunk in chunks:
                 yield chunk

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.objects import INDEX_OVER_PACKS, Export
+from node.ports.object_checker import INDEX_OVER_PACKS
+from node.ports.object_reader import Export
 from node.protocol.register import Register
 from node.storage.git import ref_targets, strays
 from node.storage.git.multi_pack_index import NEW_PACKS, named_in_index
@@ -50,7 +51,7 @@ async def joined(objects: DiskObjects) -> Joined:
     before, _ = await with_pushes(objects, 4)
     after = await all_joined(objects, before)
     git("-C", objects.path(REPOSITORY), "multi-pack-index", "write")
-    await objects.trust(REPOSITORY, await objects.suspicion(REPOSITORY))
+    await objects.checker.trust(REPOSITORY, await objects.checker.suspicion(REPOSITORY))
     return Joined(objects, before, after)
 
 
@@ -60,7 +61,7 @@ async def test_each_step_leaves_a_repository_that_is_whole_and_not_suspected(joi
         await step()
         assert not named_in_index(joined.folder) & joined.old
         assert git("-C", joined.folder, "fsck", "--strict", "--no-progress") == ""
-        assert not await objects.suspicion(REPOSITORY)
+        assert not await objects.checker.suspicion(REPOSITORY)
     assert pack_files(joined.folder) == files_of(joined.after)
 
 
@@ -75,11 +76,11 @@ async def test_the_age_of_a_hidden_pack_counts_from_then_whatever_happens_to_its
 
 
 async def test_peers_get_a_hidden_pack_and_git_does_not(joined: Joined) -> None:
-    (whole,) = await joined.objects.read_small(REPOSITORY, [joined.first])
+    (whole,) = await joined.objects.reader.read_small(REPOSITORY, [joined.first])
     await joined.hide()
     assert "packs: 1\n" in git("-C", joined.folder, "count-objects", "-v")
-    assert await joined.objects.read_small(REPOSITORY, [joined.first]) == (whole,)
-    index = await joined.objects.open_pack(REPOSITORY, joined.first, True, 0)
+    assert await joined.objects.reader.read_small(REPOSITORY, [joined.first]) == (whole,)
+    index = await joined.objects.reader.open_pack(REPOSITORY, joined.first, True, 0)
     assert index is not None
     assert await chunks_of(index) == whole.index
 
@@ -132,7 +133,7 @@ async def test_a_change_that_looks_during_a_removal_does_not_rely_on_it(
         assert go_on.wait(10)
         return named_in_index(folder)
 
-    small = await joined.objects.read_small(REPOSITORY, [joined.first])
+    small = await joined.objects.reader.read_small(REPOSITORY, [joined.first])
     monkeypatch.setattr(strays, "named_in_index", stalled)
     hiding = asyncio.create_task(joined.hide())
     await asyncio.to_thread(began.wait, 10)
@@ -152,13 +153,13 @@ async def test_a_hidden_pack_that_is_pushed_again_is_not_deleted(joined: Joined)
     assert joined.first.name in after.packs
     assert await joined.delete() == len(joined.old) - 1
     assert pack_files(joined.folder) == files_of(after), "its hidden index is gone"
-    assert not await joined.objects.suspicion(REPOSITORY)
+    assert not await joined.objects.checker.suspicion(REPOSITORY)
 
 
 async def test_it_waits_for_a_git_that_began_before_and_for_no_later_one(joined: Joined) -> None:
     large = blob(bytes(4 * 1024**2))
     await pushed(joined.objects, joined.after, pack_of(large), {"refs/tags/large": large.oid}, "large")
-    earlier, later = (joined.objects.export(REPOSITORY, Export("blob", large.oid)) for _ in range(2))
+    earlier, later = (joined.objects.reader.export(REPOSITORY, Export("blob", large.oid)) for _ in range(2))
     async with aclosing(earlier), aclosing(later):
         await anext(earlier)
         waiting = asyncio.create_task(joined.strays.outlast_gits(REPOSITORY))
@@ -173,7 +174,7 @@ async def test_no_pack_goes_while_fsck_runs(joined: Joined, monkeypatch: pytest.
     await joined.strays.leave_out(REPOSITORY, joined.old)
     go_on = threading.Event()
     monkeypatch.setattr("node.storage.git.verify.verify_objects", lambda *_: go_on.wait(10))
-    checking = asyncio.create_task(joined.objects.verify_objects(REPOSITORY))
+    checking = asyncio.create_task(joined.objects.checker.verify_objects(REPOSITORY))
     hiding = asyncio.create_task(joined.strays.remove(joined.after, joined.old, set(), lambda: ()))
     await asyncio.sleep(0.2)
     shown = await joined.shown()

@@ -7,10 +7,9 @@ from pathlib import Path
 import pytest
 
 from node.ports.errors import PackRefused
-from node.ports.objects import Finding
+from node.ports.object_checker import Finding
 from node.protocol.change import PackRef
 from node.protocol.register import Register
-from node.storage.git import repositories
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from tests.kit.storage import filled, git, refs_by_git, refs_of
@@ -38,8 +37,8 @@ def flipped(path: Path, offset: int) -> bytes:
 
 async def test_a_repository_that_is_as_the_register_says_has_nothing_to_be_found(objects: DiskObjects) -> None:
     value = await filled(objects)
-    assert await objects.verify_refs(value) == []
-    assert await objects.verify_objects(value.name) is None
+    assert await objects.checker.verify_refs(value) == []
+    assert await objects.checker.verify_objects(value.name) is None
 
 
 @pytest.mark.parametrize("name", ["HEAD", "config", "refs/heads/new", "refs/heads/b03"])
@@ -48,11 +47,11 @@ async def test_every_byte_of_a_small_file_counts_and_is_written_again(objects: D
     path = objects.path(value.name) / name
     for offset in range(len(path.read_bytes())):
         before = flipped(path, offset)
-        assert await objects.verify_refs(value), f"{name} at {offset}"
+        assert await objects.checker.verify_refs(value), f"{name} at {offset}"
         path.write_bytes(before)
     flipped(path, 3)
-    await objects.repair_refs(value)
-    assert await objects.verify_refs(value) == []
+    await objects.repairer.repair_refs(value)
+    assert await objects.checker.verify_refs(value) == []
     assert refs_by_git(objects.path(value.name)) == refs_of(value)
 
 
@@ -67,15 +66,15 @@ async def test_bytes_of_packed_refs_count_but_old_values_that_loose_refs_overrid
     unseen = 0
     for offset in range(0, len(content), 7):
         before = flipped(path, offset)
-        if not await objects.verify_refs(value):
+        if not await objects.checker.verify_refs(value):
             assert offset in overridden, f"packed-refs at {offset}"
             assert refs_by_git(folder) == refs_of(value), "and git does not see it either"
             unseen += 1
         path.write_bytes(before)
     assert unseen <= len(overridden)
     flipped(path, len(content) // 2)
-    await objects.repair_refs(value)
-    assert await objects.verify_refs(value) == []
+    await objects.repairer.repair_refs(value)
+    assert await objects.checker.verify_refs(value) == []
 
 
 async def test_a_name_that_is_no_text_any_more_is_told_in_words_that_can_be_kept(objects: DiskObjects) -> None:
@@ -83,11 +82,11 @@ async def test_a_name_that_is_no_text_any_more_is_told_in_words_that_can_be_kept
     path = objects.path(value.name) / "packed-refs"
     content = path.read_bytes()
     path.write_bytes(content.replace(b"refs/heads/b07", b"refs/heads\x8ab07"))
-    found = await objects.verify_refs(value)
+    found = await objects.checker.verify_refs(value)
     assert found
     assert all(str(finding).encode() for finding in found)
-    await objects.repair_refs(value)
-    assert await objects.verify_refs(value) == []
+    await objects.repairer.repair_refs(value)
+    assert await objects.checker.verify_refs(value) == []
 
 
 def _ghost(folder: Path) -> None:
@@ -129,9 +128,9 @@ async def test_whatever_stands_there_is_found_and_made_right(objects: DiskObject
     value = await filled(objects)
     folder = objects.path(value.name)
     harm(folder)
-    assert await objects.verify_refs(value)
-    await objects.repair_refs(value)
-    assert await objects.verify_refs(value) == []
+    assert await objects.checker.verify_refs(value)
+    await objects.repairer.repair_refs(value)
+    assert await objects.checker.verify_refs(value) == []
 
 
 async def test_a_deleted_repository_that_is_still_there_is_found(objects: DiskObjects) -> None:
@@ -139,9 +138,9 @@ async def test_a_deleted_repository_that_is_still_there_is_found(objects: DiskOb
     from dataclasses import replace
 
     gone = replace(value, exists=False, refs={})
-    assert [finding.part for finding in await objects.verify_refs(gone)] == ["repository"]
-    await objects.repair_refs(gone)
-    assert await objects.verify_refs(gone) == []
+    assert [finding.part for finding in await objects.checker.verify_refs(gone)] == ["repository"]
+    await objects.repairer.repair_refs(gone)
+    assert await objects.checker.verify_refs(gone) == []
 
 
 def pack_here(objects: DiskObjects, value: Register) -> tuple[Path, Path]:
@@ -165,9 +164,9 @@ async def test_a_pack_or_index_that_was_changed_is_fetched_again_even_if_it_is_s
     value = await filled(objects)
     path, index = pack_here(objects, value)
     ref, whole = ref_of(path, index), {False: path.read_bytes(), True: index.read_bytes()}
-    assert await objects.verify_pack(value.name, ref, spend) is None
+    assert await objects.checker.verify_pack(value.name, ref, spend) is None
     flipped(path if part == "pack" else index, 50)
-    found = await objects.verify_pack(value.name, ref, spend)
+    found = await objects.checker.verify_pack(value.name, ref, spend)
     assert isinstance(found, Finding)
     assert (found.part, found.pack) == (part, ref)
 
@@ -181,10 +180,10 @@ async def test_a_pack_or_index_that_was_changed_is_fetched_again_even_if_it_is_s
     for suffix, source in ((".pack", path), (".idx", index)):
         shutil.copy(source, stage / f"{ref.sha256}{suffix}")
     with pytest.raises(PackRefused):
-        await objects.stage_anew(ref, wrong)
-    await objects.stage_anew(ref, right)
-    await objects.restore_pack(value.name, ref)
-    assert await objects.verify_pack(value.name, ref, spend) is None
+        await objects.repairer.stage_anew(ref, wrong)
+    await objects.repairer.stage_anew(ref, right)
+    await objects.repairer.restore_pack(value.name, ref)
+    assert await objects.checker.verify_pack(value.name, ref, spend) is None
     assert "error" not in git("-C", objects.path(value.name), "fsck", "--strict", "--full")
 
 
@@ -193,10 +192,10 @@ async def test_a_missing_pack_and_what_refs_lead_to_nothing_are_found(objects: D
     path, index = pack_here(objects, value)
     ref = ref_of(path, index)
     index.unlink()
-    found = await objects.verify_pack(value.name, ref, spend)
+    found = await objects.checker.verify_pack(value.name, ref, spend)
     assert found is not None
     assert "not here" in found.detail
-    wrong = await objects.verify_objects(value.name)
+    wrong = await objects.checker.verify_objects(value.name)
     assert wrong is not None
     assert wrong.part == "objects"
 
@@ -205,14 +204,14 @@ async def test_the_index_over_all_packs_is_checked_and_made_again(objects: DiskO
     value = await filled(objects)
     folder = objects.path(value.name)
     git("-C", folder, "multi-pack-index", "write")
-    assert await objects.verify_objects(value.name) is None
+    assert await objects.checker.verify_objects(value.name) is None
     flipped(folder / "objects" / "pack" / "multi-pack-index", 70)
-    found = await objects.verify_index(value.name)
+    found = await objects.checker.verify_index(value.name)
     assert found is not None
     assert found.part == "multi-pack-index"
-    await objects.repair_index(value.name)
-    assert await objects.verify_index(value.name) is None
-    assert await objects.verify_objects(value.name) is None
+    await objects.repairer.repair_index(value.name)
+    assert await objects.checker.verify_index(value.name) is None
+    assert await objects.checker.verify_objects(value.name) is None
 
 
 async def test_what_was_not_synced_yet_is_synced_before_it_is_rescued(
@@ -223,8 +222,8 @@ async def test_what_was_not_synced_yet_is_synced_before_it_is_rescued(
     folder = objects.path(value.name)
     files = {path.relative_to(folder) for path in folder.rglob("*.pack")} | {Path("HEAD"), Path("objects/pack"), Path()}
     synced: list[Path] = []
-    monkeypatch.setattr(repositories, "fsync", lambda path: synced.append(Path(path)))
-    place = Path(await objects.rescue(value, "node-3-7"))
+    monkeypatch.setattr("node.storage.git.rescue.fsync", lambda path: synced.append(Path(path)))
+    place = Path(await objects.cleanup.rescue(value, "node-3-7"))
     assert {folder / name for name in files} <= set(synced[: synced.index(place.parent)]), "before it gets its new name"
 
 
@@ -239,10 +238,10 @@ async def test_the_sync_of_a_repository_includes_a_pack_that_replaced_a_damaged_
     async def right(is_index: bool, offset: int) -> AsyncIterator[bytes]:
         yield whole[is_index][offset:]
 
-    await objects.stage_anew(ref, right)
+    await objects.repairer.stage_anew(ref, right)
     synced: list[Path] = []
-    monkeypatch.setattr(repositories, "fsync", lambda path: synced.append(Path(path)))
-    await objects.restore_pack(value.name, ref)
+    monkeypatch.setattr("node.storage.git.write_tracker.fsync", lambda path: synced.append(Path(path)))
+    await objects.repairer.restore_pack(value.name, ref)
     assert synced == []
     await objects.sync(value.name)
     assert {path, index, path.parent} <= set(synced)
@@ -250,13 +249,13 @@ async def test_the_sync_of_a_repository_includes_a_pack_that_replaced_a_damaged_
 
 async def test_a_rescued_repository_keeps_all_it_had_out_of_service(objects: DiskObjects) -> None:
     value = await filled(objects)
-    place = Path(await objects.rescue(value, "node-3-7"))
+    place = Path(await objects.cleanup.rescue(value, "node-3-7"))
     assert not objects.path(value.name).exists()
     expected = {ref.replace("refs/", "refs/rescued/node-3-7/", 1): oid for ref, oid in refs_of(value).items()}
     assert refs_by_git(place) == expected
     assert "error" not in git("-C", place, "fsck", "--strict", "--full")
-    assert await objects.rescue(value, "again") == ""
-    assert await objects.remove_leftovers(set())
+    assert await objects.cleanup.rescue(value, "again") == ""
+    assert await objects.cleanup.remove_leftovers(set())
     assert refs_by_git(place) == expected, "a start sweeps it not away"
 
 
@@ -269,6 +268,6 @@ async def test_a_small_pack_is_whole_only_if_both_its_files_are(objects: DiskObj
     path.chmod(0o644)
     for content in (right, b"?" + right[1:], right + b"?", b""):
         path.write_bytes(content)
-        assert await objects.whole_packs(value.name, [ref]) == ({ref} if content == right else set())
+        assert await objects.checker.whole_packs(value.name, [ref]) == ({ref} if content == right else set())
     path.unlink()
-    assert not await objects.whole_packs(value.name, [ref])
+    assert not await objects.checker.whole_packs(value.name, [ref])

@@ -1,0 +1,91 @@
+"""Compares repositories on disk with the journal."""
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from node.protocol.change import PackRef
+from node.protocol.register import Register
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """A part of a repository on disk that is not what the journal says."""
+
+    part: str
+    """refs, HEAD, config, pack, index, objects, or repository (it cannot be checked)."""
+    detail: str
+    pack: PackRef | None = None
+    """The pack that must be downloaded again, if any."""
+
+    def __str__(self) -> str:
+        return f"{self.part}: {self.detail}"
+
+
+PART_INDEX = "multi-pack-index"
+INDEX_OVER_PACKS = f"objects/pack/{PART_INDEX}"
+
+
+@dataclass(frozen=True, slots=True)
+class Suspicion:
+    """Files of a repository that another program touched, or that were never checked."""
+
+    first: bool
+    """This process sees the repository for the first time: nothing is known of any file."""
+    files: Mapping[str, int] = field(default_factory=dict)
+    """By path in the repository: a signature of the file's state."""
+    looked: int = field(default=0, compare=False)
+    """Number of files that were compared."""
+
+    def __bool__(self) -> bool:
+        return self.first or bool(self.files)
+
+    @property
+    def packs(self) -> frozenset[str]:
+        """Names of packs with suspicious files."""
+        packs = (file for file in self.files if file.endswith((".pack", ".idx")))
+        return frozenset(file.rpartition("/")[2].rpartition(".")[0] for file in packs)
+
+
+Spend = Callable[[int], Awaitable[None]]
+"""Called with the number of bytes just read. Returns when as many may be read again."""
+
+
+class IntegrityChecker(Protocol):
+    """``ObjectStore.checker``."""
+
+    async def suspicion(self, name: str) -> Suspicion:
+        """Which files of the repository are not as this program left them. Looks at every file's stat, and at no content."""
+        ...
+
+    async def trust(self, name: str, suspicion: Suspicion) -> None:
+        """The files in ``suspicion`` were checked, and are correct or repaired."""
+        ...
+
+    async def verify_refs(self, register: Register) -> Sequence[Finding]:
+        """Read refs, HEAD and configuration from the disk, bypassing all caches, and compare them with ``register``."""
+        ...
+
+    async def verify_pack(self, name: str, pack: PackRef, spend: Spend) -> Finding | None:
+        """Read pack and index from the disk and compare them with their checksums."""
+        ...
+
+    async def verify_presence(self, name: str, packs: Sequence[PackRef]) -> Sequence[Finding]:
+        """Which of these packs are missing or have the wrong length. Their content is not read."""
+        ...
+
+    async def whole_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
+        """Those of these small packs whose files have the right checksums. ``verify_pack`` says more of the others."""
+        ...
+
+    async def verify_index(self, name: str) -> Finding | None:
+        """Whether the index over all packs, if there is one, is as git wrote it."""
+        ...
+
+    async def verify_objects(self, name: str) -> Finding | None:
+        """git's own check, at low priority: every ref leads to existing objects, and the index over all packs is intact.
+
+        Raises:
+            StorageError: git could not check; nothing is known.
+        """
+        ...

@@ -1,0 +1,32 @@
+"""Replaces the damaged files of a repository."""
+
+from collections.abc import AsyncIterator, Callable, Sequence
+from typing import Protocol
+
+from node.protocol.change import PackRef
+from node.protocol.messages import InlinePack
+from node.protocol.register import Register
+
+
+class Repairer(Protocol):
+    """``ObjectStore.repairer``."""
+
+    async def repair_refs(self, register: Register) -> None:
+        """``materialise``, and restore the configuration."""
+        ...
+
+    async def repair_index(self, name: str) -> None:
+        """Rebuild the index over all packs."""
+        ...
+
+    async def restore_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+        """Replace these packs on disk with the given copies, whose checksums are correct. ``sync`` makes them durable."""
+        ...
+
+    async def stage_anew(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
+        """``stage_downloaded`` for a damaged or missing pack, ignoring what is staged of it."""
+        ...
+
+    async def restore_pack(self, name: str, pack: PackRef) -> None:
+        """Replace this pack on disk with the staged one. ``sync`` makes that durable."""
+        ...

@@ -1,0 +1,97 @@
+"""Passes a committed change on to the rest of the node, and compares repeated commits with history."""
+
+from contextlib import suppress
+from typing import Protocol
+
+from node.faults import FaultPoint
+from node.ports.errors import HistorySkipped, NodeError
+from node.protocol.certificate import Certificate
+from node.protocol.change import REPLACING, Change, ChangeKind
+from node.protocol.effects import (
+    Apply,
+)
+from node.protocol.ids import Position, RepoId
+from node.protocol.messages import HistoryEntry
+from node.protocol.outcome import OutcomeKind
+from node.replica.applier import Applier
+from node.replica.context import Context
+from node.replica.waiting_clients import WaitingClients
+from node.tasks import Tasks
+
+
+class Host(Protocol):
+    """What this module needs of ``ReplicaHost``."""
+
+    repository: RepoId
+
+    def alarm(self, reason: str, *, set_aside: bool) -> None: ...
+
+
+class Commits:
+    """One repository's commits."""
+
+    def __init__(self, context: Context, host: Host, applier: Applier, answers: WaitingClients, tasks: Tasks) -> None:
+        self._context = context
+        self._host = host
+        self._applier = applier
+        self._answers = answers
+        self._tasks = tasks
+        self.certified: Position | None = None
+        """The last commit that came with its certificate: history need not be read to check it."""
+
+    def apply(self, effect: Apply) -> None:
+        context, me, change, certificate = self._context, self._context.config.me, effect.change, effect.certificate
+        context.transactions.committed(change.requests)
+        if change.kind in REPLACING and not effect.snapshot:
+            context.report.replaced(change, self._applier.register)
+        mine = certificate is not None and certificate.ballot.node == me
+        context.moves.changed(effect.register, None if effect.snapshot else change.kind, mine=mine)
+        if certificate is not None:
+            self.certified = certificate.position
+            if certificate.ballot.node == me:
+                context.faults.hit(FaultPoint.BEFORE_COMMIT_SENT)
+        if effect.snapshot or change.kind is not ChangeKind.UPDATE:
+            self._tell_files(effect)
+        if effect.snapshot:
+            self._applier.skip_to(effect.register)
+            context.skipped.set()
+        else:
+            self._applier.add(change, effect.register)
+        for request in change.requests:
+            if request.node == me and request.txn not in self._answers:
+                self._tasks.spawn(self._settle_records(change, certificate))
+                break
+
+    async def check_history(self, certificate: Certificate) -> None:
+        """V3: a commit at or below this node's version. The same digest is acknowledged, another one is an alarm."""
+        version = certificate.position.version
+        try:
+            entries = await self._context.journal.history(self._host.repository, version - 1, 1)
+        except HistorySkipped:
+            return  # K10 compares it when it comes
+        if not entries:
+            return
+        if entries[0].change.position != certificate.position:
+            self._host.alarm(
+                f"version {version} is {entries[0].change.position} here and {certificate.position} elsewhere", set_aside=True
+            )
+        elif entries[0].certificate is None:
+            await self._context.journal.add_certificate(certificate)
+
+    def _tell_files(self, effect: Apply) -> None:
+        before, after = self._applier.register.files, effect.register.files
+        if effect.change.kind is ChangeKind.UPLOAD and not effect.snapshot:
+            self._context.files.committed(effect.change)
+        elif before.sum != after.sum:
+            self._tasks.spawn(self._stir_files())
+
+    async def _stir_files(self) -> None:
+        """The keeper reads the journal, which may not have the commit yet (J1)."""
+        with suppress(NodeError):
+            await self._context.journal.flush()
+        self._context.files.stirred.set()
+
+    async def _settle_records(self, change: Change, certificate: Certificate | None) -> None:
+        entry = HistoryEntry(change, certificate, self._context.clock.wall_ms())
+        by = f"decided by {certificate.ballot.node} at ballot {certificate.ballot}" if certificate else "found in history"
+        await self._context.transactions.settle(change, OutcomeKind.COMMITTED, by, entry)

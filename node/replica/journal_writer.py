@@ -1,0 +1,194 @@
+"""Performs a replica's writes to the journal, and feeds each result back to its machine as an event."""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import ExitStack
+from functools import partial
+from typing import Protocol
+
+import structlog
+
+from node.faults import FaultPoint
+from node.ports.errors import DiskRefused, StorageError
+from node.protocol.acceptor import AcceptOp, CommitOp, Op, SnapshotOp, WriteVerdict
+from node.protocol.catch_up import Step
+from node.protocol.certificate import Certificate
+from node.protocol.change import Change, ChangeKind
+from node.protocol.events import (
+    Event,
+    Written,
+)
+from node.protocol.ids import Position, RepoId
+from node.protocol.messages import InlinePack
+from node.protocol.register import Register
+from node.protocol.set_aside import Cause, SetAside
+from node.protocol.snapshot import Snapshot
+from node.protocol.voter import Voter
+from node.replica.applier import Applier, Writing, unwritten
+from node.replica.context import Context
+from node.replica.letters import Letters
+from node.tasks import Tasks
+
+log = structlog.get_logger()
+
+
+class Host(Protocol):
+    """What this module needs of ``ReplicaHost``."""
+
+    repository: RepoId
+    voter: Voter
+
+    @property
+    def register(self) -> Register: ...
+
+    def feed(self, event: Event) -> None: ...
+
+    @property
+    def closed(self) -> bool: ...
+
+    def set_aside(self, aside: SetAside) -> None: ...
+
+    def set_aside_durably(self, aside: SetAside) -> None: ...
+
+
+class JournalWriter:
+    """One repository's writes. Nothing is accepted or committed before its objects are on this node."""
+
+    def __init__(self, context: Context, host: Host, letters: Letters, applier: Applier, tasks: Tasks) -> None:
+        self._context = context
+        self._host = host
+        self._letters = letters
+        self._applier = applier
+        self._tasks = tasks
+        self.pending = 0
+        """Writes that the journal has not finished."""
+        self.accepted_at = context.clock.now()
+        """When the change in doubt was first accepted here, or loaded."""
+
+    def write(self, op: Op, certificate: Certificate | None) -> None:
+        """One conditional write, whose result is an event. An acceptance is written with its small packs."""
+        change = None
+        if isinstance(op, AcceptOp):
+            change = op.change
+            if op.ballot.node == self._host.voter.me:
+                self._context.transactions.proposed(op)
+        if change is not None and change.kind is ChangeKind.UPLOAD:
+            self._tasks.spawn(self._accept_files(op, change))
+        elif change is None or not change.packs:
+            self._write_with(op, certificate, ())
+        elif (packs := self._context.store.at_hand(change)) is not None:
+            self._write_with(op, certificate, packs)
+        else:
+            self._tasks.spawn(self._accept_large(op, change))
+
+    def write_later(self, op: CommitOp, certificate: Certificate | None) -> None:
+        """J1. Its packs are in the journal since the acceptance. J3: this object is busy until it is written."""
+        context = self._context
+        writing = context.journal.write(op, at_ms=context.clock.wall_ms(), certificate=certificate, later=True)
+        writing.add_done_callback(partial(self._written_later, op.change.position))
+        self.pending += 1
+        self._applier.unwritten(op.change.position.version, writing)
+
+    async def learn(self, proved: Sequence[Step]) -> None:
+        """R2: commit proven changes whose objects are staged, in order. The journal takes writes in the order of the calls, and
+        writes that wait together share one fsync. If a commit arrived meanwhile, the journal refuses the write that no longer
+        fits, and those that follow it."""
+        store = self._context.store
+        writes = []
+        for step in proved:
+            if step.change.position.version <= self._host.register.position.version:
+                continue
+            if step.needs_objects and (missing := await store.missing(step.change)):
+                raise DiskRefused(f"objects are missing: {missing[0].name}")
+            packs = store.inline(step.change.packs) if step.needs_objects else ()
+            writes.append((CommitOp(self._host.repository, step.change), step.certificate, packs))
+        if writes:
+            await asyncio.wait([self._write_with(op, certificate, packs) for op, certificate, packs in writes])
+
+    async def skip_to(self, snapshot: Snapshot) -> None:
+        """K9: commit a proved snapshot whose objects are staged."""
+        store, needs = self._context.store, snapshot.register.needs(self._host.register.position.version)
+        if missing := await store.missing(needs):  # a small one may have left memory while large ones came
+            await store.discard(needs)
+            raise DiskRefused(f"objects are missing: {missing[0].name}")
+        op = SnapshotOp(self._host.repository, snapshot.entry.change, snapshot.register)
+        writing = self._write_with(op, snapshot.entry.certificate, store.inline(needs.packs))
+        await asyncio.wait([writing])
+        if self._context.journal.failed:
+            return  # O4: the next start may find the snapshot in the journal
+        if writing.exception() or writing.result()[0] is not WriteVerdict.DONE:
+            await store.discard(needs)
+
+    async def _accept_large(self, op: Op, change: Change) -> None:
+        store = self._context.store
+        try:
+            if missing := await store.missing(change):
+                raise DiskRefused(f"objects are missing: {missing[0].name}")
+        except Exception as error:
+            self._not_written(op, error)
+        else:
+            self._write_with(op, None, store.inline(change.packs))
+
+    async def _accept_files(self, op: Op, change: Change) -> None:
+        """L1: the files stay from the look at them until the journal names them."""
+        files = self._context.store.files
+        with ExitStack() as stack:
+            stack.enter_context(files.kept(change.files))
+            try:
+                if lacking := await files.lacking(change.files, durably=True):
+                    raise DiskRefused(f"large file {lacking[0].sha256} is missing")
+            except Exception as error:
+                self._not_written(op, error)
+            else:
+                kept = stack.pop_all()
+                self._write_with(op, None, ()).add_done_callback(lambda _: kept.close())
+
+    def _write_with(self, op: Op, certificate: Certificate | None, packs: tuple[InlinePack, ...]) -> Writing:
+        context = self._context
+        writing = context.journal.write(op, at_ms=context.clock.wall_ms(), certificate=certificate, packs=packs)
+        writing.add_done_callback(partial(self._written, op, certificate, context.clock.now()))
+        self.pending += 1
+        return writing
+
+    def _written(self, op: Op, certificate: Certificate | None, began_at: float, writing: Writing) -> None:
+        self.pending -= 1
+        if (error := writing.exception()) is not None:
+            self._not_written(op, error)
+            return
+        verdict, record = writing.result()
+        if isinstance(op, AcceptOp) and verdict is WriteVerdict.DONE:
+            self._accepted(op, began_at)
+        self._host.feed(Written(op, verdict, record, certificate))
+
+    def _accepted(self, op: AcceptOp, began_at: float) -> None:
+        self._context.faults.hit(FaultPoint.AFTER_ACCEPT)
+        before, now = self._host.voter.record.in_doubt, self._context.clock.now()
+        if before is None or op.change is None or before.position != op.change.position:
+            self.accepted_at = now
+        if op.ballot.node == self._host.voter.me:
+            self._context.transactions.accepted(op, now - began_at)
+        else:
+            self._letters.accepted(op.ballot, now - began_at)
+
+    def _not_written(self, op: Op, error: BaseException) -> None:
+        """This node will never say that it promised anything here: for the machine this is a refusal."""
+        ours = not isinstance(error, StorageError)
+        said = repr(error) if ours else str(error)
+        log.error(
+            "journal refused a write",
+            repository=self._host.repository,
+            op=type(op).__name__,
+            error=said,
+            exc_info=ours and error,
+        )
+        if ours and not self._host.closed:  # the write may or may not have happened: assume the worst
+            self._host.set_aside_durably(SetAside(Cause.INTERNAL_ERROR, f"the journal was being written: {error!r}"))
+        self._host.feed(Written(op, WriteVerdict.REFUSED, self._host.voter.record))
+
+    def _written_later(self, position: Position, writing: Writing) -> None:
+        """J2: if it failed, memory is ahead of the journal, and must not stay in use. A failed journal ends all votes."""
+        self.pending -= 1
+        if problem := unwritten(writing):
+            log.error("journal refused a write", repository=self._host.repository, op="CommitOp", error=problem)
+            if not (self._host.closed or self._context.journal.failed):
+                self._host.set_aside(SetAside(Cause.NOT_APPLIED, f"version {position.version} cannot be written: {problem}"))

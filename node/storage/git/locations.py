@@ -1,0 +1,113 @@
+"""Finds repositories and their packs in the data directory. Blocking; writes nothing."""
+
+import os
+import stat
+from collections.abc import Iterable
+from functools import lru_cache
+from pathlib import Path
+
+from node.latest import Latest
+from node.ports.errors import RepositoryAbsent, WrongKind
+from node.protocol.change import PackRef
+from node.protocol.ids import RepoId
+from node.protocol.messages import InlinePack
+from node.protocol.names import RepositoryName
+from node.storage.git.placed import holds, pack_base, read_whole
+
+QUARANTINE = ".quarantine"
+STAGE = ".stage"
+TRASH = ".trash"
+RESCUED = ".rescued"
+"""Repositories of this node whose history was not the cluster's: out of service, for an operator."""
+HOME = ".git-home"
+"""Private folders: an owner's name never begins with a dot."""
+
+REMEMBERED_MAX = 4096
+"""Repositories of which counts and names are kept in memory. One that is forgotten is as after a start."""
+
+
+class Locations:
+    """Maps names to folders. A register's key is in lower case; its folder keeps the capitals of the name."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self.data_dir = data_dir
+        self.spelling = Latest[RepoId, str](REMEMBERED_MAX)
+        """Known names on disk, which save ``spelled`` a search."""
+
+    def path(self, name: str) -> Path:
+        """The path of ``owner/name``. Raises ``BadRepositoryName``."""
+        return _path(self.data_dir, name)
+
+    def find(self, name: str) -> Path | None:
+        """The repository's folder if it exists. A symbolic link in its path is refused, wherever it leads."""
+        path = self.path(name)
+        whole = str(path)
+        for part in (whole.rpartition("/")[0], whole):
+            try:
+                mode = os.lstat(part).st_mode
+            except FileNotFoundError:
+                return None
+            if not stat.S_ISDIR(mode):
+                raise WrongKind(f"{name} is not a folder on this node's disk (a symbolic link?)")
+        return path
+
+    def need(self, name: str) -> Path:
+        """Raises ``RepositoryAbsent``."""
+        path = self.find(name)
+        if path is None:
+            raise RepositoryAbsent(f"{name} is not on this node's disk")
+        return path
+
+    def spelled(self, key: RepoId) -> str | None:
+        """The name on disk of the register ``key`` (which is in lower case), if the repository exists."""
+        known = self.spelling.get(key, key)
+        if self.find(known) is not None:
+            return known
+        if (found := next(iter(self.namesakes(key)), None)) is not None:
+            self.spelling[key] = found
+        return found
+
+    def namesakes(self, key: RepoId) -> list[str]:
+        """The names on disk that are ``key`` with any capitals. Lists all owners, and all repositories of this one."""
+        owner, _, repo = str(key).partition("/")
+        return [
+            f"{folder}/{repository.removesuffix('.git')}"
+            for folder in _namesakes(self.data_dir, owner)
+            for repository in _namesakes(self.data_dir / folder, f"{repo}.git")
+        ]
+
+    def has_pack(self, name: str, pack: PackRef) -> bool:
+        """Whether the repository contains this pack and its index."""
+        folder = self.find(name)
+        return folder is not None and holds(pack_base(folder, pack), pack)
+
+    def read_packs(self, name: str, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
+        """The packs that the repository contains, completely in memory: for small packs only. The receiver verifies them."""
+        folder = self.find(name)
+        if folder is None:
+            return ()
+        found = (read_whole(pack, pack_base(folder, pack)) for pack in packs)
+        return tuple(inline for inline in found if inline is not None)
+
+    def size_bytes(self, name: str) -> int:
+        total = 0
+        for folder, _, files in os.walk(self.need(name)):
+            for file in files:
+                try:
+                    total += os.lstat(os.path.join(folder, file)).st_size
+                except FileNotFoundError:
+                    continue  # replaced meanwhile
+        return total
+
+
+@lru_cache(maxsize=1024)
+def _path(data_dir: Path, name: str) -> Path:
+    """Each push asks for it several times."""
+    parsed = RepositoryName.parse(name)
+    return data_dir / parsed.owner / f"{parsed.name}.git"
+
+
+def _namesakes(folder: Path, lower: str) -> list[str]:
+    """Folders in ``folder`` of that name, in any capitalisation."""
+    with os.scandir(folder) as entries:
+        return [entry.name for entry in entries if entry.name.lower() == lower and entry.is_dir(follow_symlinks=False)]

@@ -1,0 +1,115 @@
+"""Serializes the writers of a repository and records what they wrote: to sync it later, and to notice other programs' changes.
+
+Runs in worker threads. Locks are striped by name: two repositories may share one, and each repository has exactly one.
+"""
+
+import threading
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+from node.ports.errors import WrongKind
+from node.ports.object_checker import Suspicion
+from node.protocol.ids import Digest
+from node.storage.files import fsync
+from node.storage.git.imprint import Imprints
+from node.storage.git.locations import Locations
+from node.storage.git.refs import Touched
+
+LOCKS = 64
+
+SYNCS_MAX, SYNCS_EACH = 32, 8
+"""Threads that sync at once, and how many files are worth one more. 2,000 files took 0.46 s with 8, and 0.24 s with 32."""
+
+
+class WriteTracker:
+    """The locks and unsynced paths of all repositories."""
+
+    def __init__(self, locations: Locations) -> None:
+        self._locations = locations
+        self._locks = [threading.RLock() for _ in range(LOCKS)]
+        self._syncs = [threading.Lock() for _ in range(LOCKS)]
+        self._touched: dict[str, Touched] = {}
+        self.imprints = Imprints()
+        self.early: dict[str, set[Digest]] = {}
+        """Packs that ``Repositories.place_small`` has written, and ``apply`` need not write again."""
+
+    @contextmanager
+    def writing(self, name: str) -> Iterator[None]:
+        """One writer at a time. Afterwards the files that it wrote are not suspicious."""
+        with self.lock(name):
+            try:
+                yield
+            finally:
+                touched = self.touched_of(name)
+                written, touched.written = touched.written, set()
+                self.imprints.wrote(name, self._locations.path(name), written)
+                if not touched.paths:
+                    del self._touched[name]
+
+    @contextmanager
+    def removing(self, name: str) -> Iterator[set[str]]:
+        """K4: nothing is placed within. The caller adds the paths that it removes, so that they are no damage."""
+        with self.writing(name):
+            yield self.touched_of(name).written
+
+    def lock(self, name: str) -> threading.RLock:
+        return self._locks[stripe(name)]
+
+    def touched_of(self, name: str) -> Touched:
+        return self._touched.setdefault(name, Touched())
+
+    def removed(self, name: str) -> None:
+        """The repository's folder is gone: only its parent is left to sync."""
+        self.early.pop(name, None)
+        self.imprints.forget(name)
+        touched = self._touched[name] = Touched()
+        touched.entry(self._locations.path(name))
+
+    def sync(self, name: str) -> None:
+        """Syncs everything that has changed since the last call. One call at a time: repairs sync too, and a call that finds
+        nothing left to sync must not return while another one is still syncing."""
+        with self._syncs[stripe(name)]:
+            with self.lock(name):
+                touched = self._touched.pop(name, Touched())
+            try:
+                _fsync_all(sorted(touched.paths, key=len, reverse=True))  # files before their folders
+            except OSError:
+                with self.lock(name):
+                    self.touched_of(name).paths |= touched.paths
+                    self.early.pop(name, None)  # a repair may have had them synced, too
+                raise
+
+    def suspicion(self, name: str) -> Suspicion:
+        """See ``Imprints``. Looks without the lock first, so normally nothing waits."""
+        try:
+            folder = self._locations.find(name) or self._locations.path(name)
+        except WrongKind:
+            return Suspicion(True)
+        if not (found := self.imprints.suspicion(name, folder)):
+            return found
+        with self.lock(name):
+            return self.imprints.suspicion(name, folder)
+
+    def trust(self, name: str, suspicion: Suspicion) -> None:
+        with self.lock(name):
+            self.imprints.trust(name, self._locations.path(name), suspicion)
+
+
+def stripe(name: str) -> int:
+    return hash(name.lower()) % LOCKS
+
+
+def _fsync_all(paths: Sequence[str]) -> None:
+    threads = min(len(paths) // SYNCS_EACH, SYNCS_MAX)
+    if threads <= 1:
+        _fsync_each(paths)
+        return
+    with ThreadPoolExecutor(threads, "fsync") as pool:
+        for _ in pool.map(_fsync_each, (paths[first::threads] for first in range(threads))):
+            pass  # raises the exception of a failed fsync
+
+
+def _fsync_each(paths: Sequence[str]) -> None:
+    for path in paths:
+        fsync(path)
