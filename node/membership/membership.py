@@ -65,6 +65,8 @@ class Membership:
         self._lives = context.journal.lives
         self._others = context.config.voters.others(context.config.me)
         self._heard: dict[NodeId, tuple[str, MemberRecord]] = {}
+        self._other_lists: dict[NodeId, tuple[NodeId, ...]] = {}
+        """Peers whose ``members`` differ from this node's. A new node founds no cluster with them."""
         self._asked = False
         self._losing = ""
         """The mark is being written, for this reason."""
@@ -106,6 +108,10 @@ class Membership:
             return View("rejoining", record.reason, record.since_ms, waits_for)
         if not self._asked:
             return View("starting", "it asks the others what they have seen of it")
+        if record.state is MemberState.NEW and self._other_lists:
+            lists = ((self._context.config.me, self._context.config.voters.nodes), *self._other_lists.items())
+            reason = "; ".join(f"{node} has the members {', '.join(members)}" for node, members in lists)
+            return View("new", reason, waits_for="the same members in every node.toml")
         if record.state is MemberState.NEW:
             missing = [node for node in self._others if node not in self._heard]
             others = [
@@ -132,6 +138,10 @@ class Membership:
             return
         if message.member_record.state is not MemberState.NEW:  # a new journal has said nothing that could be lost
             self._seen.accept(peer, message.life)
+        if message.members in ((), self._context.config.voters.nodes):
+            self._other_lists.pop(peer, None)
+        else:
+            self._other_lists[peer] = message.members
         before = self._heard.get(peer)
         self._heard[peer] = (message.life.journal, message.member_record)
         if isinstance(message, Ping) and (before is None or before[1].state is not message.member_record.state):
@@ -161,6 +171,8 @@ class Membership:
     def _consider(self) -> None:
         """Found the cluster, or find out that it was founded without this journal."""
         if self._lives.member_record.state is not MemberState.NEW or self._deciding or self._losing or not self._asked:
+            return
+        if self._other_lists:
             return
         verdict = founding(self._lives.life.journal, self._others, self._heard)
         if isinstance(verdict, Found):

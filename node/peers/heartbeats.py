@@ -87,6 +87,7 @@ class Heartbeats:
         self._clock = clock
         self._started_at = clock.now()
         self._table = {node: _Peer(url) for node, url in urls}
+        self._members = tuple(sorted((journal.identity.node, *self._table)))
         self._heartbeat_s = heartbeat_s
         self._suspect_after_s = suspect_after_s
         self._on_change = on_change
@@ -145,7 +146,12 @@ class Heartbeats:
         lives, gone = self._journal.lives, self._journal.gone
         record = replace(lives.member_record, state=MemberState.REJOINING, reason=gone) if gone else lives.member_record
         return Ping(
-            lives.life, self._seen.of(peer), record, newest(lives.incarnations, peer), levels=self._journal.levels.current
+            lives.life,
+            self._seen.of(peer),
+            record,
+            newest(lives.incarnations, peer),
+            levels=self._journal.levels.current,
+            members=self._members,
         )
 
     def doubt(self, node: NodeId) -> None:

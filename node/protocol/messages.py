@@ -229,6 +229,8 @@ class Ping:
     granted: int = 1
     """The newest incarnation of the receiver that the sender knows. Answers from an older one no longer count."""
     levels: Levels = UNAWARE
+    members: tuple[NodeId, ...] = ()
+    """The sender's ``members`` setting. Earlier releases do not send it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -261,6 +263,8 @@ class Pong:
     http_fallback: bool = False
     """Whether it accepts the protocol's messages over HTTP as well as through its broker."""
     levels: Levels = UNAWARE
+    members: tuple[NodeId, ...] = ()
+    """The sender's ``members`` setting. Earlier releases do not send it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -196,6 +196,7 @@ class PeerService:
             root=self._anti_entropy.root() if self._registry.open else "",
             granted=mine.granted,
             levels=mine.levels,
+            members=mine.members,
             at_ms=self._clock.wall_ms(),
             version=VERSION,
             http_fallback=self._peers.router.has_fallback,

@@ -67,3 +67,21 @@ async def test_added_nodes_do_not_join_peers_that_run_with_an_edited_list():
             state = cluster[node].service.state()
             assert not state.write_ready
             assert "has node-1, node-2, node-3. Restore that list" in state.waits_for
+
+
+@simulated
+async def test_new_nodes_found_no_cluster_until_their_lists_agree():
+    cluster = Cluster()
+    await cluster[B].start()
+    await cluster[C].start()
+    three, cluster.members = cluster.members, cluster.members[:2]
+    await cluster[A].start()
+    await cluster.settle(5)
+    assert {cluster[node].runtime.membership.view().standing for node in (A, B, C)} == {"new"}
+    assert "node-1 has the members node-1, node-2;" in cluster[A].runtime.membership.refusal
+    await cluster[A].crash()
+    cluster.members = three
+    await cluster[A].start()
+    await cluster.settle(5)
+    assert all(cluster[node].service.state().write_ready for node in (A, B, C))
+    await cluster.__aexit__()
