@@ -4,11 +4,13 @@ import shutil
 import sqlite3
 import tempfile
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, redirect_stdout
+from io import StringIO
 from pathlib import Path
 
 from node.storage.journal import whole
-from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, connect_reader
+from node.storage.journal.migration import OLD_FORMAT, stored_format
+from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, connect_reader, open_database
 
 COPIES_MAX = 5
 LOG_HEADER_BYTES = 32
@@ -26,9 +28,21 @@ def copied(data: Path, kept_in: Path | None = None) -> Iterator[sqlite3.Connecti
     database = (kept_in or data / FOLDER_NAME) / FILE_NAME
     whole.check(data, database)
     with tempfile.TemporaryDirectory(prefix="gitquorum-journal-") as folder:
-        _copy(database, Path(folder))
-        with closing(connect_reader(Path(folder) / FILE_NAME)) as db:
+        copy = Path(folder, FOLDER_NAME, FILE_NAME)
+        copy.parent.mkdir()
+        _copy(database, copy.parent)
+        if stored_format(copy) == OLD_FORMAT:
+            _migrate(copy)
+        with closing(connect_reader(copy)) as db:
             yield db
+
+
+def _migrate(copy: Path) -> None:
+    """The node has not started since the upgrade, so its journal still has the old tables."""
+    with closing(connect_reader(copy)) as db:
+        node, cluster = db.execute("SELECT node, cluster FROM identity").fetchone()
+    with redirect_stdout(StringIO()):  # the log line would end up in the command's output
+        open_database(copy.parents[1], node, cluster)[0].close()
 
 
 def _copy(database: Path, folder: Path) -> None:

@@ -95,6 +95,7 @@ async def restore_ref(service: Service, name: RepositoryName, update: RefUpdate,
         raise NotRestored(str(error)) from error
     if outcome.kind is OutcomeKind.REJECTED:
         reason = dict(outcome.rejections).get(update.ref, outcome.reason)
-        reason = GONE if reason == "missing necessary objects" else reason.replace("fetch first", "it has changed meanwhile")
+        reason = reason.replace(", fetch first", "").replace("fetch first", "it has changed meanwhile")
+        reason = GONE if reason == "missing necessary objects" else reason
         raise NotRestored(f"{reason}: {' '.join(output.split())}" if output.strip() else reason)
     return outcome

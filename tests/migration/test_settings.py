@@ -1,5 +1,8 @@
 """The settings and clients of release c5eb477 keep working, and no network is opened unasked."""
 
+import json
+import subprocess
+
 import pytest
 
 from api.app import create_app
@@ -15,6 +18,7 @@ from tests.kit.asgi import ask
 from tests.kit.command_cluster import Recorder
 from tests.kit.runtime import A
 from tests.kit.site import site
+from tests.migration.live import NEW
 from tests.migration.sample import open_journal, unpack
 
 
@@ -32,7 +36,9 @@ def cluster_in(*folders):
     return Cluster("gitquorum", tuple(NodePlace(folder.name, 0, folder) for folder in folders), BrokerChoice())
 
 
-def test_a_node_on_loopback_stays_open(config):
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_node_on_loopback_stays_open(config, encoding):
+    config.write_text(config.read_text(), encoding=encoding)
     assert [migrate_settings(config), migrate_settings(config)] == [True, False]
     assert Config.from_file(config).access == "open"
     assert config.stat().st_mode & 0o777 == 0o600
@@ -99,3 +105,10 @@ async def test_only_cluster_admins_see_the_path_of_a_repository(tmp_path):
         for caller, path in ((owner, ""), (admin, "/nowhere/ada/Web.git")):
             shown = await ask(caller.app, "GET", "/repos/ada/Web", headers={"Authorization": f"Bearer {caller.token}"})
             assert shown.json["path"] == path
+
+
+def test_audit_reads_a_journal_that_is_not_migrated_yet(config, tmp_path):
+    before = files(tmp_path)
+    printed = subprocess.check_output([*NEW, "-C", tmp_path, "audit", "--json"])
+    assert "alice/busy" in str(json.loads(printed))
+    assert files(tmp_path) == before

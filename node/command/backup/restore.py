@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from node.access.records import REGISTER, SYSTEM, RecordRefused
+from node.command import selfcheck
 from node.command.access.records import repository_key
 from node.command.backup.folder import Backup, Damaged, Folder, file_of, reading
 from node.command.backup.objects import objects_of
@@ -54,7 +55,7 @@ def restore(
         said = "accounts and grants are not restored with --only" if only else rights.restore(run.own, run.others())
         left_out = [*run.left_out, *rights.left_out(run.own, accounts=not only)]
         if not only:
-            skipped = sorted(backup.repositories.keys() - {REGISTER.key, *names})
+            skipped = sorted(backup.repositories.keys() - {REGISTER.key, selfcheck.REPOSITORY, *names})
             left_out += (f"{name}: its owner's name is reserved; restore it with --only {name}" for name in skipped)
         if run.restored:
             left_out.append("the push history and the reflog: a restored repository starts new ones")

@@ -8,7 +8,6 @@ One node at a time: a cluster of three survives one.
 """
 
 import os
-import tomllib
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Protocol
@@ -20,6 +19,7 @@ from node.command.local import processes
 from node.command.local.faults import kill_node, start_node
 from node.command.local.home import Home, NodePlace
 from node.command.output import CommandError, Exit, Output
+from node.text_files import read_toml
 
 KINDS = ("kill", "pause", "partition")
 HOW_TO_ALLOW = "start its cluster with GITQUORUM_DRILLS=true"
@@ -138,7 +138,7 @@ def token_of(place: NodePlace) -> str:
     if process is not None and (token := environment(process).get("GITQUORUM_DRILL_TOKEN")):
         return token
     try:
-        return str(tomllib.loads(place.config.read_text()).get("drill_token", ""))
+        return str(read_toml(place.config).get("drill_token", ""))
     except (OSError, ValueError):
         return ""
 

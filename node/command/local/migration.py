@@ -1,7 +1,5 @@
 """Prepares a local cluster of release c5eb477 before any of its nodes starts and migrates its journal."""
 
-import tomllib
-
 from pydantic import ValidationError
 
 from node.access.records import REGISTER
@@ -12,6 +10,7 @@ from node.config import plain
 from node.ports.errors import JournalRefused
 from node.storage.journal.migration import ACCESS_REPOSITORY_EXISTS, OLD_FORMAT
 from node.storage.journal.migration_settings import STAYS_OPEN, journal_format, keep_open
+from node.text_files import read_toml
 
 
 def prepare_migration(cluster: Cluster, output: Output) -> None:
@@ -37,7 +36,7 @@ def prepare_migration(cluster: Cluster, output: Output) -> None:
 def missing_in_compose(cluster: Cluster) -> list[str]:
     """Returns advice for Compose settings of the old release. The data is in volumes, so its format is not known here."""
     needed = {"access", "plaintext", "tls_certificate"}
-    old = [str(node.config) for node in cluster.nodes if needed.isdisjoint(tomllib.loads(node.config.read_text()))]
+    old = [str(node.config) for node in cluster.nodes if needed.isdisjoint(read_toml(node.config))]
     if not old:
         return []
     return [

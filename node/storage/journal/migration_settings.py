@@ -6,7 +6,6 @@ those clients out. A cluster on loopback therefore stays open. On a network the 
 
 import os
 import stat
-import tomllib
 from pathlib import Path
 
 from pydantic import ValidationError
@@ -16,6 +15,7 @@ from node.ports.errors import JournalRefused
 from node.storage.files import fsync
 from node.storage.journal.migration import OLD_FORMAT, stored_format
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
+from node.text_files import read_text, read_toml
 
 OPEN = 'access = "open"'
 STAYS_OPEN = (
@@ -76,9 +76,9 @@ def keep_open(config_path: Path) -> bool:
 
 def _setting(config_path: Path, name: str) -> str:
     try:
-        settings = tomllib.loads(config_path.read_text(encoding="utf-8"))
+        settings = read_toml(config_path)
     except (OSError, ValueError):
-        return ""  # the old release could not read it either; ``Config`` reports any error
+        return ""  # ``Config`` reports the error
     environment = {key.lower(): value for key, value in os.environ.items()}
     return str(environment.get(f"gitquorum_{name}", settings.get(name, "")))
 
@@ -88,7 +88,7 @@ def _prepend(path: Path, line: str) -> None:
     status, temporary = path.stat(), path.with_name(f"{path.name}.new")
     try:
         temporary.touch(mode=0o600)
-        temporary.write_bytes(line.encode() + path.read_bytes())
+        temporary.write_bytes((line + read_text(path)).encode())
         os.chown(temporary, status.st_uid, status.st_gid)
         temporary.chmod(stat.S_IMODE(status.st_mode))
         fsync(temporary)
