@@ -17,14 +17,14 @@ from typing import Any
 from node.command.client import NodeSilent, get, request
 from node.command.importing.portions import portions, written
 from node.command.importing.report import listed
-from node.command.importing.selection import STANDARD, select
+from node.command.importing.selection import select
 from node.command.importing.source import branch_in, download, large_files, list_refs, shown
 from node.command.lfs import upload_all
 from node.command.output import CommandError, Exit, Output
 from node.command.repos import clone_url, counted, path_of, repository_name
 from node.command.writes import settled, write
 from node.protocol.levels import LOWEST
-from node.protocol.names import RepositoryName
+from node.protocol.names import STANDARD_NAMESPACES, RepositoryName
 
 
 def import_(
@@ -69,7 +69,7 @@ def import_(
     except BaseException:  # Ctrl-C, or a full disk
         _remove(url, repository, version)
         raise
-    counts = {what.split("/")[1]: sum(ref.startswith(what) for ref in refs) for what in STANDARD}
+    counts = {what.split("/")[1]: sum(ref.startswith(what) for ref in refs) for what in STANDARD_NAMESPACES}
     counts["other_refs"] = len(refs) - sum(counts.values())
     result = {
         "repo_id": str(repository),

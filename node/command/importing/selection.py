@@ -5,28 +5,11 @@ from dataclasses import dataclass, field
 
 from node.command.output import CommandError
 from node.command.repos import counted
-from node.protocol.levels import too_low
-from node.protocol.names import NameRefused, check_writable_ref
+from node.protocol.names import STANDARD_NAMESPACES, NameRefused, check_ref_level, check_writable_ref
 from node.storage.git.refs import COMPONENT_BYTES_MAX, storable
 
-STANDARD = ("refs/heads/", "refs/tags/", "refs/notes/")
-INTERNAL = frozenset(
-    [
-        "pull",
-        "pull-requests",
-        "merge-requests",
-        "changes",
-        "keep-around",
-        "pipelines",
-        "environments",
-        "tmp",
-        "remotes",
-        "prefetch",
-        "stash",
-        "original",
-    ]
-)
-"""Namespaces in which hosts and clones keep their own state. Pull requests and stashes hold commits that were never merged."""
+INTERNAL = frozenset({"pull-requests", "keep-around", "pipelines", "environments", "tmp"})
+"""Namespaces in which other hosts keep their own state. A push may write them, but an import leaves them out."""
 INVALID_SHOWN = 10
 
 
@@ -60,7 +43,7 @@ def select(listing: str, level: int, *, skip_invalid: bool) -> Selection:
             raise CommandError("the source uses SHA-256 object names, and gitquorum stores only SHA-1 repositories")
         elif not reason:
             selection.refs.add(ref)
-        elif ref.startswith(STANDARD):
+        elif ref.startswith(STANDARD_NAMESPACES):
             invalid.append(f"{_readable(ref)}: {reason}")
         else:
             skipped[_readable(_pattern(ref)), reason] += 1
@@ -77,10 +60,9 @@ def _refusal(ref: str, level: int) -> str:
         return "internal to the source"
     try:
         name = check_writable_ref(ref)
+        check_ref_level(ref, level)
     except NameRefused as error:
         return str(error)
-    if level < 2 and not ref.startswith(STANDARD):
-        return too_low("this namespace", 2, level)
     return "" if storable(name) else f"each part of a ref name is limited to {COMPONENT_BYTES_MAX} bytes"
 
 

@@ -11,6 +11,7 @@ from api.git.pkt import FLUSH_PKT, pkt
 from node.command.client import get
 from node.command.importing import importing, portions
 from node.command.importing.importing import import_
+from node.command.importing.selection import select
 from node.command.importing.source import branch_in
 from node.command.output import CommandError, Exit
 from tests.kit.answers import Server as Answers
@@ -300,3 +301,12 @@ def test_a_static_web_server_is_a_source(node):
 
     with answering(Answers(otherwise=file)) as static:
         assert import_(address(node), static.url, "team/static", Recorder())["heads"] == 1
+
+
+def test_refs_of_other_tools_are_imported_at_level_2(node):
+    path = node.work("tools")
+    node.git("update-ref", "refs/bugs/1", "HEAD", cwd=path)
+    node.git("update-ref", "refs/keep-around/1", "HEAD", cwd=path)
+    assert import_(address(node), str(path), "team/tools", Recorder())["other_refs"] == 1
+    assert "refs/bugs/1" in node.refs("team/tools")
+    assert "upgrade finalize" in select(node.git("ls-remote", str(path)).out, 1, skip_invalid=False).left_out[0]
