@@ -33,6 +33,7 @@ CLIENTS = 10
 REPOSITORIES = ("ada/one", "ada/two")
 NEW = sys.executable
 PATIENCE_S = 180
+EXPECTED_ERRORS = ("this node must rejoin", "request failed: this node is rejoining", "request failed: this node is starting")
 
 
 class Load:
@@ -216,8 +217,10 @@ def rows(data):
 
 
 def logged_errors(cluster):
+    """All but those of a node that is starting or has lost its disk, and so refuses the messages in its queue."""
     lines = (line for node in cluster.nodes for line in node.log.read_text().splitlines() if line.startswith("{"))
-    return Counter(entry["event"] for entry in map(json.loads, lines) if entry["level"] == "error")
+    errors = (f"{entry['event']}: {entry.get('error', '')}" for entry in map(json.loads, lines) if entry["level"] == "error")
+    return Counter(error for error in errors if not error.startswith(EXPECTED_ERRORS))
 
 
 def main():
@@ -243,8 +246,8 @@ def main():
                 sys.stdout.flush()
         gitquorum(NEW, home, "verify")
         errors = logged_errors(cluster)
-    sys.stdout.write(f"no acknowledged push is lost; errors in the logs: {dict(errors)}\n")
-    if errors.keys() - {"this node must rejoin"}:
+    sys.stdout.write(f"no acknowledged push is lost; unexpected errors in the logs: {dict(errors)}\n")
+    if errors:
         sys.exit(1)
     shutil.rmtree(folder)
 
