@@ -9,6 +9,7 @@ from pathlib import Path
 
 from node.protocol.ids import RefName
 from node.protocol.register import Register
+from node.storage.errors import refusal
 from node.storage.files import fsync
 from node.storage.git.locations import QUARANTINE, RESCUED
 from node.storage.git.refs import RefFiles, Touched
@@ -51,9 +52,17 @@ def keep_copy(repositories: Repositories, name: str, listed: Collection[str], la
             return ""
         place.parent.mkdir(exist_ok=True)
         made = repositories.locations.data_dir / QUARANTINE / f".copy-{secrets.token_hex(8)}"
-        shutil.copytree(found, made, symlinks=True, copy_function=os.link)
+        shutil.copytree(found, made, symlinks=True, copy_function=_link)
         _put_aside(made, place)
         return str(place)
+
+
+def _link(source: str, target: str) -> None:
+    """``copytree`` would collect an ``OSError`` as text, without its number and its file."""
+    try:
+        os.link(source, target)
+    except OSError as error:
+        raise refusal(error) from error
 
 
 def _put_aside(folder: Path, place: Path) -> None:

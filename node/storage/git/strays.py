@@ -13,6 +13,7 @@ then spared, or placed anew under the lock that the removal has given up.
 
 import asyncio
 import os
+import shutil
 import time
 from collections.abc import AsyncIterator, Callable, Collection
 from collections.abc import Set as AbstractSet
@@ -139,7 +140,15 @@ def _hide(base: str) -> None:
         os.unlink(base + HIDDEN)  # between two links to one file, rename(2) does nothing
     with suppress(FileNotFoundError):
         os.rename(f"{base}.idx", base + HIDDEN)
-        os.utime(base + HIDDEN)  # its age. The change time would move again when a link on the stage is removed
+        _touch(base + HIDDEN)  # its age. The change time would move again when a link on the stage is removed
+
+
+def _touch(path: str) -> None:
+    """Only a file's owner may set its time, so another user's file (``git gc`` as root) is replaced by a copy."""
+    try:
+        os.utime(path)
+    except PermissionError:
+        os.replace(shutil.copyfile(path, f"{path}.lock"), path)
 
 
 def _delete(base: str, gone: set[str]) -> int:

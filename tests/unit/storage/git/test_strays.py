@@ -6,6 +6,7 @@ import threading
 from collections.abc import Collection
 from contextlib import aclosing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -73,6 +74,15 @@ async def test_the_age_of_a_hidden_pack_counts_from_then_whatever_happens_to_its
     await asyncio.sleep(0.3)
     os.unlink(tmp_path / "staged")
     assert 0.25 < (await joined.strays.survey(REPOSITORY)).hidden_s[joined.first.name] < 600
+
+
+async def test_a_pack_of_another_user_is_hidden_like_any_other(joined, monkeypatch):
+    os.utime(f"{joined.folder}/objects/pack/{joined.first.name}.idx", (0, 0))
+    monkeypatch.setattr(os, "utime", Mock(side_effect=PermissionError(13, "Permission denied")))  # names no file
+    await joined.hide()
+    assert (await joined.strays.survey(REPOSITORY)).hidden_s[joined.first.name] < 600
+    await joined.delete()
+    assert pack_files(joined.folder) == files_of(joined.after)
 
 
 async def test_peers_get_a_hidden_pack_and_git_does_not(joined: Joined) -> None:
