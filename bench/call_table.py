@@ -35,7 +35,7 @@ ELSEWHERE = "elsewhere"
 """What has no row. ``bench.calls`` names these modules below its table."""
 
 EVENTS = {
-    "jobs for a thread": ("ThreadPoolExecutor.submit", "Threads._give", "GroupCommit._write"),
+    "jobs for a thread": ("ThreadPoolExecutor.submit", "GroupCommit._write"),
     "journal transactions": ("GroupCommit._write",),
     "files and folders synced": ("fsync",),
     "messages sent and received": ("Codec._seal", "Codec.open"),

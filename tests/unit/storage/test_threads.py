@@ -56,6 +56,7 @@ async def test_work_whose_caller_has_left_does_not_begin(threads: Threads) -> No
     caller = asyncio.create_task(threads.run(done.append, 1))
     await asyncio.sleep(0)
     caller.cancel()
+    await asyncio.wait([caller])
     go.set()
     await asyncio.gather(*busy, caller, return_exceptions=True)
     threads.close()
