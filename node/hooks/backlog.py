@@ -12,6 +12,7 @@ from math import inf
 
 from node.access.hooks import Hook
 from node.protocol.ids import RepoId
+from node.protocol.messages import HookPause
 
 AT_ONCE = 4
 PAUSE_S, PAUSE_S_MAX = 1.0, 600.0
@@ -57,6 +58,8 @@ class Backlog:
         """What may be sent now, up to which version."""
         self.trouble = ""
         """Why the last event failed, until that repository waits no more."""
+        self.pause = HookPause(self.id)
+        """The latest one that any node has told of."""
         self._troubled: RepoId | None = None
         self._resting: dict[RepoId, float] = {}
         self._failing: Failing | None = None
@@ -67,6 +70,17 @@ class Backlog:
     def fails(self) -> bool:
         """Whether the receiver did not take the last event."""
         return self._failing is not None
+
+    def paused(self, now_ms: int) -> str:
+        """Why the receiver wants no events now, or empty."""
+        return self.pause.reason if self.pause.until_ms is None or now_ms < self.pause.until_ms else ""
+
+    def set_pause(self, now_ms: int, until_ms: int | None, reason: str) -> None:
+        self.merge_pause(HookPause(self.id, max(now_ms, self.pause.at_ms + 1), until_ms, reason))
+
+    def merge_pause(self, pause: HookPause) -> None:
+        if pause.at_ms > self.pause.at_ms:
+            self.pause = pause
 
     def moved(self, repository: RepoId, version: int, now: float) -> None:
         self.waiting.setdefault(repository, Waiting(version, now)).version = version

@@ -9,7 +9,7 @@ from node.access.records import RecordRefused
 from node.peers.peers import Peers
 from node.ports.errors import TransportError
 from node.protocol.ids import NodeId
-from node.protocol.messages import HookMark, HookMarks
+from node.protocol.messages import HookMark, HookMarks, HookPause
 
 ASK_S = 2.0
 
@@ -19,13 +19,14 @@ log = structlog.get_logger()
 class Exchange:
     """Follows every peer's marks from the last one that was read."""
 
-    def __init__(self, peers: Peers, take: Callable[[Iterable[HookMark]], None]) -> None:
+    def __init__(self, peers: Peers, take: Callable[[Iterable[HookMark]], None], pause: Callable[[HookPause], None]) -> None:
         self.versions: dict[NodeId, str] = {}
         """What each peer said last. Versions without webhooks say nothing."""
         self.troubles: dict[NodeId, dict[str, str]] = {}
         """Why events fail on the peers that answered last, by hook."""
         self._peers = peers
         self._take = take
+        self._pause = pause
         self._next: dict[NodeId, HookMarks] = {}
 
     @property
@@ -55,6 +56,8 @@ class Exchange:
                 log.debug("asked for hook marks again in the next round", peer=peer, error=str(error))
                 return None
             self._take(page.marks)
+            for pause in page.pauses:
+                self._pause(pause)
             self._next[peer], self.troubles[peer] = HookMarks(page.run, page.reached), dict(page.troubles)
             if not page.more:
                 return page.hooks

@@ -1,10 +1,13 @@
 """HTTP to the receivers of webhooks. It follows no redirect, uses no proxy and keeps no cookie.
 
-Of an answer it reads the status. aiohttp's errors quote the URL and the answer, so their texts are never passed on.
+Of an answer it reads the status and ``Retry-After``. aiohttp's errors quote the URL and the answer, so their texts are never
+passed on.
 """
 
 import asyncio
+import time
 from collections.abc import Mapping
+from email.utils import mktime_tz, parsedate_tz
 
 import aiohttp
 from yarl import URL
@@ -12,6 +15,7 @@ from yarl import URL
 from node.ports.hooks import Reception
 
 ANSWER_S = 10.0
+RETRY_AFTER_S_MAX = 3600.0
 
 
 class HttpReceivers:
@@ -28,7 +32,9 @@ class HttpReceivers:
                 self._opened().post(URL(url, encoded=True), data=body, headers=headers, allow_redirects=False) as answer,
             ):
                 redirect = ", and redirects are not followed" if 300 <= answer.status < 400 else ""
-                return Reception(answer.status, f"the receiver answered {answer.status}{redirect}")
+                return Reception(
+                    answer.status, f"the receiver answered {answer.status}{redirect}", _retry_after_s(answer.headers)
+                )
         except (aiohttp.ClientError, OSError, ValueError) as error:
             return Reception(0, self._reason(error))
 
@@ -60,3 +66,20 @@ class HttpReceivers:
             case aiohttp.ClientConnectorError() | ValueError():
                 return "the receiver cannot be connected to"
         return "the receiver gave no HTTP answer"
+
+
+def _retry_after_s(headers: Mapping[str, str]) -> float:
+    """RFC 9110, 10.2.3: seconds, or a date by the receiver's clock. 0 if it is absent or invalid."""
+    value = headers.get("Retry-After", "").strip()
+    if value.isascii() and value.isdigit():
+        seconds = float(value)
+    else:
+        seconds = _timestamp(value) - (_timestamp(headers.get("Date", "")) or time.time())
+    return min(max(seconds, 0.0), RETRY_AFTER_S_MAX)
+
+
+def _timestamp(date: str) -> float:
+    try:
+        return float(mktime_tz(parsed)) if (parsed := parsedate_tz(date)) else 0.0
+    except (ValueError, OverflowError, IndexError):
+        return 0.0

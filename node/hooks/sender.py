@@ -3,26 +3,30 @@
 A round reads from the journal which repositories have moved, and from the peers how far hooks have got. The rest is sent by
 each repository's preferred node (C7), if that is in touch with a majority. Two nodes may both think that it is their turn: then
 an event is sent twice.
+
+A receiver can pause its hook: for a time with ``Retry-After``, or with 410 until a test succeeds. Events wait meanwhile. Nodes
+tell each other of pauses, and keep them in memory only.
 """
 
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from http import HTTPStatus
 
 import structlog
 
 from node.access.hooks import Hook, patterns_of
 from node.access.records import SYSTEM
-from node.hooks.backlog import Backlog
+from node.hooks.backlog import Backlog, id_of
 from node.hooks.delivery import Delivery, Overtaken
 from node.hooks.exchange import Exchange
 from node.hooks.marks import Marks
 from node.ports.errors import NodeError
-from node.ports.hooks import HookEdges
+from node.ports.hooks import HookEdges, Reception
 from node.ports.service import AccessControl
 from node.protocol.ids import NodeId, RepoId
-from node.protocol.messages import HookMark, HookMarkPage, HookMarks
+from node.protocol.messages import HookMark, HookMarkPage, HookMarks, HookPause
 from node.protocol.register import preferred
 from node.replica.context import Context
 from node.replica.registry import Registry
@@ -45,7 +49,7 @@ class Sender:
         self, context: Context, registry: Registry, access: AccessControl, records_changed: asyncio.Event, edges: HookEdges
     ) -> None:
         self.delivery = Delivery(context, registry, access, edges)
-        self.exchange = Exchange(context.peers, self._mark)
+        self.exchange = Exchange(context.peers, self._mark, self._merge_pause)
         self.backlogs: dict[str, Backlog] = {}
         """By the hook's id. The one that sent last is the last one."""
         self._records_changed = records_changed
@@ -94,7 +98,26 @@ class Sender:
         """The answer to a peer."""
         waiting = (backlog for backlog in self.backlogs.values() if backlog.waiting)
         troubles = ((backlog.id, self.delivery.obstacle(backlog.hook) or backlog.trouble) for backlog in waiting)
-        return replace(self._marks.page(asked), troubles=tuple(each for each in troubles if each[1]))
+        pauses = tuple(backlog.pause for backlog in self.backlogs.values() if backlog.pause.at_ms)
+        return replace(self._marks.page(asked), troubles=tuple(each for each in troubles if each[1]), pauses=pauses)
+
+    async def test(self, name: str, hook: Hook) -> Reception:
+        """Sends a test event, also to a paused hook. Success ends the pause."""
+        reception = await self.delivery.test(name, hook)
+        if reception.ok and (backlog := self.backlogs.get(id_of(name, hook))):
+            backlog.set_pause(self._now_ms(), 0, "")
+        return reception
+
+    def paused(self, backlog: Backlog) -> str:
+        """Why its receiver wants no events now, or empty."""
+        return backlog.pause.reason and backlog.paused(self._now_ms())
+
+    def _merge_pause(self, pause: HookPause) -> None:
+        if backlog := self.backlogs.get(pause.hook):
+            backlog.merge_pause(pause)
+
+    def _now_ms(self) -> int:
+        return self._context.peers.heartbeats.wall_ms()
 
     # ------------------------------------------------------------ what waits
 
@@ -156,6 +179,7 @@ class Sender:
         return {
             backlog: backlog.due(lambda repository: preferred(repository, voters, nodes) == me, now, LOOKED_AT_MAX // len(busy))
             for backlog in busy
+            if not self.paused(backlog)
         }
 
     def _start(self) -> None:
@@ -163,7 +187,7 @@ class Sender:
         while self._sending < AT_ONCE:
             room = sum(len(backlog.sending) for backlog in self.backlogs.values() if backlog.fails) < FAILING_AT_ONCE
             for backlog in self.backlogs.values():
-                if (room or not backlog.fails) and (turn := backlog.next_turn()):
+                if (room or not backlog.fails) and not self.paused(backlog) and (turn := backlog.next_turn()):
                     break
             else:
                 return
@@ -200,3 +224,8 @@ class Sender:
             if not backlog.trouble:
                 log.warning("hook event not taken", hook=backlog.name, repository=repository, reason=reception.said)
             backlog.refused(repository, reception.said, self._context.clock.now())
+            now_ms = self._now_ms()
+            if reception.status == HTTPStatus.GONE:
+                backlog.set_pause(now_ms, None, f"{reception.said}: paused until gitquorum hook test succeeds")
+            elif seconds := reception.retry_after_s:
+                backlog.set_pause(now_ms, now_ms + int(1000 * seconds), f"{reception.said}, and asked to wait {seconds:.0f} s")

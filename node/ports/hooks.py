@@ -18,6 +18,8 @@ class Reception:
     """0: it did not answer."""
     said: str
     """For people. It has nothing of the URL, and of the answer only the status."""
+    retry_after_s: float = 0.0
+    """How long the receiver asks to be left alone."""
 
     @property
     def ok(self) -> bool:

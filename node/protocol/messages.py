@@ -591,6 +591,17 @@ class HookMark:
 
 
 @dataclass(frozen=True, slots=True)
+class HookPause:
+    """A receiver has asked for no events, by ``Retry-After`` or 410. Of two for one hook, the later one counts."""
+
+    hook: str
+    at_ms: int = 0
+    until_ms: int | None = 0
+    """``None``: until a test of the hook succeeds."""
+    reason: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class HookMarkPage:
     """The answer. ``run`` names the answering process, and ``reached`` is ``since`` of the next question."""
 
@@ -602,6 +613,7 @@ class HookMarkPage:
     """A digest of the hooks whose marks the answering node has loaded."""
     troubles: tuple[tuple[str, str], ...] = ()
     """For people: (hook, why its events fail on the answering node)."""
+    pauses: tuple[HookPause, ...] = ()
 
 
 AnyDownload = Download | DownloadFile

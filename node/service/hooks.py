@@ -67,7 +67,7 @@ class HookService:
             raise Busy("another hook is being tested: try again in ten seconds")
         self._testing.add(hook.by)
         try:
-            return await self._sender.delivery.test(record, hook)
+            return await self._sender.test(record, hook)
         finally:
             self._testing.discard(hook.by)
 
@@ -96,7 +96,7 @@ class HookService:
         waited = [now - each.since_at for repository, each in waiting if self._may_read(hook, repository)]
         troubles = [backlog.trouble, *(each.get(hook_id, "") for each in sender.exchange.troubles.values())] if backlog else []
         lost = [pattern for pattern in hook.repos if not self._may_read(hook, check_pattern(pattern))]
-        problems = [sender.delivery.obstacle(hook), *(troubles if waited else ())]
+        problems = [sender.delivery.obstacle(hook), sender.paused(backlog) if backlog else "", *(troubles if waited else ())]
         problems += [f"{hook.by} may no longer read {pattern}" for pattern in lost]
         problem = next(filter(None, problems), "")
         return HookState(name.removeprefix(PREFIX), hook, len(waited), max(waited, default=0.0), problem)

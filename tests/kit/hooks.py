@@ -44,6 +44,7 @@ class FakeReceiver:
 
     def __init__(self) -> None:
         self.status: Callable[[Posted], int] = lambda posted: 200
+        self.retry_after_s = 0.0
         self.tried: list[Posted] = []
         self.taken: list[Posted] = []
         self.open = self.open_most = 0
@@ -71,7 +72,7 @@ class FakeReceivers:
             await asyncio.sleep(10 if status == HANGS else 0.01)
         finally:
             receiver.open -= 1
-        return Reception(status, f"the receiver answered {status}")
+        return Reception(status, f"the receiver answered {status}", receiver.retry_after_s)
 
     async def close(self) -> None:
         """Nothing is open."""

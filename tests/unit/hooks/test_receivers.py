@@ -73,3 +73,24 @@ async def test_a_receiver_whose_certificate_is_not_known_gets_nothing(receivers:
         reception = await receivers.post(f"https://localhost:{server.sockets[0].getsockname()[1]}/", {}, b"{}")
         await asyncio.sleep(0.05)  # the server closes its side
     assert ("certificate is not accepted" in reception.said, served) == (True, [])
+
+
+@pytest.mark.parametrize(
+    ("value", "seconds"),
+    [
+        ("120", 120),
+        ("9" * 400, 3600),
+        ("Sun, 06 Nov 1994 08:51:07 GMT", 90),
+        ("Sunday, 06-Nov-94 08:51:07 GMT", 90),
+        ("Sun, 06 Nov 1994 08:00:00 GMT", 0),
+        ("Sun, 06 Nov 99999 08:00:00 GMT", 0),
+        ("-5", 0),
+        ("nan", 0),
+    ],
+    ids=lambda value: str(value)[:30],
+)
+async def test_retry_after_is_seconds_or_a_date_by_the_clock_of_the_receiver(receivers, monkeypatch, value, seconds):
+    monkeypatch.setattr("http.server.BaseHTTPRequestHandler.date_time_string", lambda _: "Sun, 06 Nov 1994 08:49:37 GMT")
+    with HttpReceiver(lambda posted: (503, {"Retry-After": value})) as receiver:
+        reception = await receivers.post(receiver.url, {}, b"{}")
+    assert (reception.status, reception.retry_after_s) == (503, seconds)

@@ -201,3 +201,42 @@ async def test_without_hooks_or_without_news_nothing_is_read_or_asked(monkeypatc
         await world.service.hooks.remove(BOB, "ci")
         assert await calls_of_a_minute(push=True) == set()
         assert not world[A].marks.marks
+
+
+async def pause_by(world, status):
+    """One event gets this answer. Then repositories of every sender move, and the receiver would take their events."""
+    await world.make(*MANY[:9])
+    assert len({world.sender(name) for name in MANY[:9]}) == 3
+    await world.hook("bob/*")
+    world.receiver.status = lambda posted: status if len(world.receiver.tried) == 1 else 200
+    await world.move(MANY[0])
+    await world.settle(2)
+    for name in MANY[1:9]:
+        await world.move(name)
+
+
+@simulated
+async def test_retry_after_pauses_the_hook_on_every_node():
+    async with World() as world:
+        world.receiver.retry_after_s = 30
+        await pause_by(world, 429)
+        await world.settle(35)
+        first, *later = world.receiver.tried
+        assert len(later) == 9
+        assert min(posted.at for posted in later) >= first.at + 30
+
+
+@simulated
+async def test_410_pauses_the_hook_until_a_test_succeeds_and_loses_no_event():
+    async with World() as world:
+        await pause_by(world, 410)
+        box = world[world.sender(MANY[0])]
+        await box.crash()
+        await box.start()
+        await world.settle(30)
+        assert len(world.receiver.tried) == 1
+        (state,) = await box.service.hooks.states(BOB)
+        assert "410: paused until gitquorum hook test" in state.problem
+        assert (await box.service.hooks.test(BOB, "ci")).ok
+        await world.settle()
+        assert len(world.receiver.taken) == 1 + 9
