@@ -3,6 +3,7 @@
 The caller brings the issuer's keys and the time. Nothing in a JWT chooses how it is checked, but for the name of the key.
 """
 
+import json
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
@@ -13,8 +14,9 @@ from node.access.rules import Credential, Login
 
 ALGORITHMS = frozenset(["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"])
 """All have a private key: what an issuer publishes signs nothing."""
-LIFETIME_S_MAX = 24 * 3600
-"""A JWT cannot be revoked, so a user who leaves the company stays signed in for up to this long."""
+LIFETIME_S_MAX = 24 * 3600 + 600
+"""A JWT cannot be revoked, so a user who leaves the company stays signed in for up to this long. A day and ten minutes:
+Entra backdates the 24-hour tokens of managed identities by five minutes."""
 CLOCKS_S = 60
 """What two clocks may differ by."""
 
@@ -79,7 +81,12 @@ def credential(secret: str, name: str, url: str, audience: str, key: jwt.PyJWK, 
         return Credential(flaw=f"this login of {name} has a subject that cannot be printed")
     if problem := _out_of_time(claims, now_s):
         return Credential(flaw=f"this login of {name} {problem}")
-    words = frozenset((claim, value) for claim, value in claims.items() if isinstance(value, str))
+    # Rules are text, so numbers and booleans are compared as JSON writes them: 42, true.
+    words = frozenset(
+        (claim, value if isinstance(value, str) else json.dumps(value))
+        for claim, value in claims.items()
+        if isinstance(value, str | int | float)
+    )
     return Credential(login=Login(name, claims["sub"], words))
 
 

@@ -93,7 +93,7 @@ ATTACKS: dict[str, tuple[Callable[[FakeIssuer], str], str]] = {
     "expired": (lambda corp: corp.signs(iat=NOW_S - 7200, exp=NOW_S - 3600), "has expired"),
     "from the future": (lambda corp: corp.signs(iat=NOW_S + 3600, exp=NOW_S + 7200), "from the future"),
     "not yet valid": (lambda corp: corp.signs(nbf=NOW_S + 3600), "from the future"),
-    "for ever": (lambda corp: corp.signs(exp=NOW_S + DAY_S + 1), "more than 24 hours"),
+    "for ever": (lambda corp: corp.signs(exp=NOW_S + DAY_S + 601), "more than 24 hours"),
     "no number": (lambda corp: corp.signs(exp=float("nan")), "has expired"),
     "a line break": (lambda corp: corp.signs(sub="00u1\nrm"), "cannot be printed"),
     "no JWT": (lambda corp: "a.b.c", "copy all of it"),
@@ -180,3 +180,20 @@ async def test_keys_that_a_node_cannot_use_do_not_hide_the_others(node: Node) ->
     secret = {"kty": "oct", "k": "c2VjcmV0", "kid": "first"}
     node.corp.keys = [*strange, *node.corp.keys, secret, jwk(KEY, "first", use="enc", alg="PS256")]
     assert await node.answer(node.corp.signs()) is Ruling.ALLOWED
+
+
+async def test_a_token_of_an_entra_managed_identity_is_accepted(node):
+    token = node.corp.signs(iat=NOW_S - 300, nbf=NOW_S - 300, exp=NOW_S + DAY_S)
+    assert await node.answer(token) is Ruling.ALLOWED
+
+
+@pytest.mark.parametrize(
+    ("claim", "rule", "allowed"),
+    [(42, "42", True), ("42", "42", True), (421, "42", False), (True, "true", True), (True, "1", False), (None, "null", False)],
+)
+async def test_a_job_matches_by_a_subject_with_ids_and_by_claims_that_are_not_strings(node, claim, rule, allowed):
+    subject = "repo:octo@123/web@456:ref:refs/heads/main"
+    job = {"issuer": "corp", "sub": subject, "claims": {"runner_id": rule}}
+    world = access({"bob": user("bob"), "bob/web": {"jobs": {"ci": job}}})
+    shown = await node.shown(node.corp.signs(sub=subject, runner_id=claim))
+    assert (decide(world, shown, TODAY, Right.WRITE, "bob/web").answer is Ruling.ALLOWED) == allowed
