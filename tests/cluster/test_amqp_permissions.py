@@ -19,6 +19,7 @@ import pika
 import pytest
 from pika.exceptions import ChannelClosedByBroker
 
+from broker import consumer as consuming
 from broker.topology import (
     DEAD_EXCHANGE,
     DEAD_QUEUE,
@@ -305,6 +306,21 @@ def test_there_is_no_guest_and_a_node_is_nobody_in_the_management_ui(broker: Bro
     told(broker, MANAGEMENT, unauthorized.value.code, "")
     assert unauthorized.value.code == 401
     assert "guest" not in {user["name"] for user in broker.api("users")}
+
+
+async def test_a_node_connects_although_passive_declares_need_the_configure_permission(broker, monkeypatch):
+    """As in RabbitMQ 4.2.6 and 4.3.0. Every version answers an active declare of the shared parts with the same 403."""
+    make_missing, checked = consuming._make_missing, []
+
+    async def strictly(session, act, what):
+        checked.append(what)
+        await make_missing(session, lambda channel, done, passive: act(channel, done, False), what)
+
+    monkeypatch.setattr(consuming, "_make_missing", strictly)
+    async with amqp_cluster(broker) as cluster:
+        one, _ = [await cluster.start(node) for node in (ONE, TWO)]
+        assert isinstance(await one.ask(TWO, claim()), Refused)
+    assert "exchange gitquorum" in checked
 
 
 def test_a_node_that_leaks_connections_or_channels_is_stopped_and_its_peers_are_not(broker: Broker) -> None:
