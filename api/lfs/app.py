@@ -15,7 +15,7 @@ from api.hosts import check_host
 from api.lfs import locks, transfer
 from api.lfs.batch import batch
 from api.lfs.call import MEDIA_TYPE, Call, shown
-from api.lfs.problems import FAILURES, problem_of
+from api.lfs.problems import FAILURES, for_batch, problem_of
 from api.problems import Problem, problem
 from node.config import Config
 from node.ports.service import Service
@@ -51,7 +51,7 @@ class Lfs:
             except FAILURES as error:
                 exchange.visit.refuse(what := problem_of(error))
                 if not exchange.started:  # else it is cut short, so that the client knows
-                    await _refuse(exchange, what)
+                    await _refuse(exchange, for_batch(error) if scope["path"].endswith("/objects/batch") else what)
         except ClientStalled as stalled:
             exchange.visit.tell("left", str(stalled))
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from api.git import problems as git
 from api.problems import Problem, ProblemType, problem
-from node.ports.errors import DiskFull, FileRefused, FileTooLarge
+from node.ports.errors import BucketUnavailable, DiskFull, FileRefused, FileTooLarge, StorageError
 from node.protocol.names import BadIdentifier
 
 FAILURES = (*git.FAILURES, FileRefused, BadIdentifier)
@@ -19,6 +19,7 @@ LFS_KINDS = {
         ProblemType("lock-absent", 404, "Lock does not exist", "there is no such lock: see git lfs locks"),
         ProblemType("length-required", 411, "Length required", "send the file with its Content-Length, and not encoded"),
         ProblemType("bad-range", 416, "Range not satisfiable", "the range begins after the end of the file"),
+        ProblemType("retry-later", 429, "Retry later", "this node cannot answer now; try again", 2),
         ProblemType("no-room", 507, "No room", "this node has no room for the file; tell an admin"),
     )
 }
@@ -41,3 +42,10 @@ def problem_of(error: Exception) -> Problem:
             return lfs_problem("no-room", str(error))
     what = git.problem_of(error)
     return replace(what, headers={"LFS-Authenticate": 'Basic realm="gitquorum"'}) if what.kind.status == 401 else what
+
+
+def for_batch(error: Exception) -> Problem:
+    """git-lfs repeats a batch request after 429, but never after 503. So a failure that is likely to pass becomes 429."""
+    what = problem_of(error)
+    lasting = isinstance(error, StorageError) and not isinstance(error, BucketUnavailable)
+    return lfs_problem("retry-later", what.detail) if what.kind.status == 503 and not lasting else what

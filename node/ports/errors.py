@@ -11,6 +11,7 @@ NodeError
 │   │   ├── MembersChanged      the ``members`` setting contradicts the data
 │   │   └── JournalDamaged      a row is not what was written, and which
 │   ├── BucketFailed            the bucket for large files does not answer, or refuses
+│   │   └── BucketUnavailable   a retry may succeed
 │   └── DiskRefused             full, or failing: nothing was promised
 │       ├── DiskFull            it works again once there is space
 │       ├── DiskFailed          what was written before may be lost as well
@@ -151,6 +152,10 @@ class PackRefused(NodeError):
 
 class BucketFailed(StorageError):
     """The bucket for large files does not answer, or refuses."""
+
+
+class BucketUnavailable(BucketFailed):
+    """The bucket does not answer, or is overloaded. A retry may succeed."""
 
 
 class FileRefused(NodeError):

@@ -75,10 +75,12 @@ class Bucket(Protocol):
     """An S3 bucket that all nodes share. Methods raise ``BucketFailed``."""
 
     problem: str
-    """Why it is not used, or empty."""
+    """Why it did not work at the last check, or empty."""
+    verifies: bool
+    """Whether it refuses bytes with a wrong checksum. Known after a check or a ``put``."""
 
     async def check(self) -> None:
-        """Makes sure that it refuses bytes with a wrong checksum. Once that is known, it does nothing."""
+        """Tries the bucket and its keys, and updates ``problem``."""
         ...
 
     async def put(self, file: LargeFile, pieces: AsyncIterator[bytes]) -> None:

@@ -14,13 +14,18 @@ PAGE = 2
 
 
 class Bucket(ThreadingHTTPServer):
-    """``fault``: killed, slow, full, damages (on the way in), rots (on the way out), or careless (it takes any bytes)."""
+    """``fault``: killed, slow, full, damages (on the way in), rots (on the way out), revoked, read-only, or unlisted (403
+    for a missing key). The next ``overloaded`` requests get 503. Unless it ``verifies``, it takes any bytes."""
+
+    request_queue_size = 64
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
         self.objects: dict[str, bytes] = {}
         self.put_at = "2001-01-01T00:00:00.000Z"
         self.fault = ""
+        self.verifies = True
+        self.overloaded = 0
         self.fired: Counter[str] = Counter()
         self.ended = threading.Event()
         self.slow_s = 2.0
@@ -54,6 +59,27 @@ class _Handler(BaseHTTPRequestHandler):
         with suppress(ConnectionError):
             super().handle()
 
+    def parse_request(self) -> bool:
+        if not super().parse_request():
+            return False
+        server = self.server
+        if server.overloaded > 0:
+            server.overloaded -= 1
+            status, code = 503, b"SlowDown"
+        elif server.strikes("revoked"):
+            status, code = 403, b"InvalidAccessKeyId"
+        elif (
+            server.strikes("read-only")
+            if self.command == "PUT"
+            else self.path not in server.objects and server.strikes("unlisted")
+        ):
+            status, code = 403, b"AccessDenied"
+        else:
+            return True
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self._answer(status, b"" if self.command == "HEAD" else b"<Error><Code>%b</Code></Error>" % code)
+        return False
+
     def do_PUT(self) -> None:
         server, size = self.server, int(self.headers["Content-Length"])
         if server.strikes("slow"):
@@ -64,9 +90,7 @@ class _Handler(BaseHTTPRequestHandler):
         content = _flipped(content) if server.strikes("damages") else content
         if server.strikes("full"):
             self._answer(507, b"<Error><Code>XMinioStorageFull</Code></Error>")
-        elif b64encode(sha256(content).digest()).decode() != self.headers["X-Amz-Checksum-SHA256"] and not server.strikes(
-            "careless"
-        ):
+        elif b64encode(sha256(content).digest()).decode() != self.headers["X-Amz-Checksum-SHA256"] and server.verifies:
             self._answer(400, b"<Error><Code>BadDigest</Code></Error>")
         else:
             server.objects[self.path] = content

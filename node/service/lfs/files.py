@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
@@ -25,6 +26,8 @@ from node.service.write import Writes
 UPLOADS_MAX, UPLOADS_EACH_MAX, UPLOADS_WAITING_MAX = 32, 16, 128
 UPLOAD_WAIT_S = 20.0
 """git-lfs gives up after 30 s of silence."""
+CHECK_S, RECHECK_S = 30.0, 5.0
+"""Intervals between checks of the bucket: while it works, and while it does not."""
 FILES_MAX = 500_000
 """Of one repository: their list is in memory while it is used."""
 
@@ -53,17 +56,18 @@ class LargeFileService:
     async def offer(self, register: Register, files: Collection[LargeFile]) -> Mapping[LargeFile, NodeError | None]:
         """L3: the answer does not depend on other repositories. A file that no node gives may be sent again."""
         refusals: dict[LargeFile, NodeError | None] = {}
+        lost = await self._lost({register.files[file.sha256].file for file in files if file.sha256 in register.files})
         coming = 0
         for file in files:
-            if file.sha256 not in register.files or await self._is_lost(register.files[file.sha256].file):
+            if file.sha256 not in register.files or register.files[file.sha256].file in lost:
                 refusals[file] = refusal = self._refusal(register, file, coming)
                 coming += 0 if refusal else file.size_bytes
         return refusals
 
-    async def _is_lost(self, file: LargeFile) -> bool:
-        if file.upload and self._bucket is not None:
-            return not await self._bucket.has(file)
-        return file in self._context.files.lost
+    async def _lost(self, files: set[LargeFile]) -> set[LargeFile]:
+        remote = {file for file in files if file.upload and self._bucket is not None}
+        lost = {file for file in files - remote if file in self._context.files.lost}
+        return lost if self._bucket is None else lost | await in_bucket.missing(self._bucket, remote)
 
     def _refusal(self, register: Register, file: LargeFile, coming_bytes: int = 0) -> NodeError | None:
         config, new = self._context.config, file.sha256 not in register.files
@@ -117,9 +121,8 @@ class LargeFileService:
         return found
 
     async def check_bucket(self) -> None:
-        """At the start, until it works: /health says why it does not."""
-        while self._bucket is not None and self._bucket.problem:
-            try:
+        """Runs until cancelled, so that /health also reports keys that are revoked later."""
+        while self._bucket is not None:
+            with suppress(BucketFailed):
                 await self._bucket.check()
-            except BucketFailed:
-                await asyncio.sleep(5.0)
+            await asyncio.sleep(RECHECK_S if self._bucket.problem else CHECK_S)

@@ -1,7 +1,7 @@
 """Large files in a bucket. The node streams, so clients need no way to the bucket, and it hashes all that passes."""
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Collection
 from contextlib import aclosing
 from hashlib import sha256
 
@@ -9,7 +9,7 @@ import structlog
 
 from node.config import Config
 from node.peers.clocks import ClockQuorum
-from node.ports.errors import BucketFailed, FileRefused, ReadUnavailable, TransportError
+from node.ports.errors import BucketFailed, BucketUnavailable, FileRefused, ReadUnavailable, TransportError
 from node.ports.large_files import Bucket
 from node.protocol.ids import NodeId
 from node.protocol.lfs import LargeFile
@@ -20,6 +20,10 @@ from node.replica.file_copies import gathered
 UNNAMED_MS = 86_400_000
 """A younger file may belong to an upload whose change is still to come."""
 ASK_S = 10.0
+LOOKUPS_MAX = 16
+"""Concurrent requests to the bucket for one batch."""
+LOOKUP_S = 20.0
+"""For the whole batch: git-lfs gives up after 30 s."""
 
 log = structlog.get_logger()
 
@@ -39,6 +43,40 @@ async def put(bucket: Bucket, file: LargeFile, pieces: AsyncIterator[bytes], con
             await bucket.put(file, paced())
     except TimeoutError:
         raise BucketFailed(f"the bucket took nothing for {config.body_timeout_s:g} s") from None
+    if not bucket.verifies:
+        await _read_back(bucket, file)
+
+
+async def _read_back(bucket: Bucket, file: LargeFile) -> None:
+    """Some stores, such as SeaweedFS, ignore checksums. No change names a damaged copy, so pruning removes it."""
+    try:
+        async with aclosing(bucket.read(file, 0)) as pieces:
+            async for _ in _checked(file, pieces):
+                pass
+    except FileRefused as error:
+        raise BucketFailed("the bucket has stored other bytes than it was sent") from error
+
+
+async def missing(bucket: Bucket, files: Collection[LargeFile]) -> set[LargeFile]:
+    """Those of ``files`` that the bucket does not have. The first failure ends all lookups."""
+    waiting, absent = iter(files), set()
+
+    async def look() -> None:
+        for file in waiting:
+            if not await bucket.has(file):
+                absent.add(file)
+
+    lookups = [asyncio.create_task(look()) for _ in range(min(LOOKUPS_MAX, len(files)))]
+    try:
+        async with asyncio.timeout(LOOKUP_S):
+            await asyncio.gather(*lookups)
+    except TimeoutError:
+        raise BucketUnavailable(f"the bucket did not answer within {LOOKUP_S:g} s") from None
+    finally:
+        for task in lookups:
+            task.cancel()
+        await asyncio.gather(*lookups, return_exceptions=True)
+    return absent
 
 
 async def read(bucket: Bucket | None, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:

@@ -4,11 +4,14 @@ A file's key is ``PREFIX/SHA256/UPLOAD``. Each upload has a key of its own, so n
 meets a later upload of the same bytes.
 """
 
+import asyncio
+import random
 import re
 from base64 import b64encode
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager, suppress
 from datetime import datetime
+from functools import partial
 from hashlib import sha256
 from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
@@ -20,7 +23,7 @@ from botocore.credentials import Credentials  # type: ignore[import-untyped]
 from yarl import URL
 
 from node.config import Config
-from node.ports.errors import BucketFailed
+from node.ports.errors import BucketFailed, BucketUnavailable
 from node.protocol.ids import Digest
 from node.protocol.lfs import LargeFile
 from node.storage.lfs.arriving import PIECE_BYTES
@@ -29,9 +32,12 @@ CONNECT_S = 5.0
 SILENCE_S = 25.0
 """git-lfs gives up after 30 s."""
 ANSWER_BYTES_MAX = 4 * 1024**2
+RETRY_PAUSES_S = (0.1, 0.4, 1.0)
 
+_TRANSIENT = (408, 429, 500, 502, 503, 504)
 _NOTHING = sha256().hexdigest()
 _PROBE = LargeFile(Digest(sha256(b"0").hexdigest()), 1, "probe")
+_MISMATCH = LargeFile(_PROBE.sha256, 1, "mismatch")
 _KEY = re.compile(r"([0-9a-f]{64})/([0-9a-z]+-[0-9a-f-]{1,64})")
 """Whatever else is in the bucket is never listed, and so never deleted."""
 
@@ -42,6 +48,7 @@ class S3Bucket:
     def __init__(self, config: Config) -> None:
         assert config.lfs_store is not None
         self.problem = "it is not checked yet"
+        self.verifies = False
         name, _, prefix = config.lfs_store.removeprefix("s3://").partition("/")
         self._url = f"{config.lfs_endpoint or f'https://s3.{config.lfs_region}.amazonaws.com'}/{name}"
         self._prefix = f"{prefix}/" if prefix else ""
@@ -49,20 +56,29 @@ class S3Bucket:
         self._session: aiohttp.ClientSession | None = None
 
     async def check(self) -> None:
+        """A working bucket is only read: every write would leave a version in a bucket that keeps them."""
         if not self.problem:
-            return
+            with suppress(BucketFailed):
+                return await self._read_probe()
         try:
-            async with self._request("PUT", self._key(_PROBE), _PROBE, b"1", expected=(200, 400)) as answer:
-                if answer.status == 200:
-                    raise BucketFailed("the bucket takes bytes with a wrong checksum: use another S3 server")
             async with self._request("PUT", self._key(_PROBE), _PROBE, b"0"):
-                self.problem = ""
+                pass
+            async with self._request("PUT", self._key(_MISMATCH), _MISMATCH, b"1", expected=(200, 400)) as answer:
+                self.verifies = answer.status == 400
+            await self._read_probe()
         except BucketFailed as error:
             self.problem = str(error)
             raise
+        self.problem = ""
+
+    async def _read_probe(self) -> None:
+        async for _ in self.read(_PROBE, 0):
+            pass
 
     async def put(self, file: LargeFile, pieces: AsyncIterator[bytes]) -> None:
-        await self.check()
+        """Not retried, because the bytes are not kept. git-lfs sends them again."""
+        if self.problem:
+            await self.check()
         failures: list[Exception] = []
 
         async def watched() -> AsyncIterator[bytes]:
@@ -76,9 +92,11 @@ class S3Bucket:
         try:
             async with self._request("PUT", self._key(file), file, watched()):
                 pass
-        except BucketFailed:
+        except BucketFailed as error:
             if failures:
                 raise failures[0] from None
+            if not isinstance(error, BucketUnavailable):
+                self.problem = str(error)  # until a check can write again
             raise
 
     async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
@@ -92,7 +110,10 @@ class S3Bucket:
                 yield piece
 
     async def has(self, file: LargeFile) -> bool:
-        async with self._request("HEAD", self._key(file), expected=(200, 404)) as answer:
+        """Without ``s3:ListBucket``, S3 answers 403 for a missing key. The check tells that from keys that are refused."""
+        async with self._request("HEAD", self._key(file), expected=(200, 403, 404)) as answer:
+            if answer.status == 403:
+                await self.check()
             return answer.status == 200 and answer.content_length == file.size_bytes
 
     async def older(self, prefix: str, before_ms: int) -> AsyncGenerator[LargeFile, None]:
@@ -137,7 +158,24 @@ class S3Bucket:
         more: Mapping[str, str] | None = None,
         expected: tuple[int, ...] = (200,),
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """``body`` is said to be ``file``."""
+        """``body`` is said to be ``file``. Unless it is a stream, a transient failure is retried."""
+        send = partial(self._send, method, url, file, body, more)
+        try:
+            async with await (send() if isinstance(body, AsyncIterator) else _retried(send)) as answer:
+                if answer.status not in expected:
+                    raise await _refusal(answer)
+                yield answer
+        except (TimeoutError, aiohttp.ClientError) as error:
+            raise BucketUnavailable(f"the bucket does not answer: {type(error).__name__}") from error
+
+    async def _send(
+        self,
+        method: str,
+        url: str,
+        file: LargeFile | None,
+        body: bytes | AsyncIterator[bytes] | None,
+        more: Mapping[str, str] | None,
+    ) -> aiohttp.ClientResponse:
         headers = {"X-Amz-Content-SHA256": file.sha256 if file else _NOTHING, **(more or {})}
         if file:
             headers["X-Amz-Checksum-SHA256"] = b64encode(bytes.fromhex(file.sha256)).decode()
@@ -147,16 +185,32 @@ class S3Bucket:
             timeout = aiohttp.ClientTimeout(connect=SILENCE_S, sock_connect=CONNECT_S, sock_read=SILENCE_S)
             connector = aiohttp.TCPConnector(limit=0)  # one for each client, at its pace: ``connections_max`` bounds them
             self._session = aiohttp.ClientSession(connector=connector, timeout=timeout, cookie_jar=aiohttp.DummyCookieJar())
+        return await self._session.request(method, URL(url, encoded=True), data=body, headers=sent, allow_redirects=False)
+
+
+async def _retried(send: Callable[[], Awaitable[aiohttp.ClientResponse]]) -> aiohttp.ClientResponse:
+    for pause_s in RETRY_PAUSES_S:
         try:
-            async with self._session.request(
-                method, URL(url, encoded=True), data=body, headers=sent, allow_redirects=False
-            ) as answer:
-                if answer.status not in expected:
-                    code = re.search(rb"<Code>(\w{1,64})</Code>", await _text(answer))
-                    raise BucketFailed(f"the bucket answers {answer.status} {code[1].decode() if code else answer.reason}")
-                yield answer
-        except (TimeoutError, aiohttp.ClientError) as error:
-            raise BucketFailed(f"the bucket does not answer: {type(error).__name__}") from error
+            answer = await send()
+        except aiohttp.ClientConnectionError as error:
+            if isinstance(error, TimeoutError):  # git-lfs would not wait for another attempt
+                raise
+        else:
+            if answer.status not in _TRANSIENT:
+                return answer
+            answer.release()
+        await asyncio.sleep(pause_s * random.uniform(0.5, 1.0))
+    return await send()
+
+
+async def _refusal(answer: aiohttp.ClientResponse) -> BucketFailed:
+    found = re.search(rb"<Code>(\w{1,64})</Code>", await _text(answer))
+    code = found[1].decode() if found else answer.reason
+    said = f"the bucket answers {answer.status} {code}"
+    if code == "AccessDenied":
+        action = "ListBucket" if answer.url.query else f"{answer.method.title()}Object"
+        said += f" to s3:{action}"
+    return BucketUnavailable(said) if answer.status in _TRANSIENT else BucketFailed(said)
 
 
 async def _text(answer: aiohttp.ClientResponse) -> bytes:

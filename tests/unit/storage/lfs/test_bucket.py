@@ -1,18 +1,24 @@
 """Large files in a bucket that is killed, slow, full, or damages bytes."""
 
 import asyncio
+import json
 import os
 from collections.abc import AsyncIterator, Iterator
 from datetime import UTC, datetime
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from api.app import create_app
+from api.git.smart_http import SmartHttp
 from node.access.rules import Credential
 from node.ports.errors import BucketFailed, FileRefused, ReadUnavailable
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
+from node.service.lfs import in_bucket
 from node.storage.lfs import bucket as s3
+from tests.kit.asgi import ask
 from tests.kit.lfs import download, file_of, upload
 from tests.kit.runtime import NAME, A, B, C, Cluster, stream, until
 from tests.kit.s3 import Bucket, bucket
@@ -53,7 +59,7 @@ async def test_an_upload_that_the_bucket_has_not_taken_is_refused(
 
 
 async def test_wrong_bytes_go_neither_in_nor_out(cluster: Cluster, server: Bucket) -> None:
-    server.fault = "careless"
+    server.verifies = False
     with pytest.raises(FileRefused):
         await upload(cluster, A, LOGO, pieces=stream(LOGO[::-1]))
     assert [key.rpartition("/")[2] for key in server.objects] == ["probe"]
@@ -66,13 +72,73 @@ async def test_wrong_bytes_go_neither_in_nor_out(cluster: Cluster, server: Bucke
     assert await cluster[C].service.files.offer(await cluster.read(C), [file_of(LOGO)]), "it may be sent again"
 
 
-async def test_a_bucket_that_takes_a_wrong_checksum_is_not_used(server: Bucket, tmp_path: Path) -> None:
-    server.fault = "careless"
+async def test_uploads_are_read_back_from_a_bucket_that_ignores_checksums(server, tmp_path):
+    server.verifies = False
     async with Cluster((A,), disks=tmp_path, **server.settings) as cluster:
         await cluster.create()
-        with pytest.raises(BucketFailed, match="wrong checksum"):
-            await upload(cluster, A, LOGO)
-        assert "wrong checksum" in cluster[A].service.state().problem
+        for content in (LOGO, b""):
+            assert (await upload(cluster, A, content)).kind is OutcomeKind.COMMITTED
+        server.fault = "damages"
+        with pytest.raises(BucketFailed, match="other bytes"):
+            await upload(cluster, A, b"icon")
+        assert len((await cluster.read(A)).files) == 2
+
+
+async def test_a_batch_survives_a_503_and_gets_429_only_if_a_retry_may_help(cluster, server, monkeypatch):
+    monkeypatch.setattr(s3, "RETRY_PAUSES_S", (0, 0))
+    await upload(cluster, A, b"logo")
+    service, config = cluster[A].service, cluster.config(A)
+    app = create_app(service, config, smart_http=SmartHttp(service, config))
+    named = [{"oid": file_of(b"logo").sha256, "size": 4}]
+
+    async def batch():
+        body = json.dumps({"operation": "upload", "objects": named}).encode()
+        headers = {"Host": "localhost", "Content-Type": "application/vnd.git-lfs+json"}
+        return await ask(app, "POST", f"/{NAME}.git/info/lfs/objects/batch", body, headers)
+
+    server.overloaded = 2
+    assert ((await batch()).json["objects"], server.overloaded) == (named, 0)
+    server.overloaded = 3
+    answer = await batch()
+    assert (answer.status, answer.headers["retry-after"]) == (429, "2")
+    server.fault = "revoked"
+    answer = await batch()
+    assert (answer.status, answer.json["message"]) == (503, "the bucket answers 403 InvalidAccessKeyId")
+
+
+async def test_the_files_of_a_batch_are_looked_up_concurrently():
+    files = [file_of(bytes(size)) for size in range(3 * in_bucket.LOOKUPS_MAX)]
+    together = asyncio.Barrier(in_bucket.LOOKUPS_MAX)
+
+    async def has(file):
+        await together.wait()
+        return file.size_bytes % 2
+
+    assert await in_bucket.missing(SimpleNamespace(has=has), files) == set(files[::2])
+
+
+async def test_without_the_right_to_list_a_lost_file_can_be_sent_again(cluster, server):
+    server.fault, files = "unlisted", cluster[A].service.files
+    await upload(cluster, A, b"logo")
+    assert not await files.offer(await cluster.read(A), [file_of(b"logo")])
+    server.objects.clear()
+    assert await files.offer(await cluster.read(A), [file_of(b"logo")]) == {file_of(b"logo"): None}
+    with pytest.raises(BucketFailed, match="403 AccessDenied to s3:ListBucket"):
+        await files.unneeded("00", delete=False)
+
+
+async def test_health_reports_rights_that_are_revoked_later_until_they_are_back(server, tmp_path, monkeypatch):
+    for name in ("CHECK_S", "RECHECK_S"):
+        monkeypatch.setattr(f"node.service.lfs.files.{name}", 0.02)
+    async with Cluster((A,), disks=tmp_path, **server.settings) as cluster:
+        await cluster.create()
+        for server.fault, problem in (("", ""), ("revoked", "the bucket answers 403 InvalidAccessKeyId"), ("", "")):
+            await until(lambda problem=problem: cluster[A].service.state().lfs_store_problem == problem)
+        server.fault = "read-only"
+        with pytest.raises(BucketFailed):
+            await upload(cluster, A, b"logo")
+        await until(lambda: server.fired["read-only"] > 2)
+        assert "AccessDenied to s3:PutObject" in cluster[A].service.state().lfs_store_problem
 
 
 async def test_only_old_files_that_no_node_names_are_pruned(cluster: Cluster, server: Bucket) -> None:
