@@ -10,8 +10,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 MEASURED = {"coordinator": 3500, "voter": 1600}
 """Of one push alone, with RabbitMQ and Python 3.11."""
-IDLE = 710
-"""A second, with access rights."""
+IDLE = 960
+"""A second, with access rights. About 250 of them probe the broker."""
 WATCHING_MAX = 40
 """Of those on the coordinator, for metrics and logs."""
 GROWTH_MAX = 1.10
