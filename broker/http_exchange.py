@@ -1,8 +1,8 @@
 """One ``POST`` and its answer, over keep-alive HTTP/1.1 connections to one peer, for questions between nodes.
 
-aiohttp needs three times the processor time for that (docs/decisions/0005-broker.md), twice on the way of every linearizable
-read. So this module has only what a small exchange needs. aiohttp handles streams (``direct.py``), and llhttp parses
-(httptools, which uvicorn uses too). RFC 9112.
+Every linearizable read makes such an exchange, and with aiohttp a REST read is more than 5 % slower (``bench/peer_client.py``).
+So this module has only what a small exchange needs. aiohttp handles streams (``direct.py``), and llhttp parses (httptools,
+which uvicorn uses too). RFC 9112.
 
 A connection carries one exchange at a time. After an interrupted exchange it is never used again, whatever the reason: the rest
 of the old answer would be taken for the next one.
