@@ -28,7 +28,7 @@ TIMED = frozenset({"clone", "push", "rest", "page"})
 UNLOGGED = frozenset({"peer", "probe"})
 """Programs ask these all the time, and tell by themselves if they fail."""
 
-_ABOUT = ("reason", "account", "repository", "transaction", "request_id")
+_ABOUT = ("reason", "account", "repository", "transaction", "request_id", "alias")
 _TRANSACTION = re.compile(r"/transactions/([^/?]+)")
 
 log = structlog.get_logger(__name__)
@@ -49,6 +49,8 @@ class Visit:
     account: str = ""
     repository: str = ""
     transaction: str = ""
+    alias: str = ""
+    """The event under which an earlier release logged this ending (``node.log_aliases``)."""
 
     def tell(self, told: Told, reason: str = "") -> None:
         """The first word counts: a client that hangs up after a refusal was still refused."""

@@ -29,8 +29,9 @@ from re import compile as pattern
 from typing import Any
 
 import msgspec
+import structlog
 
-from broker.kinds import BY_MESSAGE, BY_NAME, ENVELOPE_BYTES_MAX, Kind
+from broker.kinds import BY_MESSAGE, BY_NAME, ENVELOPE_BYTES_MAX, TRANSPORT_REPLIES, TRANSPORT_REQUESTS, Kind
 from node.ports.errors import NodeError
 from node.ports.levels import LevelState
 from node.ports.lives import Origin, Origins
@@ -57,6 +58,7 @@ LETTERS_BYTES_MAX = 1024 * 1024
 """M2: an envelope is full with so many letters or bytes. A larger letter travels alone."""
 
 _log = logging.getLogger(__name__)
+log = structlog.get_logger()
 
 
 class EnvelopeRefused(NodeError):
@@ -234,6 +236,8 @@ class Codec:
             except EnvelopeRefused as refusal:
                 self.refused[refusal.reason] += 1
                 refused.append(refusal)
+                if refusal.reason == OUTDATED:
+                    _log_outdated(sender, BY_NAME[item.kind])
         if not letters:
             raise refused[0]
         if refused:
@@ -264,6 +268,13 @@ class Codec:
             raise EnvelopeRefused("bad signature", "it is not the last field, or not canonical base64")
         if not self._signer.verify(NodeId(envelope.sender), _DOMAIN + data.removesuffix(ending), signature):
             raise EnvelopeRefused("bad signature", f"not made by {envelope.sender[:64]!r}")
+
+
+def _log_outdated(sender: NodeId, kind: Kind) -> None:
+    if kind in TRANSPORT_REQUESTS:
+        log.warning("request of an older life", sender=sender, kind=kind.message.__name__)
+    elif kind in TRANSPORT_REPLIES:
+        log.warning("answer of an older life", peer=sender, kind=kind.message.__name__)
 
 
 def _letter(item: Item, *, outdated: bool) -> Letter:

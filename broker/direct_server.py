@@ -124,6 +124,8 @@ class DirectServer:
                     reply = replace(reply, entries=reply.entries[: len(reply.entries) // 2], packs=())
                     continue
                 _log.error("%s to %s not sent: %s", type(reply).__name__, opened.sender, refusal)
+                asked = BY_MESSAGE[type(opened.letters[0].message)].word
+                _log.error("reply to %s of %s not sent: %s", asked, opened.sender, refusal)  # its name in c5eb477
                 return problem(HTTPStatus.INTERNAL_SERVER_ERROR, f"the answer cannot be sent: {refusal}")
             return DirectAnswer(HTTPStatus.OK, sealed.data)
 

@@ -18,12 +18,15 @@ from typing import TextIO, cast
 import structlog
 from structlog.typing import EventDict, Processor
 
+from node.log_aliases import former_name
+
 FILE_BYTES_MAX = 16 * 1024**2
 """A larger file is renamed to ``….1``, in place of the one before."""
 
 LINES_PER_S = 20
 
 log = structlog.get_logger()
+_json = structlog.processors.JSONRenderer()
 
 
 @dataclass(slots=True)
@@ -50,7 +53,7 @@ def configure(level: str = "info", file: Path | None = None) -> None:
         _note_fault,
     ]
     structlog.configure(
-        processors=[*shared, structlog.processors.JSONRenderer()],
+        processors=[*shared, _render],
         wrapper_class=structlog.make_filtering_bound_logger(number),
         logger_factory=structlog.WriteLoggerFactory(file=output),
         cache_logger_on_first_use=True,
@@ -59,10 +62,17 @@ def configure(level: str = "info", file: Path | None = None) -> None:
     handler.setFormatter(
         structlog.stdlib.ProcessorFormatter(
             foreign_pre_chain=[*shared, structlog.stdlib.add_logger_name],
-            processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, structlog.processors.JSONRenderer()],
+            processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, _render],
         )
     )
     logging.basicConfig(level=max(number, logging.WARNING), handlers=[handler], force=True)
+
+
+def _render(logger: object, method: str, line: EventDict) -> str:
+    """An event that had another name is written under both. Where several were merged into one, the caller gives ``alias``."""
+    alias = line.pop("alias", None) or former_name(str(line["event"]))
+    lines = [line, {**line, "event": alias, "alias_of": line["event"]}] if alias else [line]
+    return "\n".join(str(_json(logger, method, each)) for each in lines)
 
 
 def _note_fault(logger: object, method: str, line: EventDict) -> EventDict:

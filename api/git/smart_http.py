@@ -63,6 +63,7 @@ class SmartHttp:
                     exchange.visit.tell("left", str(error))
                     return
                 if exchange.started:  # cut short, so that the client knows
+                    exchange.visit.alias = "answer cut short"
                     exchange.visit.refuse(problem_of(error))
                     return
                 if isinstance(error, ReadRefused) and error.position is not None:
@@ -70,6 +71,7 @@ class SmartHttp:
                 fetching = scope["path"].endswith(".git/git-upload-pack")
                 await exchange.refuse(problem_of(error), in_band=RESULT if fetching else b"")
         except ClientStalled as stalled:
+            exchange.visit.alias = "client gave up on"
             exchange.visit.tell("left", str(stalled))
 
     async def _dispatch(self, exchange: GitExchange, scope: Scope) -> None:

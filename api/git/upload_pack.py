@@ -97,6 +97,7 @@ async def _send_all(client: FetchAnswer, visit: Visit, answer: AsyncIterator[byt
             await (client.wait(piece) if isinstance(piece, Waiting) else client.write(piece))
     except NodeError as error:
         visit.tell(_told(error), f"the answer was cut short: {error}" if client.begun else str(error))
+        visit.alias = "fetch cut short" if client.begun else ""
         if client.begun:
             return  # so that the client knows: an answer that ended properly would look whole
         if isinstance(error, FetchBroke) and error.answer:

@@ -108,7 +108,7 @@ class NodeLog:
             if not text.endswith(b"\n"):  # the node is writing it
                 file.seek(-len(text), os.SEEK_CUR)
                 return
-            if self._about in text and text.strip():
+            if self._about in text and text.strip() and b'"alias_of": ' not in text:
                 yield self._parse(text)
 
     def _parse(self, text: bytes) -> Line:

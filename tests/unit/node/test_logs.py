@@ -54,3 +54,13 @@ def test_a_log_that_was_removed_is_made_again(tmp_path: Path) -> None:
     file = tmp_path / "log"
     run(f"file = Path({str(file)!r}); logs.configure(file=file); log.info('before'); file.unlink(); log.info('after')")
     assert events(file.read_text()) == ["after"]
+
+
+def test_a_renamed_event_is_also_written_under_its_former_name() -> None:
+    script = """logs.configure(); log.warning("disk low on space", free=1); log.info("request", alias="fetch cut short")
+logging.getLogger("broker").warning("message dead-lettered: %s: %s", "refused", "100% forged")"""
+    lines = [json.loads(line) for line in run(script).stderr.splitlines()]
+    former = ["disk short of room", "fetch cut short", "a message to the dead letters: refused: 100% forged"]
+    assert lines[1::2] == [
+        {**line, "event": name, "alias_of": line["event"]} for line, name in zip(lines[::2], former, strict=True)
+    ]
