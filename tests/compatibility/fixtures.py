@@ -46,7 +46,7 @@ class Installation(Cluster):
 
     def http(self, node, method, path, body=None, headers=None):
         sent = {"Authorization": f"Bearer {self.token}"} if self.token else {}
-        if body is not None:
+        if isinstance(body, dict):
             sent["Content-Type"], body = "application/json", json.dumps(body)
         with closing(HTTPConnection("127.0.0.1", self.base_port + node - 1, timeout=TIMEOUT_S)) as connection:
             connection.request(method, path, body, sent | (headers or {}))

@@ -2,31 +2,39 @@
 
     python -m tests.compatibility.record NAME CHECKOUT
 
-CHECKOUT has the release's source, and the ``.venv`` that ``make setup`` creates there. Needs git-lfs and ssh-keygen.
+CHECKOUT has the release's source, and the .venv that `make setup` creates there. Needs git-lfs and ssh-keygen.
+Data that is already recorded is kept, so the command can be repeated after adding to calls.txt.
 """
 
 import argparse
 import tempfile
+from contextlib import closing
 from pathlib import Path
 
-from tests.compatibility import data, receiver
-from tests.compatibility.fixtures import FOLDER, Installation
+from tests.compatibility import data, interface, receiver
+from tests.compatibility.fixtures import FOLDER, STATES, Installation, unpack
 
 
-def main():
+def record(release, checkout, scratch):
+    target, python = FOLDER / release, str(checkout / ".venv/bin/python")
+    target.mkdir(parents=True, exist_ok=True)
+    if not all((target / f"{state}.tar.xz").exists() for state in STATES):
+        with receiver.receiving(), closing(Installation(scratch, python=python, settings=receiver.SETTINGS)) as cluster:
+            data.record(cluster, target)
+    _write(target / "declared.txt", interface.declared(python, checkout) | interface.documented_events(checkout))
+    cluster = unpack(release, "clean", scratch / "interface")
+    cluster.python = python
+    _write(target / "observed.txt", interface.observed(cluster, release, interface.CALLS))
+
+
+def _write(path, facts):
+    path.write_text("".join(f"{fact}\n" for fact in sorted(facts)))
+
+
+if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("name")
     parser.add_argument("checkout", type=Path)
     arguments = parser.parse_args()
-    target, python = FOLDER / arguments.name, str(arguments.checkout.absolute() / ".venv/bin/python")
-    target.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory() as folder, receiver.receiving():
-        cluster = Installation(Path(folder), python=python, settings=receiver.SETTINGS)
-        try:
-            data.record(cluster, target)
-        finally:
-            cluster.cli("down")
-
-
-if __name__ == "__main__":
-    main()
+    with tempfile.TemporaryDirectory() as folder:
+        record(arguments.name, arguments.checkout.absolute(), Path(folder))

@@ -1,0 +1,178 @@
+"""Describes the interface of a gitquorum as a set of facts. A later release may add facts, and must keep all earlier ones.
+
+declared.txt   commands, flags, settings, metrics, log events, the documented function
+observed.txt   the OpenAPI document, and the results of ``calls.txt``: exit codes, statuses, headers, fields and their types
+"""
+
+import json
+import os
+import re
+from contextlib import closing
+from http.client import HTTPConnection
+from pathlib import Path
+
+from tests.cluster.harness import Work, git, run, wait
+from tests.compatibility import receiver
+from tests.compatibility.fixtures import FOLDER, TIMEOUT_S
+
+HERE = Path(__file__).parent
+CALLS = [line for line in (HERE / "calls.txt").read_text().splitlines() if line and not line.startswith("#")]
+DRILL_TOKEN = "a-drill-token-for-this-test"
+
+_TYPES = {dict: "object", list: "array", str: "string", bool: "boolean", int: "number", float: "number"}
+_HEADERS = re.compile(r"x-gitquorum-.*|x-request-id|location|link|etag|allow")
+_VARYING = re.compile(r"phases_ms$")
+"""Objects whose keys depend on timing."""
+
+
+def recorded(release, kind):
+    return set((FOLDER / release / f"{kind}.txt").read_text().splitlines())
+
+
+def declared(python, checkout):
+    """The table of metrics is generated from the source, and a tidy test keeps it current."""
+    facts = set(run([python, "-P", str(HERE / "declared.py")], os.environ, checkout).out.splitlines())
+    for name, kind, labels in re.findall(r"^\| `(\w+)` \| (counter|gauge|histogram) \|(.*?)\|", _manual(checkout), re.M):
+        facts |= {f"metric {name} is a {kind}", *(f"metric {name} has {label}" for label in re.findall(r"`(\w+)`", labels))}
+    return facts
+
+
+def documented_events(checkout):
+    table = _manual(checkout).partition("<!-- log events")[2].partition("<!-- end of log events")[0]
+    return {f"event {name}" for cell in re.findall(r"^\|(.*?)\|", table, re.M) for name in re.findall(r"`(.*?)`", cell)}
+
+
+def _manual(checkout):
+    return "\n".join(path.read_text() for path in (checkout / "docs").glob("*.md"))
+
+
+def observed(cluster, release, calls):
+    """Starts the release's clean fixture, and makes the calls. Those that the program does not know yield no facts."""
+    known = recorded(release, "declared")
+    drills = {"GITQUORUM_DRILLS": "true"} if "setting drills" in known else {"GITQUORUM_DRILL_TOKEN": DRILL_TOKEN}
+    cluster.settings = receiver.SETTINGS | drills
+    with receiver.receiving() as deliveries, closing(cluster):
+        cluster.up()
+        cluster.wait_ready()
+        facts = set(_openapi(cluster.read(1, "/openapi.json")))
+        values = _prepare(cluster)
+        if "hook_secret" in cluster.expected:
+            wait(lambda: deliveries, TIMEOUT_S, "the push is announced")
+        if "setting metrics_port" in known:
+            facts.update(_metrics(cluster))
+        for call in calls:
+            filled = re.sub(r"\$(\w+)", lambda found: values[found[1]], call)
+            results = _command(cluster, filled, known) if call.startswith("gitquorum") else _request(cluster, filled)
+            facts.update(f"{call} => {result}" for result in results)
+    for headers, body in deliveries:
+        event = json.loads(body)
+        facts.update(f"webhook header {name}" for name in headers if name.startswith("webhook-"))
+        facts.update(f"webhook {event['type']} {field}" for field in _fields(event))
+    return facts
+
+
+def _prepare(cluster):
+    """Pushes a commit. Returns the values of the variables in ``calls.txt``."""
+    git("clone", cluster.remote(1, "alice/project"), "work", cwd=cluster.folder)
+    run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "desktop"], os.environ, cluster.folder)
+    work = Work(cluster.folder / "work")
+    return {
+        "COMMIT": work.commit(),
+        "TRANSACTION": work.git("push").transaction,
+        "RECEIVER": receiver.ORIGIN,
+        "FILE": cluster.expected.get("large_files", {}).get("alice/art", {}).get("logo.bin", ""),
+    }
+
+
+def _command(cluster, call, known):
+    words = call.split()
+    is_group = any(re.fullmatch(f"command gitquorum {words[1]} [a-z-]+", fact) and " -" not in fact for fact in known)
+    if f"command {' '.join(words[: 3 if is_group else 2])}" not in known:
+        return
+    ran = cluster.cli(*words[1:], ok=False)
+    (cluster.folder / "last-output").write_text(ran.out)
+    if words[1] != "doctor":  # its exit code depends on the machine
+        yield f"exit {ran.code}"
+    if "--json" in words and ran.out:
+        yield from _fields(ran.json())
+    if words[1] == "up":
+        cluster.wait_ready()
+
+
+def _request(cluster, call):
+    method, path, *body = call.split(maxsplit=2)
+    headers = {"X-Gitquorum-Drill": DRILL_TOKEN} if "/drill/" in path and not cluster.token else {}
+    if method == "PAGE":
+        method, headers = "GET", {"Accept": "text/html", "Cookie": _sign_in(cluster)}
+    elif "/info/lfs/" in path:
+        headers = dict.fromkeys(("Accept", "Content-Type"), "application/vnd.git-lfs+json")
+    response = cluster.http(1, method, path, json.loads(body[0]) if body else None, headers)
+    problem = response.body.get("type") if isinstance(response.body, dict) else None
+    if problem in ("/problems/no-such-path", "/problems/method-not-allowed", "/problems/dumb-http", "/problems/not-acceptable"):
+        return
+    yield f"status {response.status} {response.headers.get_content_type()} {problem or ''}".strip()
+    yield from (f"header {name}" for name in map(str.lower, response.headers) if _HEADERS.fullmatch(name))
+    if not isinstance(response.body, bytes):
+        yield from _fields(response.body)
+
+
+def _sign_in(cluster):
+    headers = {"Accept": "text/html", "Origin": cluster.url(1), "Content-Type": "application/x-www-form-urlencoded"}
+    response = cluster.http(1, "POST", "/-/sign-in", f"token={cluster.token}", headers)
+    return response.headers.get("Set-Cookie", "").partition(";")[0]
+
+
+def _fields(value, path="$"):
+    if value is None:
+        yield f"{path}: null"
+        return
+    yield f"{path}: {_TYPES[type(value)]}"
+    if isinstance(value, list):
+        for item in value:
+            yield from _fields(item, f"{path}[]")
+    elif isinstance(value, dict) and not _VARYING.search(path):
+        for key, item in value.items():
+            yield from _fields(item, f"{path}.{key}")
+
+
+def missing(earlier, present):
+    """The earlier facts that no longer hold. Whether a field is null depends on the moment, so null matches any type."""
+    fields = {fact.rpartition(": ")[0] for fact in present}
+
+    def holds(fact):
+        field, _, kind = fact.rpartition(": ")
+        return f"{field}: null" in earlier and field in fields and (kind == "null" or f"{field}: null" in present)
+
+    return sorted(fact for fact in earlier - present if not holds(fact))
+
+
+def _metrics(cluster):
+    with closing(HTTPConnection(cluster.metrics_url(1).removeprefix("http://"), timeout=TIMEOUT_S)) as connection:
+        connection.request("GET", "/metrics")
+        text = connection.getresponse().read().decode()
+    return (f"scraped {line}" for line in re.findall(r"^# TYPE (gitquorum_.*)", text, re.M) if "_repositor" not in line)
+
+
+def _openapi(document):
+    def schema(node, path):
+        if "$ref" in node:
+            node = document["components"]["schemas"][node["$ref"].rpartition("/")[2]]
+        if "type" in node:
+            yield f"{path} is {node['type']}"
+        yield from (f"{path} may be {value}" for value in node.get("enum", ()))
+        for inner in (*node.get("anyOf", ()), *node.get("oneOf", ()), *node.get("allOf", ())):
+            yield from schema(inner, path)
+        if "items" in node:
+            yield from schema(node["items"], f"{path}[]")
+        for name, inner in node.get("properties", {}).items():
+            yield from schema(inner, f"{path}.{name}")
+
+    for path, operations in document["paths"].items():
+        for method, operation in operations.items():
+            route = f"route {method.upper()} {path}"
+            yield f"{route} is called {operation['operationId']}"
+            for parameter in operation.get("parameters", ()):
+                yield f"{route} takes {parameter['in']} {parameter['name']}"
+            for status, message in {"body": operation.get("requestBody", {}), **operation["responses"]}.items():
+                for content in message.get("content", {}).values():
+                    yield from schema(content.get("schema", {}), "problem $" if status[0] in "45" else f"{route} {status} $")

@@ -1,0 +1,66 @@
+"""A program that was written against a release keeps working."""
+
+import ast
+import json
+import re
+import sys
+from pathlib import Path
+
+import pytest
+
+from node.config import Config
+from tests.compatibility import interface
+from tests.compatibility.fixtures import RELEASES, unpack
+
+ROOT = Path(__file__).parents[2]
+
+OBSOLETE_EVENTS = {"not noted as applied", "the process of a slow fetch did not end well"}
+"""Failures of steps that no longer exist."""
+
+pytestmark = pytest.mark.parametrize("release", RELEASES)
+
+
+def declared_by(release, kind):
+    found = {fact.removeprefix(f"{kind} ") for fact in interface.recorded(release, "declared") if fact.startswith(f"{kind} ")}
+    assert found
+    return found
+
+
+def test_commands_flags_settings_metrics_and_functions_remain(release):
+    earlier = {fact for fact in interface.recorded(release, "declared") if not fact.startswith(("event ", "value "))}
+    gone = interface.missing(earlier, interface.declared(sys.executable, ROOT))
+    assert not gone, "\n".join(gone)
+
+
+def test_a_configuration_that_spells_out_every_old_default_is_accepted(release, tmp_path):
+    path = unpack(release, "clean", tmp_path).home / "node-1" / "node.toml"
+    text = path.read_text()
+    values = dict(line.split(" = ", 1) for line in declared_by(release, "value"))
+    added = {name: value for name, value in values.items() if f"\n{name} = " not in text}
+    path.write_text("".join(f"{name} = {value}\n" for name, value in added.items()) + text)
+    loaded = Config.from_file(path).model_dump(mode="json", include=set(added))
+    for name, value in added.items():
+        assert loaded[name] in (json.loads(value), str(path.parent / value.strip('"'))), name
+
+
+def test_the_name_of_every_log_event_is_still_in_the_source(release):
+    """Most events need a rare fault, so this reads the source."""
+    strings = {
+        re.sub(r"%(\.\d+)?[a-z]", "…", node.value)
+        for package in ("node", "api", "broker")
+        for path in (ROOT / package).rglob("*.py")
+        for node in ast.walk(ast.parse(path.read_text()))
+        if isinstance(node, ast.Constant) and isinstance(node.value, str)
+    }
+    assert sorted(declared_by(release, "event") - strings - OBSOLETE_EVENTS) == []
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+@pytest.mark.xdist_group("webhook port")
+def test_requests_commands_and_webhooks_give_what_they_gave(release, tmp_path):
+    earlier = interface.recorded(release, "observed")
+    made = {fact.partition(" => ")[0] for fact in earlier}
+    calls = [call for call in interface.CALLS if call in made]
+    gone = interface.missing(earlier, interface.observed(unpack(release, "clean", tmp_path), release, calls))
+    assert not gone, "\n".join(gone)
