@@ -15,10 +15,22 @@ import typer
 
 from node import __version__
 from node.command import client
-from node.command.line import access, backup, broker, group, hook, key, lfs, repo, ssh, token, tx, upgrade, user
-from node.command.line.options import At, Json, NodeName, RepoName, Settings, Yes, confirm, confirm_on_terminal, home_of, url_of
+from node.command.line import access, backup, broker, group, hook, key, lfs, login, repo, ssh, token, tx, upgrade, user
+from node.command.line.options import (
+    At,
+    Json,
+    NodeName,
+    RepoName,
+    Settings,
+    Yes,
+    cluster_of,
+    confirm,
+    confirm_on_terminal,
+    home_of,
+    url_of,
+)
 from node.command.line.sections import SectionedGroup
-from node.command.local.home import FOLDER, Home
+from node.command.local.home import FOLDER, Home, NoCluster
 from node.command.output import CommandError, Exit, Output
 from node.command.wallet import Wallet
 from node.printable import printable_lines
@@ -36,7 +48,8 @@ app = typer.Typer(
 )
 for each in (repo, user, group, token, key, ssh, lfs, access, hook, tx, broker, backup, upgrade):
     app.add_typer(each.app, name=each.__name__.rpartition(".")[2])
-app.command()(backup.restore)
+for command in (backup.restore, login.login, login.whoami, login.logout):
+    app.command()(command)
 
 Image = Annotated[str | None, typer.Option(envvar="GITQUORUM_RABBITMQ_IMAGE", hidden=True)]
 Access = Annotated[Literal["tokens", "open"], typer.Option(envvar="GITQUORUM_ACCESS", hidden=True)]
@@ -62,11 +75,12 @@ def settings(
         bool, typer.Option("--version", help="Print the version and exit.", is_eager=True, callback=_print_version)
     ] = False,
 ) -> None:
-    context.obj = Settings(Home(directory))
-    source = context.get_parameter_source("directory")
-    if source is not None and source.name == "DEFAULT":
-        context.obj.home.check_found()
-    context.with_resource(client.acting_with(Wallet(context.obj.home)))
+    home, source = Home(directory), context.get_parameter_source("directory")
+    named = source is None or source.name != "DEFAULT"
+    if not named:
+        home.check_found()
+    context.obj = Settings(home, Wallet(home), named)
+    context.with_resource(client.acting_with(context.obj.wallet))
 
 
 @app.command()
@@ -242,11 +256,11 @@ def down(
 
 
 @app.command()
-def status(context: typer.Context, as_json: Json = False) -> None:
+def status(context: typer.Context, node: At = None, as_json: Json = False) -> None:
     """Show nodes, broker, and the version of each repository on each node."""
     from node.command.status import status as show
 
-    show(home_of(context), Output(as_json))
+    show(cluster_of(context, node, partial=True), Output(as_json))
 
 
 @app.command("open")
@@ -308,12 +322,12 @@ def node_key(
 
 
 @app.command()
-def selfcheck(context: typer.Context, as_json: Json = False) -> None:
+def selfcheck(context: typer.Context, node: At = None, as_json: Json = False) -> None:
     """Push a commit to one node, clone it from another, and compare."""
     from node.command.selfcheck import selfcheck as check
 
     output = Output(as_json)
-    output.result(check(home_of(context), output))
+    output.result(check(cluster_of(context, node), output))
 
 
 @app.command()
@@ -351,23 +365,28 @@ def drill(
 
 
 @app.command()
-def doctor(context: typer.Context, as_json: Json = False) -> None:
+def doctor(context: typer.Context, node: At = None, as_json: Json = False) -> None:
     """Find what keeps the cluster from working, and the command that fixes each problem."""
     from node.command.doctor.run import doctor as look
 
-    look(home_of(context), Output(as_json))
+    try:
+        home = cluster_of(context, node, partial=True)
+    except NoCluster:
+        home = home_of(context)
+    look(home, Output(as_json))
 
 
 @app.command()
 def verify(
     context: typer.Context,
     repository: Annotated[str | None, typer.Argument(help="owner/name. Default: everything.", metavar="[OWNER/REPO]")] = None,
+    node: At = None,
     as_json: Json = False,
 ) -> None:
     """Check everything that the nodes store, and repair damage. Exit code 1 if there was any."""
     from node.command.verify import verify as look
 
-    look(home_of(context), repository, Output(as_json))
+    look(cluster_of(context, node), repository, Output(as_json))
 
 
 @app.command()
@@ -381,7 +400,7 @@ def repair(
     """Repair a repository on one node from the other nodes. A dry run without --yes."""
     from node.command.repair import repair as repair_one
 
-    repair_one(home_of(context), name, node, Output(as_json), yes=yes)
+    repair_one(cluster_of(context), name, node, Output(as_json), yes=yes)
 
 
 @app.command()
@@ -401,15 +420,15 @@ def rejoin(
     """Let a node that lost its data rejoin without a majority of the others. A dry run without --yes."""
     from node.command.rejoin import rejoin as take
 
-    take(home_of(context), node, sources, Output(as_json), accept_loss=accept_loss, yes=yes)
+    take(cluster_of(context), node, sources, Output(as_json), accept_loss=accept_loss, yes=yes)
 
 
 @app.command()
-def dataloss(context: typer.Context, as_json: Json = False) -> None:
+def dataloss(context: typer.Context, node: At = None, as_json: Json = False) -> None:
     """Show what would be lost if the cluster continued with the nodes that answer. Changes nothing."""
     from node.command.dataloss import dataloss as look
 
-    look(home_of(context), Output(as_json))
+    look(cluster_of(context, node), Output(as_json))
 
 
 @app.command()

@@ -18,6 +18,7 @@ from typing import Any, Protocol, TypeVar
 from urllib.parse import urlsplit
 
 from node.command.output import CommandError, Exit
+from node.command.remote import trust
 
 ANSWER_BYTES_MAX = 16 * 1024 * 1024
 TIMEOUT_S = 10.0
@@ -25,7 +26,7 @@ TIMEOUT_S = 10.0
 
 LOCAL = {"X-Gitquorum-Consistency": "local"}
 
-WHERE_TOKENS_ARE = "(gitquorum takes it from GITQUORUM_TOKEN, or from what git has stored for this address)"
+WHERE_TOKENS_ARE = "(sign in with: gitquorum login URL, or set GITQUORUM_TOKEN)"
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
@@ -130,8 +131,9 @@ def request(
 
 def connection_to(base_url: str, timeout_s: float) -> HTTPConnection:
     parts = urlsplit(base_url)
-    make = HTTPSConnection if parts.scheme == "https" else HTTPConnection
-    return make(parts.hostname or "", parts.port, timeout=timeout_s)
+    if parts.scheme == "https":
+        return HTTPSConnection(parts.hostname or "", parts.port or 443, timeout=timeout_s, context=trust.tls_context(base_url))
+    return HTTPConnection(parts.hostname or "", parts.port or 80, timeout=timeout_s)
 
 
 def silence(base_url: str, error: Exception, *, sent: bool) -> NodeSilent:
@@ -158,7 +160,9 @@ def _plain(error: Exception) -> str:
     if isinstance(error, ConnectionRefusedError):
         return "nothing listens there"
     if isinstance(error, SSLCertVerificationError):
-        return f"its certificate is not accepted: {error.verify_message}; SSL_CERT_FILE can name an authority of your own"
+        return (
+            f"its certificate is not accepted: {error.verify_message}; for a private CA, use SSL_CERT_FILE or login --ca-file"
+        )
     return str(error) or type(error).__name__
 
 
@@ -175,14 +179,15 @@ def at_once(ask: Callable[[Item], Result], items: Sequence[Item]) -> list[Result
         return list(pool.map(ask, items))
 
 
-def first_alive(urls: Iterable[str], timeout_s: float = 2.0) -> str:
-    """The first node that answers.
+def first_alive(urls: Iterable[str], timeout_s: float = 2.0, *, local: bool = True) -> str:
+    """The first node that answers. ``local``: ``gitquorum up`` would start these nodes.
 
     Raises:
         CommandError: UNAVAILABLE.
     """
     asked = list(urls)
-    reason = f"no node answers ({', '.join(asked)}); start the cluster with: gitquorum up"
+    advice = "start the cluster with: gitquorum up" if local else "check the network, and that the nodes are running"
+    reason = f"no node answers ({', '.join(asked)}); {advice}"
     for url in asked:
         try:
             if request(url, "GET", "/livez", timeout_s=timeout_s, unknown=True).ok:
@@ -191,6 +196,11 @@ def first_alive(urls: Iterable[str], timeout_s: float = 2.0) -> str:
             if error.tls_failed:
                 reason = str(error)
     raise CommandError(reason, Exit.UNAVAILABLE)
+
+
+def not_a_node(url: str, answer: NodeAnswer) -> CommandError:
+    found = f"it redirects to {answer.location}" if answer.location else f"HTTP {answer.status}"
+    return CommandError(f"no gitquorum node answers at {url} ({found}); check the URL and its path", Exit.UNAVAILABLE)
 
 
 def refuse(answer: NodeAnswer, what: str) -> CommandError:

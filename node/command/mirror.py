@@ -14,6 +14,7 @@ from typing import Any
 from node.command.client import LOCAL, authorization, get, refuse
 from node.command.local.stored import environment
 from node.command.output import CommandError, Output
+from node.command.remote import trust
 from node.command.repos import clone_url, path_of, repository_name
 from node.protocol.names import RepositoryName
 
@@ -28,7 +29,7 @@ def mirror(url: str, name: str, folder: Path | None, output: Output, *, local: b
     target = folder or Path(f"{repository.name}.git")
     source = clone_url(url, str(repository))
     headers = {**authorization(url), **(LOCAL if local else {})}
-    given = [("http.extraHeader", f"{header}: {value}") for header, value in headers.items()]
+    given = [("http.extraHeader", f"{header}: {value}") for header, value in headers.items()] + trust.git_settings(url)
     if new := not target.exists():
         _git(given, "clone", "--mirror", source, str(target))
     else:

@@ -19,6 +19,7 @@ from node.command.local.home import Home, NodePlace
 from node.command.local.stored import environment
 from node.command.local.up import why_not_ready
 from node.command.output import CommandError, Exit, Output
+from node.command.remote import trust
 from node.command.repos import clone_url
 
 REPOSITORY = "gitquorum/selfcheck"
@@ -94,7 +95,7 @@ def run_git(
 ) -> subprocess.CompletedProcess[str]:
     """``node``: the URL of the node that git talks to, with these ``headers``."""
     sent = {**authorization(node), **(headers or {})} if node else {}
-    given = [("http.extraHeader", f"{name}: {value}") for name, value in sent.items()]
+    given = [("http.extraHeader", f"{name}: {value}") for name, value in sent.items()] + trust.git_settings(node)
     try:
         done = subprocess.run(
             ["git", "-c", "init.defaultBranch=main", "-c", "gc.auto=0", *arguments],

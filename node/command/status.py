@@ -15,6 +15,7 @@ from node.command.client import NodeSilent, at_once, get
 from node.command.local import brokers, processes
 from node.command.local.home import Cluster, Home, NodePlace
 from node.command.output import Output, table
+from node.command.remote.cluster import RemoteHome
 from node.command.repos import list_repos
 from node.command.upgrade import summarize
 
@@ -25,13 +26,14 @@ REPOSITORIES_MAX = 50
 def status(home: Home, output: Output, *, repositories_max: int = REPOSITORIES_MAX) -> dict[str, Any]:
     """Prints and returns the state. A cluster that is down is a state, not an error."""
     cluster = home.load()
-    nodes = at_once(node_status, cluster.nodes)
-    broker = broker_status(home, cluster)
+    nodes = node_statuses(home)
+    remote = isinstance(home, RemoteHome)
+    broker = broker_status(home, cluster) | (_reported_broker(nodes) if remote else {})
     repositories, more = _repositories([node["url"] for node in nodes if node["serving"]], repositories_max)
     versions = summarize(node["health"] for node in nodes)
     state = {
         "cluster": cluster.name,
-        "directory": str(home.folder),
+        "directory": None if remote else str(home.folder),
         "ready": all(node["ready"] for node in nodes),
         "level": versions.level if versions else None,
         "nodes": nodes,
@@ -41,6 +43,18 @@ def status(home: Home, output: Output, *, repositories_max: int = REPOSITORIES_M
     }
     output.result(state, None if output.as_json else _human(state))
     return state
+
+
+def node_statuses(home: Home) -> list[dict[str, Any]]:
+    """A remote user may have no route to some members. ``seen_by`` then names a node that does reach them."""
+    nodes = at_once(node_status, home.load().nodes)
+    if isinstance(home, RemoteHome):
+        links = [(node["id"], peer) for node in nodes for peer in (node["health"] or {}).get("peers", ())]
+        seen_by = {peer["node_id"]: name for name, peer in links if peer["state"] == "alive"}
+        for node in nodes:
+            if not node["serving"] and (name := seen_by.get(node["id"])):
+                node.update(running=True, seen_by=name, reason=f"{name} reaches it, but from here {node['reason']}")
+    return nodes
 
 
 def node_status(node: NodePlace) -> dict[str, Any]:
@@ -88,6 +102,15 @@ def broker_status(home: Home, cluster: Cluster) -> dict[str, Any]:
     }
 
 
+def _reported_broker(nodes: list[dict[str, Any]]) -> dict[str, Any]:
+    views = [view for node in nodes if (view := (node["health"] or {}).get("broker"))]
+    if not views:
+        return {"kind": "unknown", "title": "shown only to cluster admins"}
+    if views[0]["name"] == "direct":
+        return {}
+    return {"kind": "url", "title": f"RabbitMQ ({views[0]['detail']})", "running": any(view["state"] == "up" for view in views)}
+
+
 def _repositories(urls: list[str], count_max: int) -> tuple[list[dict[str, Any]], bool]:
     """(each repository with its version on every node, whether there are more). Lists may differ while a node catches up."""
     if not urls:
@@ -127,7 +150,8 @@ def _human(state: dict[str, Any]) -> Group:
     if broker["management_url"]:
         parts.append(f"management: {broker['management_url']}  user {OPERATOR}, password in {broker['passwords']}")
     if state["repositories"]:
-        names = [node["id"] for node in state["nodes"]]
+        listed = [replica["node_id"] for repo in state["repositories"] for replica in repo["replicas"]]
+        names = [node["id"] for node in state["nodes"]] if state["cluster"] else sorted(set(listed))
         parts += ["", table(("repository", *names), [_replica_row(repo, names) for repo in state["repositories"]])]
     if state["more_repositories"]:
         parts.append("… and more: gitquorum repo list")

@@ -28,7 +28,7 @@ def verify(home: Home, name: str | None, output: Output) -> dict[str, Any]:
     nodes = at_once(lambda node: _scrub(node, path, output), home.load().nodes)
     alive = [node for node in nodes if not node["problem"]]
     if not alive:
-        first_alive(node["url"] for node in nodes)  # raises with the right advice if none can be reached
+        first_alive((node["url"] for node in nodes), local=home.exists)  # raises if none is reachable
         raise CommandError("; ".join(f"{node['id']}: {node['problem']}" for node in nodes), Exit.UNAVAILABLE)
     replicas = _compare(alive[0]["url"], name)
     found = sum(len(node["reports"]) for node in nodes)

@@ -2,7 +2,7 @@
 
 - **An operator's secret**, if this user can read a node's private key. It goes only to the nodes of that cluster, each at its
   own address: ``--node http://elsewhere`` must not collect it.
-- Elsewhere the token in ``GITQUORUM_TOKEN``, or the password that git has stored for the address.
+- Elsewhere the token in ``GITQUORUM_TOKEN``, that of ``gitquorum login``, or the password that git has stored for the address.
 
 Nothing here is on a command line, where ``ps`` would show it.
 """
@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 from node.command.local import processes, stored
 from node.command.local.home import Cluster, Home
 from node.command.output import CommandError, Exit
+from node.command.remote import store
 from node.text_files import read_toml
 
 TOKEN_VARIABLE = "GITQUORUM_TOKEN"
@@ -35,10 +36,17 @@ class Wallet:
         self._lock = threading.Lock()
         self._signed: dict[str, tuple[float, str]] = {}
         """By the node that it is for."""
-        self._own: dict[Address, str] = {}
+        self._own: dict[str, str] = {}
+        self._peers: dict[str, str | None] = {}
+
+    def add_peer(self, url: str, entry: str | None) -> None:
+        """The node at ``url`` was named by another node. It gets the token for ``entry``, or none."""
+        self._peers[url] = entry
 
     def secret(self, url: str) -> str:
         """For a request to the node at ``url``; empty if there is none, or if the cluster needs none."""
+        if url in self._peers:
+            return self.own(entry) if (entry := self._peers[url]) else ""
         cluster = self._cluster()
         node = next((node for node in cluster.nodes if _address(node.url) == _address(url)), None) if cluster else None
         if cluster is None or node is None:
@@ -56,14 +64,13 @@ class Wallet:
 
     def own(self, url: str) -> str:
         """This user's own token, even where the command can act as operator: for questions about "me"."""
-        if given := os.environ.get(TOKEN_VARIABLE, "").strip():
-            if not (given.isascii() and given.isprintable()):
-                raise CommandError(f"{TOKEN_VARIABLE} is not a token: copy it again", Exit.USAGE)
+        if given := clean_token(os.environ.get(TOKEN_VARIABLE, ""), TOKEN_VARIABLE):
             return given
         with self._lock:
-            if _address(url) not in self._own:
-                self._own[_address(url)] = self._from_git(url)
-            return self._own[_address(url)]
+            if url not in self._own:
+                login = None if self._home.has_node(url) else store.find(url)
+                self._own[url] = login.token if login else self._from_git(url)
+            return self._own[url]
 
     def operator(self, to: str = "") -> str:
         """A secret signed with the first node's key that can be read; empty if there is none. Only the node ``to`` takes it."""
@@ -101,10 +108,11 @@ class Wallet:
         settings = stored.settings(self._home) if self._cluster() else []
         quiet = {"GIT_TERMINAL_PROMPT": "0", "GIT_ASKPASS": "", "GCM_INTERACTIVE": "never"}
         protocol, host = _address(url)
+        path = urlsplit(url).path.strip("/")
         try:
             done = subprocess.run(
                 ["git", "credential", "fill"],
-                input=f"protocol={protocol}\nhost={host}\n\n",
+                input=f"protocol={protocol}\nhost={host}\n" + (f"path={path}\n" if path else "") + "\n",
                 env={**os.environ, **stored.environment(settings, os.environ), **quiet},
                 capture_output=True,
                 text=True,
@@ -117,9 +125,17 @@ class Wallet:
         return found.get("password", "") if done.returncode == 0 else ""
 
 
+def clean_token(text: str, source: str) -> str:
+    """Drops the byte order mark and white space that a saved file adds."""
+    token = text.removeprefix("\ufeff").strip()
+    if not (token.isascii() and token.isprintable()):
+        raise CommandError(f"{source} is not a token: copy it again", Exit.USAGE)
+    return token
+
+
 def _address(url: str) -> Address:
     parts = urlsplit(url)
-    return parts.scheme, parts.netloc.lower()
+    return parts.scheme, parts.netloc.lower().removesuffix(":443" if parts.scheme == "https" else ":80")
 
 
 def _is_open(cluster: Cluster) -> bool:

@@ -24,7 +24,8 @@ from tests.kit.command_cluster import Recorder, base_port
 class Machines:
     """Numbered from 0."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, access: str = "open") -> None:
+        self._access = access
         ports = range(start := base_port(), start + 3)
         self.urls = [f"https://localhost:{port}" for port in ports]
         self.folders = [folder / name for name in init_machines(folder, self.urls, "machines", Recorder())["made"]]
@@ -38,7 +39,7 @@ class Machines:
         folder = self.folders[number]
         command = [sys.executable, "-P", "-m", "node", "serve", "--config", str(folder / "node.toml")]
         with open(folder / "log", "ab") as log:
-            environment = {**os.environ, "GITQUORUM_ACCESS": "open", "GITQUORUM_HOST": "127.0.0.1"}
+            environment = {**os.environ, "GITQUORUM_ACCESS": self._access, "GITQUORUM_HOST": "127.0.0.1"}
             self._processes[number] = subprocess.Popen(command, stdout=log, stderr=log, cwd=folder, env=environment)
 
     def stop(self, number: int) -> None:

@@ -7,6 +7,7 @@ from urllib.parse import urlsplit
 from node.command.client import connection_to
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.local.home import Cluster, Home
+from node.command.remote.cluster import RemoteHome
 from node.config import Config
 
 
@@ -27,9 +28,15 @@ def large_files(statuses: Statuses) -> list[Check]:
     return checks
 
 
+def bucket_works(statuses: Statuses) -> list[Check]:
+    fix = "check lfs_endpoint, lfs_access_key, lfs_secret_key and the bucket's policy: docs/lfs.md"
+    problems = by_answer(statuses, "lfs_store_problem")
+    return [Check("bucket", "problem", f"{nodes}: {problem}", fix) for problem, nodes in problems.items() if problem]
+
+
 def large_bodies(home: Home, cluster: Cluster) -> list[Check]:
     """A proxy may refuse large requests by itself: nginx does from 1 MB. The node refuses this one in its own words."""
-    urls = set()
+    urls: set[str | None] = {home.url} if isinstance(home, RemoteHome) else set()
     for node in cluster.nodes:
         with suppress(ValueError, OSError):  # ``configurations`` reports that
             urls.add(Config.from_file(node.config).public_url)

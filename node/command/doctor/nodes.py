@@ -10,10 +10,13 @@ def nodes_reachable(statuses: Statuses) -> list[Check]:
     for node, state in statuses.items():
         if not state["running"] and not node.address:
             continue
-        if not state["serving"]:
+        if state.get("seen_by"):
+            found.append(Check("nodes", "note", f"{node.id} was not checked: {state['reason']}", "run doctor on its machine"))
+        elif not state["serving"]:
             fix = f"gitquorum kill {node.id} && gitquorum start {node.id}"
             expired = "certificate has expired" in state["reason"]
-            elsewhere = "put a new TLS certificate there" if expired else "start it on its machine"
+            elsewhere = "check its certificate" if state["running"] else "start it on its machine, or correct its URL"
+            elsewhere = "put a new TLS certificate there" if expired else elsewhere
             found.append(Check("nodes", "problem", state["reason"], elsewhere if node.address else fix))
         elif not state["ready"]:
             found.append(Check("nodes", "problem", f"{node.id} cannot write: {state['reason']}", _fix(node, state["reason"])))
@@ -36,15 +39,16 @@ def history(statuses: Statuses) -> list[Check]:
 def _fix(node: NodePlace, reason: str) -> str:
     """The fix for a node that serves but accepts no writes."""
     said = reason.lower()
+    restart = f"restart {node.id}" if node.address else f"gitquorum kill {node.id} && gitquorum start {node.id}"
     if "disk failed" in said:
-        return f"dmesg | tail; if the disk is good again: gitquorum kill {node.id} && gitquorum start {node.id}"
+        return f"dmesg | tail; if the disk is good again: {restart}"
     if "is rejoining" in said:
         return (
-            "start the missing nodes; if they are gone for good: "
+            "start the missing nodes; if they are permanently lost, see gitquorum dataloss, then: "
             f"gitquorum rejoin --node {node.id} --from node-1,… --accept-loss (a dry run)"
         )
     if "another process uses the identity" in said:
-        return f"stop the other process of {node.id}, then: gitquorum kill {node.id} && gitquorum start {node.id}"
+        return f"stop the other process of {node.id}, then: {restart}"
     if "disk full" in said:
-        return f"df -h {node.data}; it goes on by itself when there is room"
-    return "gitquorum up"
+        return f"df -h {'on its machine' if node.address else node.data}; it resumes when space is available"
+    return "start the other nodes, or restore the network between them" if node.address else "gitquorum up"

@@ -11,7 +11,10 @@ def stale_pids(home: Home, cluster: Cluster) -> list[Check]:
     if stale:
         return [Check("processes", "problem", f"{n.id} is gone (log: {n.log})", f"gitquorum start {n.id}") for n in stale]
     running = sum(processes.running(node) is not None for node in cluster.nodes)
-    return [Check("processes", "ok", f"{running} of {len(cluster.nodes)} nodes running")]
+    state = "ok" if running == len(cluster.nodes) else "problem" if running else "note"
+    return [
+        Check("processes", state, f"{running} of {len(cluster.nodes)} nodes running", "" if state == "ok" else "gitquorum up")
+    ]
 
 
 def node_ports(home: Home, cluster: Cluster) -> list[Check]:

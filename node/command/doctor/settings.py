@@ -20,7 +20,7 @@ def node_configuration(node: NodePlace) -> Check:
         read_private(config.private_key)
         certificate = ServerCertificate.of(config)
     except KeyRefused as error:
-        return Check("configuration", "problem", str(error), f"chmod 600 {node.key}")
+        return Check("configuration", "problem", str(error), str(error).partition("; run: ")[2] or "restore the key file")
     except (ValueError, OSError) as error:
         return Check("configuration", "problem", f"{node.config}: {plain(error)}", f"${{EDITOR:-vi}} {node.config}")
     try:
@@ -57,15 +57,3 @@ def same_program(statuses: Statuses) -> list[Check]:
         return [Check("pre_receive", "ok", f"the same on {nodes}") for program, nodes in found.items() if program]
     differing = "; ".join(f"{nodes}: {program or 'none'}" for program, nodes in found.items())
     return [Check("pre_receive", "problem", differing, "install the same program on each node, and name it in node.toml")]
-
-
-def same_hooks(statuses: Statuses) -> list[Check]:
-    """Any node may send an event, so all need the same targets and the same key."""
-    targets, keys = by_answer(statuses, "hook_targets"), by_answer(statuses, "hook_key")
-    if len(targets) > 1:
-        differing = "; ".join(f"{nodes}: {' '.join(listed) or 'none'}" for listed, nodes in targets.items())
-        return [Check("hook_targets", "problem", differing, "list the same in each node.toml, and restart the nodes")]
-    if len(keys) > 1:
-        differing = "; ".join(f"{nodes}: fingerprint {key}" for key, nodes in keys.items())
-        return [Check("hook_key", "problem", differing, "copy one node's hook.key to the others, and restart them")]
-    return [Check("webhooks", "ok", f"the same targets and key on {nodes}") for key, nodes in keys.items() if key]

@@ -1,13 +1,19 @@
 """Options that many commands have, and what they mean: the cluster's folder, the node to ask, a confirmation."""
 
+import os
 import sys
 from dataclasses import dataclass
 from typing import Annotated
 
 import typer
 
-from node.command.local.home import Home
+from node.command.client import first_alive
+from node.command.local.home import Home, NoCluster
 from node.command.output import CommandError, Exit
+from node.command.remote import store, trust
+from node.command.remote.cluster import RemoteHome
+from node.command.remote.urls import node_url
+from node.command.wallet import Wallet
 from node.printable import printable_lines
 
 Json = Annotated[bool, typer.Option("--json", help="Print the result as JSON on stdout. Progress goes to stderr.")]
@@ -29,6 +35,13 @@ class Settings:
     """Options given before the command's name."""
 
     home: Home
+    wallet: Wallet
+    home_is_named: bool
+
+    @property
+    def uses_login(self) -> bool:
+        """A named folder never falls back to a login: a typing error must not send a command to another cluster."""
+        return not (self.home_is_named or self.home.exists)
 
 
 def commands(help_: str) -> typer.Typer:
@@ -41,13 +54,35 @@ def home_of(context: typer.Context) -> Home:
 
 
 def url_of(context: typer.Context, node: str | None) -> str:
-    """The node to ask."""
-    from node.command.client import first_alive
+    """The URL of the node to send a request to."""
+    if node and "://" in node:
+        return node_url(node)
+    home = cluster_of(context, node, partial=not node)
+    if node:
+        return home.load().node(node).url
+    if isinstance(home, RemoteHome):
+        return home.url
+    return first_alive((each.url for each in home.load().nodes), local=home.exists)
 
-    if node is not None and node.startswith(("http://", "https://")):
-        return node.rstrip("/")
-    cluster = home_of(context).load()
-    return cluster.node(node).url if node is not None else first_alive(each.url for each in cluster.nodes)
+
+def cluster_of(context: typer.Context, node: str | None = None, *, partial: bool = False) -> Home:
+    """The cluster to use: that of a URL in ``--node`` or GITQUORUM_NODE, else the local one, else that of the last login.
+
+    ``partial``: one node is enough if the user may not list the others.
+    """
+    chosen: Settings = context.obj
+    url = next((node_url(each) for each in (node, os.environ.get("GITQUORUM_NODE")) if each and "://" in each), None)
+    if url is None and chosen.uses_login and (login := store.find()):
+        url = first_alive(login.urls, local=False) if len(login.urls) > 1 else login.urls[0]
+    if url is None or chosen.home.has_node(url):
+        if not chosen.home.exists and not chosen.home.config.is_file():
+            raise NoCluster(chosen.home.folder, "to use a remote one, run: gitquorum login URL")
+        return chosen.home
+    context.with_resource(trust.trusting(trust.ca_file(url)))
+    remote = RemoteHome(url, chosen.wallet)
+    if not partial and not remote.complete:
+        raise CommandError(f"{url} lists its nodes only to cluster admins; check your token with: gitquorum whoami")
+    return remote
 
 
 def confirm(question: str, what: str) -> bool:

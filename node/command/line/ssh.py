@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from node.command.line.options import At, Json, Yes, commands, confirm, confirm_on_terminal, home_of, url_of
+from node.command.line.options import At, Json, Yes, cluster_of, commands, confirm, confirm_on_terminal, home_of, url_of
 from node.command.output import CommandError, Exit, Output
 
 app = commands("The host keys by which SSH clients know this cluster.")
@@ -15,7 +15,7 @@ def known_hosts(context: typer.Context, node: At = None, as_json: Json = False) 
     """Print the lines for ~/.ssh/known_hosts: of all nodes, or of one."""
     from node.command import ssh
 
-    urls = [url_of(context, node)] if node else [each.url for each in home_of(context).load().nodes]
+    urls = [url_of(context, node)] if node else [each.url for each in cluster_of(context, partial=True).load().nodes]
     ssh.known_hosts(urls, Output(as_json))
 
 

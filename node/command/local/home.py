@@ -34,6 +34,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from node.command.output import CommandError, Exit
+from node.command.remote.urls import node_url
 from node.text_files import InvalidFile, read_json, read_toml
 
 FOLDER = ".gitquorum"
@@ -138,6 +139,17 @@ class Cluster:
         raise CommandError(f"no node {name!r}; there are: {', '.join(node.id for node in self.nodes)}", Exit.NOT_FOUND)
 
 
+class NoCluster(CommandError):
+    """The folder holds neither a cluster nor a node."""
+
+    def __init__(self, folder: Path, advice: str = "this command needs a node's files, so run it on a node's machine") -> None:
+        super().__init__(
+            f"no cluster in {folder}; {advice}. For a local cluster, name its folder with --directory, or start one with: "
+            "gitquorum up",
+            Exit.NOT_FOUND,
+        )
+
+
 class Home:
     """The folder itself."""
 
@@ -177,6 +189,12 @@ class Home:
         """Found by name, so that those of an interrupted ``init`` are included."""
         return sorted(each for each in self.folder.glob("node-*") if each.name[5:].isdecimal() and each.is_dir())
 
+    def has_node(self, url: str) -> bool:
+        try:
+            return node_url(url) in (node_url(node.url) for node in self.load().nodes)
+        except CommandError:
+            return False
+
     def check_found(self) -> None:
         """For a folder that the user did not name: a clone may bring one along, to collect tokens or to start programs. Git
         cannot make it private.
@@ -210,10 +228,7 @@ class Home:
         except FileNotFoundError:
             if self.config.is_file():
                 return self._of_one_node()
-            raise CommandError(
-                f"no cluster in {self.folder}; start one with: gitquorum up (or name its folder with --directory)",
-                Exit.NOT_FOUND,
-            ) from None
+            raise NoCluster(self.folder) from None
         except (ValueError, KeyError, TypeError) as error:
             raise CommandError(
                 f"{self.file} is damaged ({error}); correct it or restore a copy. The repositories are not affected, and "

@@ -1,0 +1,37 @@
+"""Checks that each node reaches its peers, and that the right node answers at each URL."""
+
+from node.command.doctor.check import Check, Statuses
+
+
+def peers_connected(statuses: Statuses) -> list[Check]:
+    """A node that answers this command may still be unreachable for its peers. Stopped nodes are reported elsewhere."""
+    serving = {node.id: node for node, state in statuses.items() if state["serving"] or state.get("seen_by")}
+    links = [(node.id, peer) for node, state in statuses.items() for peer in (state["health"] or {}).get("peers", ())]
+    checks = []
+    for name, peer in links:
+        if peer["state"] == "alive" or (target := serving.get(peer["node_id"])) is None:
+            continue
+        fix = f"check the firewall, DNS and certificates between them, and the log of {target.id}"
+        if peer["url"] != target.url:
+            fix = f"if it has moved to {target.url}: correct members in the node.toml of {name}, and restart {name}"
+        checks.append(Check("peers", "problem", f"{name} cannot reach {target.id} at {peer['url']}: {peer['reason']}", fix))
+    if links and all(peer["state"] == "alive" for _, peer in links):
+        checks.append(Check("peers", "ok", f"all peers are reachable from {', '.join(dict(links))}"))
+    return checks
+
+
+def identities(statuses: Statuses) -> list[Check]:
+    """Most checks need the full health report, which a node shows only to cluster admins."""
+    checks = []
+    for node, state in statuses.items():
+        health = state["health"] or {}
+        if "status" in health and "node_id" not in health:
+            detail = (
+                f"{node.id} reports '{health['status']}' and shows details only to cluster admins: most checks were skipped"
+            )
+            fix = "run doctor with a cluster admin's token, or in a node's folder"
+            checks.append(Check("access", "note" if health["status"] == "ok" else "problem", detail, fix))
+        elif health.get("node_id", node.id) != node.id:
+            detail = f"{health['node_id']} answers at {node.url} instead of {node.id}"
+            checks.append(Check("nodes", "problem", detail, "use each node's own URL, not that of a load balancer"))
+    return checks

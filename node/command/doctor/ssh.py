@@ -1,0 +1,49 @@
+"""Checks SSH with a key exchange at the address that each node gives its clients."""
+
+import asyncio
+from urllib.parse import urlsplit
+
+from node.command.client import NodeSilent, at_once, get
+from node.command.doctor.check import Check, Statuses, by_answer
+from node.command.local.home import NodePlace
+from node.command.remote.urls import is_loopback
+
+TIMEOUT_S = 10.0
+
+
+def ssh_works(statuses: Statuses) -> list[Check]:
+    checks = []
+    if closed := by_answer(statuses, "ssh").get("closed"):
+        checks.append(Check("ssh", "problem", f"the SSH port is closed on {closed}", "gitquorum status shows the reason"))
+    nodes = [node for node, state in statuses.items() if state["health"] and state["health"].get("ssh", "open") == "open"]
+    return checks + [check for check in at_once(_probe, nodes) if check]
+
+
+def _probe(node: NodePlace) -> Check | None:
+    try:
+        announced = get(node.url, "/-/ssh").body
+    except NodeSilent as error:
+        return Check("ssh", "problem", str(error), "gitquorum status")
+    if not (url := announced.get("url")):
+        return None
+    if is_loopback(url) and not is_loopback(node.url):  # such as the published port of a container
+        return Check("ssh", "note", f"{node.id}: {url} cannot be tested from here")
+    if problem := asyncio.run(_handshake(url, announced["known_hosts"])):
+        return Check("ssh", "problem", f"{node.id}: {url}: {problem}", "check its log, public_ssh, ssh_host and the firewall")
+    return Check("ssh", "ok", f"{node.id} accepts connections at {url}")
+
+
+async def _handshake(url: str, known_hosts: list[str]) -> str:
+    """Returns the problem, or empty. Uses none of the user's SSH configuration or keys."""
+    import asyncssh
+
+    parts = urlsplit(url)
+    options = asyncssh.SSHClientConnectionOptions(config=None, client_keys=None, known_hosts=None, username="git")
+    try:
+        async with asyncio.timeout(TIMEOUT_S):
+            key = await asyncssh.get_server_host_key(parts.hostname or "", parts.port or 22, config=None, options=options)
+    except (OSError, asyncssh.Error) as error:
+        return f"the handshake failed: {str(error) or 'timed out'}"
+    if key is None or not any(key.export_public_key().decode().split()[1] in line for line in known_hosts):
+        return "the server there does not have this cluster's host key"
+    return ""

@@ -1,0 +1,49 @@
+"""Checks that all nodes have the same webhook targets and key, because any node may deliver an event."""
+
+from contextlib import suppress
+
+from node.command.doctor.check import Check, Statuses, by_answer
+from node.config import Config
+from node.hooks.signatures import fingerprint
+from node.keys import read_hook_key
+from node.text_files import decode
+
+_COPY = "copy the hook.key that receivers accept (gitquorum hook test NAME --node N) to the others with scp, and restart them"
+
+
+def same_hooks(statuses: Statuses) -> list[Check]:
+    targets, running = by_answer(statuses, "hook_targets"), by_answer(statuses, "hook_key")
+    if len(targets) > 1:
+        differing = "; ".join(f"{nodes}: {' '.join(listed) or 'none'}" for listed, nodes in targets.items())
+        return [Check("hook_targets", "problem", differing, "set the same targets in each node.toml, and restart the nodes")]
+    files = {}
+    for node in statuses:
+        with suppress(ValueError, OSError):  # on another machine, or reported with the configuration
+            if (config := Config.from_file(node.config)).hook_targets:
+                files[node] = read_hook_key(config.hook_key)
+    causes = {mark: cause for key in files.values() for mark, cause in _resaved(key).items()}
+    saved = by_answer({node: {"health": {"hook_key": fingerprint(key)}} for node, key in files.items()}, "hook_key")
+    for keys in (running, saved):
+        if len(keys) > 1:
+            differing = "; ".join(f"{nodes}: fingerprint {key}{causes.get(key, '')}" for key, nodes in keys.items())
+            hint = "" if files else "; a byte order mark is enough to change a key"
+            return [Check("hook_key", "problem", differing + hint, _COPY)]
+    for key, nodes in saved.items():
+        if any(running) and key not in running:
+            detail = f"hook.key has changed on {nodes}{causes.get(key, '')}: a restart would change all signatures"
+            return [Check("hook_key", "problem", detail, "restore the file, unless you are replacing the key")]
+        if key in causes:
+            detail = f"the encoding of hook.key is part of the key on {nodes}{causes[key]}"
+            return [Check("hook_key", "note", detail, "keep the file as it is: converting it would change all signatures")]
+    return [Check("webhooks", "ok", f"the same targets and key on {nodes}") for key, nodes in running.items() if key]
+
+
+def _resaved(key: bytes) -> dict[str, str]:
+    """The fingerprints that ``key`` gets when an editor saves it. They reveal the cause on other machines too."""
+    text = decode(key, "hook.key", errors="ignore").strip()
+    forms = {"utf-8": "with a byte order mark", "utf-16-le": "as UTF-16", "utf-16-be": "as UTF-16"}
+    return {
+        fingerprint(f"\ufeff{text}{end}".encode(encoding).strip()): f" (saved {how})"
+        for encoding, how in forms.items()
+        for end in ("", "\n", "\r\n")
+    }

@@ -1,0 +1,100 @@
+"""``gitquorum login``, ``whoami`` and ``logout``."""
+
+import getpass
+import os
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from node.command.client import authorization, not_a_node, refuse, request
+from node.command.output import CommandError, Exit, Output
+from node.command.remote import store, trust
+from node.command.remote.urls import is_loopback, node_url
+from node.command.wallet import TOKEN_VARIABLE, clean_token
+from node.text_files import decode, read_limited
+
+
+def login(given: Sequence[str], ca_file: Path | None, output: Output, *, plaintext: bool) -> None:
+    """Saves nothing unless every node accepts the token."""
+    urls = tuple(dict.fromkeys(map(_server, given)))
+    for url in urls:
+        if url.startswith("http:") and not is_loopback(url) and not plaintext:
+            raise CommandError(f"{url} is not encrypted; use https://, or add --plaintext on a private network", Exit.USAGE)
+    ca_file = ca_file or trust.ca_file(urls[0])
+    ca = trust.read_ca(ca_file) if ca_file else ""
+    with trust.trusting(ca_file):
+        for url in urls:
+            if (answer := request(url, "GET", "/livez", unknown=True)).body != {"status": "alive"}:
+                raise not_a_node(url, answer)
+        is_open = request(urls[0], "GET", "/whoami", unknown=True).body.get("access") == "open"
+        token = "" if is_open else _read_token(urls[0])
+        for url in urls:
+            answer = request(url, "GET", "/whoami", headers={"Authorization": f"Bearer {token}"} if token else {}, unknown=True)
+            if answer.status == 401:
+                raise CommandError(f"{url} rejected the token: {answer.reason}")
+            if not answer.ok:
+                raise refuse(answer, f"cannot sign in to {url}")
+    store.save(store.Login(urls), answer.body["account"] or "token", token, ca)
+    lines = [f"signed in to {', '.join(urls)} as {_describe(answer.body)}"]
+    if problem := store.configure_git():
+        output.warning(f"git is not signed in: {problem}; add {store.folder() / 'gitconfig'} to git's include.path")
+    else:
+        lines.append(f"git is signed in too: git clone {urls[0]}/OWNER/REPO.git")
+    output.result({"url": urls[0], **answer.body, "git": not problem}, "\n".join(lines))
+
+
+def whoami(url: str, output: Output) -> None:
+    """Shows the user's own identity, and the operator's if commands use that instead."""
+    own, used = authorization(url, own=True), authorization(url)
+    answer = request(url, "GET", "/whoami", headers=own)
+    if not answer.ok:
+        raise refuse(answer, url)
+    if "name" not in answer.body:
+        raise not_a_node(url, answer)
+    if not own and not used and answer.body["access"] != "open":
+        raise CommandError(f"not signed in; run: gitquorum login {url}")
+    lines = [f"{_describe(answer.body)} on {url}"]
+    if own and used and own != used:
+        lines.append("commands run as the operator, because a node's private key is readable here")
+    output.result({"url": url, **answer.body}, "\n".join(lines))
+
+
+def logout(url: str | None, output: Output) -> None:
+    """Works offline. The token is not revoked, because it may be the user's only one."""
+    if (found := store.find(url and _server(url))) is None:
+        others = ", ".join(each.urls[0] for each in store.logins())
+        if others:
+            raise CommandError(f"no login for that URL; you are signed in to {others}", Exit.NOT_FOUND)
+        output.result({"url": None}, "not signed in")
+        return
+    store.remove(found)
+    store.configure_git()  # an include that stays behind has no credential any more
+    output.result({"url": found.urls[0]}, f"signed out of {found.urls[0]}; the token stays valid until it is revoked")
+    if following := store.find():
+        output.progress(f"commands now use {following.urls[0]}")
+    if os.environ.get(TOKEN_VARIABLE):
+        output.warning(f"{TOKEN_VARIABLE} is still set")
+
+
+def _server(text: str) -> str:
+    """Accepts a clone URL too."""
+    url = node_url(text)
+    return url.rsplit("/", 2)[0] if url.endswith(".git") and url.count("/") >= 4 else url
+
+
+def _read_token(url: str) -> str:
+    if not sys.stdin.isatty():
+        text = decode(read_limited(sys.stdin.buffer, "standard input"), "standard input", errors="replace")
+    else:
+        text = os.environ.get(TOKEN_VARIABLE) or getpass.getpass(f"Token for {url}: ")
+    if token := clean_token(text or os.environ.get(TOKEN_VARIABLE, ""), "the input"):
+        return token
+    raise CommandError("no token given; an admin can create one with: gitquorum token create laptop --user NAME", Exit.USAGE)
+
+
+def _describe(who: dict[str, Any]) -> str:
+    details = ["cluster admin" if who["cluster_admin"] else f"token scope: {who['may']}"]
+    if who["ends"]:
+        details.append(f"expires {who['ends']}")
+    return f"{who['name']} ({', '.join(details)})"

@@ -1,0 +1,70 @@
+"""The certificate authorities that a command trusts, both in its own requests and in the git processes that it starts."""
+
+import os
+import re
+import ssl
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import lru_cache
+from pathlib import Path
+
+from node.command.output import CommandError, Exit
+from node.command.remote import store
+from node.text_files import decode, read_limited
+
+_CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----", re.ASCII)
+_chosen: list[Path | None] = []
+
+
+@contextmanager
+def trusting(file: Path | None) -> Iterator[None]:
+    """Uses this CA for every node, including those that have no saved login."""
+    _chosen.append(file)
+    try:
+        yield
+    finally:
+        _chosen.pop()
+
+
+def ca_file(url: str) -> Path | None:
+    if not url.startswith("https:"):
+        return None
+    if _chosen and _chosen[-1]:
+        return _chosen[-1]
+    if (login := store.find(url)) and login.ca_file.exists():
+        return login.ca_file
+    named = os.environ.get("SSL_CERT_FILE") or os.environ.get("GIT_SSL_CAINFO")
+    return Path(named) if named and os.path.isfile(named) else None
+
+
+def git_settings(url: str) -> list[tuple[str, str]]:
+    """Most builds of git ignore OpenSSL's variables."""
+    settings = {"sslCAInfo": ca_file(url), "sslCAPath": os.environ.get("SSL_CERT_DIR")}
+    return [(f"http.{url}.{name}", os.path.abspath(path)) for name, path in settings.items() if url and path]
+
+
+def tls_context(url: str) -> ssl.SSLContext:
+    file, certificates = ca_file(url), ""
+    with suppress(CommandError, OSError, ValueError):  # the system's authorities may be enough
+        certificates = read_ca(file) if file else ""
+    return _context(certificates)
+
+
+@lru_cache(maxsize=1)
+def _context(certificates: str) -> ssl.SSLContext:
+    """Cached, because loading the system's authorities takes longer than a request."""
+    context = ssl.create_default_context()
+    if certificates:
+        context.load_verify_locations(cadata=certificates)
+    return context
+
+
+def read_ca(path: Path) -> str:
+    """The certificates in a PEM or DER file, as PEM."""
+    with path.open("rb") as file:
+        content = read_limited(file, path)
+    if content.startswith(b"\x30\x82"):
+        return ssl.DER_cert_to_PEM_cert(content)
+    if found := _CERTIFICATE.findall(decode(content, path, errors="replace")):
+        return "\n".join(found) + "\n"
+    raise CommandError(f"{path} contains no certificate in PEM or DER format", Exit.USAGE)

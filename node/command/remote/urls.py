@@ -1,0 +1,36 @@
+"""The URL of a node as a user types it, and where a token may be sent."""
+
+from ipaddress import ip_address
+from urllib.parse import quote, urlsplit
+
+from node.command.output import CommandError, Exit
+
+
+def node_url(text: str) -> str:
+    """The canonical form; https is the default. Errors do not repeat ``text``, which may contain a token."""
+    invalid = CommandError("invalid node URL; write it like https://git.example.org", Exit.USAGE)
+    text = text.strip()
+    try:
+        parts = urlsplit(text if "://" in text else f"https://{text}")
+        host, port = (parts.hostname or "").encode("idna").decode(), parts.port
+    except ValueError:
+        raise invalid from None
+    if parts.scheme not in ("http", "https") or not host or " " in host or not text.isprintable():
+        raise invalid
+    host = f"[{host}]" if ":" in host else host
+    suffix = "" if port in (None, 443 if parts.scheme == "https" else 80) else f":{port}"
+    return f"{parts.scheme}://{host}{suffix}{quote(parts.path.rstrip('/'), safe='/%')}"
+
+
+def is_loopback(url: str) -> bool:
+    host = urlsplit(url).hostname or ""
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+def may_share_token(entry: str, peer: str) -> bool:
+    """Whether the token for ``entry`` may go to a peer that it names: never from TLS to plain text, and not to an address that
+    means another machine here than it does there."""
+    return peer.startswith("https:") or (entry.startswith("http:") and is_loopback(entry) == is_loopback(peer))
