@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from node.command.client import NodeSilent, authorization, refuse, request
+from node.command.client import NodeSilent, authorization, get, refuse, request
 from node.command.local.home import Home, NodePlace
 from node.command.local.stored import environment
 from node.command.local.up import why_not_ready
@@ -36,30 +36,32 @@ def selfcheck(home: Home, output: Output) -> dict[str, Any]:
     if not ready:
         raise CommandError("no node is ready to write; look at: gitquorum status", Exit.UNAVAILABLE)
     through, other = ready[0], ready[-1]
-    _ensure_repository(through)
+    account = get(through.url, "/whoami").body.get("account")
+    repository = f"{account}/gitquorum-selfcheck" if account else REPOSITORY  # only an operator may write to that one
+    _ensure_repository(through, repository)
     with tempfile.TemporaryDirectory(prefix="gitquorum-selfcheck-") as folder:
-        seen = _push_and_clone(Path(folder), through, other)
+        seen = _push_and_clone(Path(folder), repository, through, other)
     output.progress(f"pushed {seen['oid'][:12]} to {through.id} in {seen['push_ms']:.0f} ms:")
     for line in seen["remote"]:
         output.progress(f"  remote: {line}")
     output.progress(f"cloned from {other.id}: same commit, git fsck --strict passed")
-    return {"ok": True, "repository": REPOSITORY, "pushed_to": through.id, "cloned_from": other.id, **seen}
+    return {"ok": True, "repository": repository, "pushed_to": through.id, "cloned_from": other.id, **seen}
 
 
-def _ensure_repository(node: NodePlace) -> None:
+def _ensure_repository(node: NodePlace, repository: str) -> None:
     try:
-        answer = request(node.url, "POST", "/repos", body={"repo_id": REPOSITORY})
+        answer = request(node.url, "POST", "/repos", body={"repo_id": repository})
     except NodeSilent as error:
         raise CommandError(str(error), Exit.UNAVAILABLE) from error
     if answer.status == 202:
-        raise CommandError(f"whether {REPOSITORY} was created is not known yet; try again", Exit.UNKNOWN)
+        raise CommandError(f"whether {repository} was created is not known yet; try again", Exit.UNKNOWN)
     if not answer.ok and answer.status != 409:
-        raise refuse(answer, f"{REPOSITORY} was not created")
+        raise refuse(answer, f"{repository} was not created")
 
 
-def _push_and_clone(folder: Path, through: NodePlace, other: NodePlace) -> dict[str, Any]:
+def _push_and_clone(folder: Path, repository: str, through: NodePlace, other: NodePlace) -> dict[str, Any]:
     work = folder / "work"
-    run_git(folder, "clone", "--quiet", clone_url(through.url, REPOSITORY), str(work), node=through.url)
+    run_git(folder, "clone", "--quiet", clone_url(through.url, repository), str(work), node=through.url)
     now = datetime.now(UTC).isoformat(timespec="microseconds")
     (work / "selfcheck.txt").write_text(f"{now} through {through.id}\n")
     run_git(work, "add", "selfcheck.txt")
@@ -68,7 +70,7 @@ def _push_and_clone(folder: Path, through: NodePlace, other: NodePlace) -> dict[
     began = time.monotonic()
     pushed = run_git(work, "push", "origin", "HEAD:refs/heads/main", node=through.url)
     push_ms = (time.monotonic() - began) * 1000
-    copied = clone_url(other.url, REPOSITORY)
+    copied = clone_url(other.url, repository)
     run_git(folder, "clone", "--quiet", "--branch", "main", copied, str(folder / "copy"), node=other.url)
     got = run_git(folder / "copy", "rev-parse", "HEAD").stdout.strip()
     if got != oid:

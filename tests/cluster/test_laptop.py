@@ -44,9 +44,9 @@ def test_a_laptop_signs_in_uses_the_cluster_and_finds_a_moved_node(tmp_path, mon
 
     assert "--ca-file" in cli("login", url, code=4)
     assert "as ada/first" in cli("login", url, "--ca-file", ca, stdin=f"{admin}\r\n".encode("utf-16"))
-    run("git", "clone", f"{url}/gitquorum/selfcheck.git")
-    run("git", "-C", "selfcheck", "push", "origin", "HEAD:refs/heads/laptop")
-    cli("repo", "import", "selfcheck", "ada/copy")
+    cli("repo", "import", f"{url}/gitquorum/selfcheck.git", "ada/web")
+    run("git", "clone", f"{url}/ada/web.git")
+    run("git", "-C", "web", "push", "origin", "HEAD:refs/heads/laptop")
     cli("backup", "backups")
     assert [node["health"]["node_id"] for node in json.loads(cli("status", "--json"))["nodes"]] == [
         "node-1",
@@ -59,7 +59,7 @@ def test_a_laptop_signs_in_uses_the_cluster_and_finds_a_moved_node(tmp_path, mon
     assert "most checks were skipped" in cli("doctor", GITQUORUM_TOKEN=guest)
     assert "only to cluster admins" in cli("verify", code=1, GITQUORUM_TOKEN=guest)
     cli("logout")
-    assert "could not read Username" in run("git", "-C", "selfcheck", "fetch", code=128, GIT_SSL_CAINFO=str(ca))
+    assert "could not read Username" in run("git", "-C", "web", "fetch", code=128, GIT_SSL_CAINFO=str(ca))
 
     machines.stop(2)
     config, old = machines.folders[2] / "node.toml", machines.urls[2]

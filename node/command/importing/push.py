@@ -6,7 +6,7 @@ Reference: gitprotocol-pack(5).
 """
 
 from collections.abc import Iterator, Mapping
-from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
+from http.client import HTTPException, HTTPResponse
 from io import BytesIO
 from pathlib import Path
 from typing import Protocol
@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 from api.git.pkt import FLUSH_PKT, pkt
 from api.git.report_status import ATOMIC_FAILED
-from node.command.client import authorization
+from node.command.client import authorization, connection_to
 from node.command.output import CommandError, Exit, Output
 from node.ports.objects import EMPTY_PACK
 
@@ -34,8 +34,7 @@ def push(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output
         CommandError: UNKNOWN if the refs may still appear; else they certainly will not.
     """
     parts = urlsplit(url)
-    make = HTTPSConnection if parts.scheme == "https" else HTTPConnection
-    connection = make(parts.hostname or "", parts.port, timeout=SILENCE_S)
+    connection = connection_to(url, SILENCE_S)
     head = _commands(refs) + (b"" if pack else EMPTY_PACK)
     size = len(head) + (pack.stat().st_size if pack else 0)
     headers = {
