@@ -76,7 +76,9 @@ def check(weed: str, folder: Path, server: ExitStack) -> Iterator[str]:
         server.close()
         server.enter_context(seaweedfs(weed, folder, ports, "another-secret"))
         wait(lambda: all("403" in each for each in problems()), 90, "every node reports the revoked key", 1)
-        yield f"key revoked: {problems()[0]}; doctor exits with {cluster.cli('doctor', ok=False).code}"
+        checks = cluster.cli("doctor", "--json", ok=False).json()
+        assert any(each["state"] == "problem" and problems()[0] in str(each) for each in checks), checks
+        yield f"key revoked; doctor reports a problem: {problems()[0]}"
 
 
 def main() -> None:
