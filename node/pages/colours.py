@@ -19,7 +19,6 @@ from pygments.token import Comment, Generic, Keyword, Name, Operator, String, _T
 from pygments.util import ClassNotFound
 
 from node.pages.html import visible
-from node.pages.shortcuts import quickened
 
 _ALARMS = ((signal.ITIMER_PROF, signal.SIGPROF, 1.5), (signal.ITIMER_REAL, signal.SIGALRM, 3.5))
 """Seconds of processor time, and by the clock. On a busy machine an honest file needs more of the second kind."""
@@ -85,7 +84,7 @@ def fenced(text: str, language: str, attributes: str) -> str:
 
 def _tokens(text: str, lexer: Lexer) -> Iterable[tuple[str, str]]:
     """A lexer that drops or adds anything is not believed: the reader must see the file."""
-    tokens = [(_class(kind), value) for _, kind, value in quickened(lexer).get_tokens_unprocessed(text)]
+    tokens = [(_class(kind), value) for _, kind, value in lexer.get_tokens_unprocessed(text)]
     return tokens if "".join(value for _, value in tokens) == text else [("", text)]
 
 
