@@ -121,7 +121,8 @@ class Door:
         needs = ROUTES.get((request.method, path))
         if needs is None:
             raise problem("forbidden", "This node has no rule for this path, so nobody may use it.")
-        by = await access.credential(secret_of(request.headers.getlist("authorization")))
+        from_browser = "origin" in request.headers or "sec-fetch-site" in request.headers
+        by = await access.credential(secret_of(authorizations(request), basic=not from_browser))
         request.state.by = by
         if needs is not EVERYBODY:
             name = _named(needs.on, request)
@@ -209,19 +210,27 @@ def client_of(access: AccessControl, who: Who, scope: Scope) -> str:
     return rules.client_of(who.name) or (address[0] if address and not access.open else "")
 
 
+def authorizations(request: Request) -> list[str]:
+    """The ``Authorization`` headers, or else the token headers that tools written for GitLab send."""
+    tokens = (value for name in ("private-token", "job-token", "deploy-token") for value in request.headers.getlist(name))
+    return request.headers.getlist("authorization") or [f"Bearer {token}" for token in tokens if token]
+
+
 def secret_of(given: Iterable[str], *, basic: bool = False) -> str:
-    """The secret in the ``Authorization`` headers of a request, or empty. ``basic``: git sends it as a password, with any user
-    name. REST never takes that: a browser would send a stored password along with the requests of any page.
+    """The secret in the ``Authorization`` headers of a request, or empty.
+
+    ``basic`` also accepts it as the password with any user name, or as the user name. REST refuses that from browsers, which
+    attach a stored password to the requests of any site. They send ``Origin`` whenever another site could write or read.
 
     Raises:
         Problem: 400 for anything else.
     """
-    values = list(given)
+    values = list(dict.fromkeys(given))
     if not values:
         return ""
     scheme, _, rest = values[0].strip().partition(" ")
     if len(values) == 1 and rest.strip():
-        if scheme.lower() == "bearer":
+        if scheme.lower() in ("bearer", "token"):
             return rest.strip()
         if basic and scheme.lower() == "basic":
             try:
@@ -229,6 +238,8 @@ def secret_of(given: Iterable[str], *, basic: bool = False) -> str:
             except ValueError:
                 pass
             else:
+                if password == "x-oauth-basic" or (user.startswith("gqt_") and len(user) > len(password)):
+                    password = ""
                 return password or user or " "
     raise problem("bad-header", "Send one Authorization header: Bearer, and a token.")
 

@@ -1,6 +1,10 @@
-"""The address at which a client asks for an outcome that it was told is ``unknown``. Git and REST give the same one."""
+"""Addresses that git, REST and the pages must agree on."""
 
+from node.access.records import RESERVED, SYSTEM
 from node.protocol.outcome import Outcome
+
+REST_ROOTS = RESERVED - {SYSTEM, "operator", "anonymous", "everybody", "all", "read", "write", "admin"}
+"""First path segments that never name an owner. Repositories from before accounts existed may have the other reserved names."""
 
 
 def transaction_path(outcome: Outcome) -> str:

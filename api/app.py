@@ -37,6 +37,7 @@ from api.rest.transactions import TransactionRoutes
 from api.rest.undo import UndoRoutes
 from api.rest.upgrade import UpgradeRoutes
 from api.server.edge import Edge, explained
+from api.sub_path import SubPath
 from api.visits import Visits
 from api.web.app import Web
 from node.config import Config
@@ -101,6 +102,7 @@ def create_app(
     for router in routers:
         app.include_router(router, dependencies=door)
     app.state.config = config
+    app.sub_path = SubPath.of(config, service) if config else None
     app.state.routers = routers  # FastAPI keeps them wrapped, without their methods, which a 405 has to name
     app.add_middleware(Edge, visits, rest=config)
     return app
@@ -109,6 +111,8 @@ def create_app(
 class _Application(FastAPI):
     """FastAPI, with problem documents for everything that it refuses by itself. ``smart_http`` and ``replicate`` are served
     beside it: FastAPI's work per request costs more than everything that is done for a peer's question."""
+
+    sub_path: SubPath | None = None
 
     def __init__(
         self,
@@ -141,6 +145,8 @@ class _Application(FastAPI):
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http":
+            if self.sub_path is not None:
+                send = self.sub_path.adapt(scope, send)
             if self._smart_http is not None and _SMART_PATH.fullmatch(scope["path"]):
                 if self._lfs is not None and "/info/lfs/" in scope["path"] and LFS_PATH.fullmatch(scope["path"]):
                     return await self._lfs(scope, receive, send)
@@ -152,7 +158,7 @@ class _Application(FastAPI):
         await super().__call__(scope, receive, send)
 
     def openapi(self) -> dict[str, Any]:
-        return openapi.document(self)
+        return openapi.document(self) | ({"servers": [{"url": self.sub_path.root}]} if self.sub_path else {})
 
 
 async def _explain(request: Request, error: Exception) -> Response:

@@ -10,6 +10,23 @@ from node.latest import Latest
 SAVED_UP_S = 10.0
 """Requests of so many seconds may come at once."""
 CLIENTS_MAX = 10_000
+ARCHIVES_BURST, ARCHIVE_INTERVAL_S = 30, 2
+
+
+class TokenBuckets:
+    """One token bucket for each of the most recent clients."""
+
+    def __init__(self) -> None:
+        self._clients = Latest[str, tuple[float, float]](CLIENTS_MAX)
+        """(tokens left, when they were counted)"""
+
+    def take(self, client: str, per_s: float, burst: float) -> bool:
+        now = time.monotonic()
+        left, at = self._clients.get(client, (burst, now))
+        left = min(burst, left + (now - at) * per_s)
+        if left >= 1:
+            self._clients[client] = left - 1, now
+        return left >= 1
 
 
 class Ceiling:
@@ -17,8 +34,8 @@ class Ceiling:
 
     def __init__(self, config: Config) -> None:
         self._config = config
-        self._clients = Latest[str, tuple[float, float]](CLIENTS_MAX)
-        """(how many it may send at once, when that was so)"""
+        self._requests = TokenBuckets()
+        self._archives = TokenBuckets()
 
     def count(self, client: str) -> None:
         """One request more. Operators have no ceiling, nor has an open cluster, where clients have no names.
@@ -29,9 +46,11 @@ class Ceiling:
         per_s = self._config.client_requests_per_s
         if not per_s or not client or client.startswith("operator/"):
             return
-        now, most = time.monotonic(), SAVED_UP_S * per_s
-        left, at = self._clients.get(client, (most, now))
-        left = min(most, left + (now - at) * per_s)
-        if left < 1:
+        if not self._requests.take(client, per_s, SAVED_UP_S * per_s):
             raise problem("too-many-requests", f"{client} sends more than {per_s} requests a second: try again in a second.")
-        self._clients[client] = left - 1, now
+
+    def count_anonymous_archive(self, client: str) -> None:
+        """An archive costs about as much as a clone, and crawlers follow links to them. Raises ``Problem`` (429)."""
+        if not self._archives.take(client, 1 / ARCHIVE_INTERVAL_S, ARCHIVES_BURST):
+            said = f"Too many archives were requested without a token. Send a token, or retry in {ARCHIVE_INTERVAL_S} seconds."
+            raise problem("too-many-requests", said, headers={"Retry-After": str(ARCHIVE_INTERVAL_S)})

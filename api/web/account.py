@@ -53,7 +53,7 @@ async def change(look: Look) -> Page | Response:
                 raise NotDone("Not done: only an account makes and revokes tokens here.", 403)
             if (what := fields.get("do", "")) in keys.CHANGES:
                 asked = await keys.CHANGES[what](look, look.who.holder, fields)
-                return asked or forms.onward(f"/-/account?done={what}#{what}")
+                return asked or forms.onward(f"{look.root}/-/account?done={what}#{what}")
             return await (_revoke if fields.get("do") == "revoke" else _make)(look, fields)
     except NotDone as why:
         return await show(look, Typed(fields, why))
@@ -87,4 +87,4 @@ async def _revoke(look: Look, fields: Fields) -> Page | Response:
     if asked := forms.question(look, fields, f"Revoke {name}", said):
         return asked
     forms.check(look, await look.service.edit_access(look.by, {look.who.holder: {"tokens": {name: None, f"{name}~": None}}}))
-    return await sign_in.end(look) if own else forms.onward("/-/account?done=revoke#revoke")
+    return await sign_in.end(look) if own else forms.onward(f"{look.root}/-/account?done=revoke#revoke")

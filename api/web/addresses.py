@@ -29,7 +29,7 @@ class Address:
     answer: Handler
     method: str = "GET"
     download: bool = False
-    """It answers any ``Accept``, and takes a token as ``Bearer`` too."""
+    """It answers any ``Accept``, and takes a token in a header too."""
 
 
 def _site(path: str, needs: Needs, answer: Handler, method: str = "GET") -> Address:
@@ -54,13 +54,13 @@ ADDRESSES = (
     _site("/(?P<owner>[^/]+)/?", VISITOR, repositories.index),
     _of("/?", FETCH, contents.front),
     _of("/files/(?P<place>.+)", FETCH, contents.files),
-    _of("/(?:blob|tree|src/branch|src/tag|src/commit)/(?P<place>.+)", FETCH, contents.of_other_servers),
-    _of("/raw/(?P<place>.+)", FETCH, downloads.raw, download=True),
-    _of("/log(?:/(?P<place>.+))?", FETCH, contents.log),
+    _of("/(?P<form>blob|tree|src)/(?P<place>.+)", FETCH, contents.of_other_servers),
+    _of("/(?:raw|media)/(?P<place>.+)", FETCH, downloads.raw, download=True),
+    _of("/(?:log|commits)(?:/(?P<place>.+))?", FETCH, contents.log),
     _of(r"/commit/(?P<rev>.+)\.patch", FETCH, downloads.patch, download=True),
     _of("/commit/(?P<rev>.+)", FETCH, contents.commit),
     _of(r"/compare/(?:(?P<base>.+)\.\.\.)?(?P<rev>.+)", FETCH, contents.compare),
-    _of("/refs", FETCH, contents.refs),
+    _of("/(?:refs|branches|tags)", FETCH, contents.refs),
     _of("/settings", ADMIN, settings.show),
     _of("/settings", ADMIN, settings.change, "POST"),
     _of("/pushes", READ, pushes.of_repository),
@@ -68,7 +68,7 @@ ADDRESSES = (
     _of("/restore", WRITE, undo.restore, "POST"),
     _of("/find/(?P<place>.+)", READ, contents.find),
     _of("/blame/(?P<place>.+)", READ, contents.blame),
-    _of(r"/archive/(?P<rev>.+)\.(?P<form>tar\.gz|zip)", READ, downloads.archive, download=True),
+    _of(r"/archive/(?P<rev>.+)\.(?P<form>tar\.gz|zip)", FETCH, downloads.archive, download=True),
 )
 
 

@@ -11,19 +11,19 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import RedirectResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from api.addresses import REST_ROOTS
 from api.ceiling import Ceiling
 from api.hosts import check_host
+from api.problems import problem
 from api.rest import ssh
-from api.web import addresses, door, sign_in, static, trouble
+from api.web import addresses, door, go_import, sign_in, static, trouble
 from api.web.frame import framed
-from api.web.look import Look, Page, templates
-from node.access.records import RESERVED, SYSTEM
+from api.web.look import Look, Nothing, Page, templates
 from node.config import Config
 from node.pages.workers import Workers
 from node.ports.service import Service
 
-_REST = RESERVED - {SYSTEM}
-_WITHOUT_DOT_GIT = re.compile(r"(/[A-Za-z0-9][\w.-]*/[\w.-]+?)(?:\.git/?|/info/refs)", re.ASCII)
+_WITHOUT_DOT_GIT = re.compile(r"(/\w[\w.-]*/[\w.-]+?)(?:\.git/?|/info/refs)", re.ASCII)
 
 
 class Web:
@@ -41,9 +41,11 @@ class Web:
         path: str = scope["path"]
         if static.has(path):
             return True
-        if not path.startswith("/") or path.split("/", 2)[1] in _REST or path == ssh.PATH:
+        if not path.startswith("/") or path.split("/", 2)[1] in REST_ROOTS or path == ssh.PATH:
             return False
         if path.endswith("/info/refs") and _WITHOUT_DOT_GIT.fullmatch(path):
+            return True
+        if go_import.repository_of(scope):
             return True
         if any(name == b"accept" and b"text/html" in value for name, value in scope["headers"]):
             return True
@@ -64,7 +66,9 @@ class Web:
         if isinstance(answer, Page):
             answer = await framed(look, answer)
             if look.stale_cookie:
-                answer.set_cookie(sign_in.COOKIE, max_age=0, httponly=True)  # without a date: all 404s stay equal
+                answer.set_cookie(
+                    sign_in.COOKIE, max_age=0, path=look.root or "/", httponly=True
+                )  # no date: all 404s stay equal
         await answer(scope, receive, send)
 
     async def _answer(self, look: Look) -> Page | ASGIApp:
@@ -72,14 +76,22 @@ class Web:
         path, query = scope["path"], scope["query_string"].decode("latin-1")
         if static.has(path):
             return static.answer(look.request)
+        if name := go_import.repository_of(scope):
+            return go_import.answer(look, name)
         if moved := _WITHOUT_DOT_GIT.fullmatch(path):  # people give git the page's address, and browsers git's
-            return RedirectResponse(f"{moved[1]}.git/info/refs?{query}" if path.endswith("/refs") else moved[1], 301)
+            return RedirectResponse(look.root + moved[1] + (f".git/info/refs?{query}" if path.endswith("/refs") else ""), 301)
         address, look.parts = addresses.find(look.request.method, path) or (None, {})
-        await door.admit(look, address, self._ceiling, self._watchers)
+        try:
+            await door.admit(look, address, self._ceiling, self._watchers)
+        except Nothing:
+            if address and address.download and not (look.signed_in or look.from_browser):
+                # wget, Maven and urllib send a password only when challenged. Absent repositories get the same answer.
+                raise problem("unauthenticated", "Send a token, as the password or in Authorization: Bearer.") from None
+            raise
         assert address is not None
         if look.found is not None and look.request.method != "POST" and look.found.name != look.parts["repository"]:
             rest = quote(path.removeprefix(f"/{look.parts['repository']}"), safe="/:")
-            return RedirectResponse(f"/{look.found.name}{rest}?{query}".removesuffix("?"), 302)
+            return RedirectResponse(f"{look.links()}{rest}?{query}".removesuffix("?"), 302)
         answer = await address.answer(look)
         if look.found is not None and look.request.method != "POST":  # the right may have ended while the page was made
             await door.may_still_see(look, look.name)

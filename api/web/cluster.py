@@ -42,6 +42,7 @@ async def show(look: Look) -> Page:
         lines=sorted(lines, key=lambda line: line.node),
         in_reach=state.ready + sum(peer.state == "alive" for peer in state.peers),
         activity=activity,
+        absent=_absent(activity) if activity else (),
         trouble=trouble,
         admin=look.may(Right.ADMIN, CLUSTER),
     )
@@ -61,6 +62,13 @@ async def _activity(look: Look) -> tuple[Activity | None, str]:
     except NodeError as error:
         return None, str(error)
     return replace(found, pushes=[push for push in found.pushes if look.may(Right.READ, push.repository)]), ""
+
+
+def _absent(activity: Activity) -> set[str]:
+    """The listed repositories that have no page to link to: deleted, or never created."""
+    latest = {push.repository: push.kind.value for push in reversed(activity.pushes) if push.version}
+    failed = {push.repository for push in activity.pushes if push.kind.value == "create"} - latest.keys()
+    return {*failed, *(repository for repository, kind in latest.items() if kind == "delete")}
 
 
 def _own(state: NodeState) -> Line:

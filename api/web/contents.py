@@ -6,8 +6,8 @@ from typing import Any
 from starlette.requests import ClientDisconnect
 from starlette.responses import RedirectResponse, Response
 
-from api.web.look import Look, Page
-from api.web.places import Rev, branches, default_branch, guess, place_of, rev_of
+from api.web.look import Look, Nothing, Page
+from api.web.places import Rev, branches, default_branch, guess, place_of, qualified, rev_of
 from node.access.rules import Right
 from node.pages.jobs import Job, Made
 from node.pages.links import fits
@@ -17,30 +17,40 @@ PAGES_MAX = 100_000
 QUERY_LENGTH_MAX = 200
 
 
-async def front(look: Look) -> Page:
-    register = look.register
-    rev = rev_of(register, "HEAD")
-    if not rev.oid and (others := branches(register)):  # the default branch was never pushed
-        rev = rev_of(register, others[0])
-    if not rev.oid:
-        return look.page("empty.html", "", tab="files", branch=default_branch(register))
+async def front(look: Look) -> Page | Response:
+    if not (rev := _default(look)).oid:
+        return look.page("empty.html", "", tab="files", branch=default_branch(look.register))
     return await _with_bar(look, "files", rev, "", front=True)
 
 
-async def files(look: Look) -> Page:
+def _default(look: Look) -> Rev:
+    """The default branch, or another one if it was never pushed."""
+    rev = rev_of(look.register, "HEAD")
+    return rev if rev.oid else rev_of(look.register, next(iter(branches(look.register)), "HEAD"))
+
+
+async def files(look: Look) -> Page | Response:
     rev, path = place_of(look.register, look.parts["place"])
     return await _with_bar(look, "files", rev, path, source=look.query("source") == "1")
 
 
 async def of_other_servers(look: Look) -> Response:
-    """Links in READMEs and in people's heads are GitHub's or Gitea's."""
-    word, path = guess(look.register, look.parts["place"])
-    return RedirectResponse(look.links.at(word).to("files", path), 302)
+    """Redirects GitHub's and Gitea's addresses of files."""
+    found = (qualified if look.parts["form"] == "src" else guess)(look.register, look.parts["place"])
+    if found is None:
+        raise Nothing
+    rev, path = found
+    if rev.oid and rev_of(look.register, rev.word) != rev:  # a ref is named like this abbreviated id
+        if not (oid := (await make(look, "archive", rev)).oid):
+            raise Nothing
+        rev = Rev(oid, oid)
+    return RedirectResponse(look.links.at(rev.word).to("raw" if look.query("raw") else "files", path), 302)
 
 
-async def log(look: Look) -> Page:
-    rev, path = place_of(look.register, look.parts["place"])
-    if not look.register.refs:
+async def log(look: Look) -> Page | Response:
+    place = look.parts["place"]
+    rev, path = place_of(look.register, place) if place else (_default(look), "")
+    if not look.register.refs or not (place or rev.oid):
         return await front(look)
     page = look.number("page", 1, PAGES_MAX)
     if page > 1:
@@ -48,12 +58,12 @@ async def log(look: Look) -> Page:
     return await _with_bar(look, "log", rev, path, page=page)
 
 
-async def find(look: Look) -> Page:
+async def find(look: Look) -> Page | Response:
     rev, path = place_of(look.register, look.parts["place"])
     return await _with_bar(look, "find", rev, path, query=_sought(look), names_only=bool(look.query("names")))
 
 
-async def blame(look: Look) -> Page:
+async def blame(look: Look) -> Page | Response:
     return await _with_bar(look, "blame", *place_of(look.register, look.parts["place"]))
 
 
@@ -69,7 +79,7 @@ async def compare(look: Look) -> Page:
 
 
 async def refs(look: Look) -> Page:
-    rev, page = Rev(default_branch(look.register), ""), look.number("page", 1, PAGES_MAX)
+    rev, page = Rev(look.register.head, rev_of(look.register, "HEAD").oid), look.number("page", 1, PAGES_MAX)
     return _page(await make(look, "refs", rev, version=look.register.position.version, page=page, query=_sought(look)), "refs")
 
 
@@ -77,7 +87,7 @@ async def make(look: Look, kind: str, rev: Rev, path: str = "", **options: Any) 
     """Raises ``Busy``, ``ReadRefused``, ``FetchBroke``."""
     contents, register = look.service.contents, look.register
     folder = await contents.folder(register)
-    job = Job(kind, str(folder.path), register.name, folder.copy, rev.word, rev.oid, path, **options)
+    job = Job(kind, str(folder.path), register.name, folder.copy, rev.word, rev.oid, path, root=look.root, **options)
     made = await _unless_gone(look, job)
     await contents.check(register)
     if made.unreadable:
@@ -120,12 +130,26 @@ def _page(made: Made, tab: str) -> Page:
     return Page(made.title, made.html, made.status, tab)
 
 
-async def _with_bar(look: Look, kind: str, rev: Rev, path: str, *, front: bool = False, **options: Any) -> Page:
-    """The bar has the menu of branches, which changes while the middle stays."""
+async def _with_bar(look: Look, kind: str, rev: Rev, path: str, *, front: bool = False, **options: Any) -> Page | Response:
+    """The bar has the menu of branches, which changes while the middle stays.
+
+    The bar does not know whether another branch has the path. Such links carry ``or=top``, and fall back to the top folder.
+    """
     made = await make(look, kind, rev, path, **options)
     page = _page(made, "log" if kind == "log" else "files")
     links = look.links.at(rev.word)
-    page.rev = rev.word if rev.oid and rev.word != default_branch(look.register) else ""
-    bar = look.render("bar.html", kind=kind, links=links, path=path, made=made, front=front, branches=branches(look.register))
+    if look.query("or") == "top" and rev.oid:
+        return RedirectResponse(links.to("files") if made.status == 404 else links.to(kind, path), 302)
+    page.rev = rev.word if made.commit and rev != rev_of(look.register, "HEAD") else ""
+    bar = look.render(
+        "bar.html",
+        kind=kind,
+        links=links,
+        path=path,
+        made=made,
+        known=bool(rev.oid),
+        front=front,
+        branches=branches(look.register),
+    )
     page.html, page.title = bar + made.html, "" if front else made.title
     return page

@@ -7,11 +7,11 @@ import asyncio
 from time import monotonic
 from urllib.parse import urlsplit
 
-from api.access import EVERYBODY, On, client_of, note, secret_of
+from api.access import EVERYBODY, On, authorizations, client_of, note, secret_of
 from api.ceiling import Ceiling
 from api.problems import problem
 from api.visits import visit_of
-from api.web import cluster
+from api.web import cluster, downloads
 from api.web.addresses import Address
 from api.web.look import Look, Nothing
 from api.web.sign_in import COOKIE
@@ -46,6 +46,8 @@ async def admit(look: Look, address: Address | None, ceiling: Ceiling, watchers:
         await _open(look, right)
     elif right is not Right.NONE:
         await access.require(look.by, right, CLUSTER if on is On.CLUSTER else SELF)
+    if address.answer is downloads.archive and not look.signed_in:
+        ceiling.count_anonymous_archive(look.client)
     if address.answer is cluster.show and _watches_on(look, watchers):
         return
     repository = look.found.repository if look.found else ""
@@ -64,16 +66,16 @@ def _watches_on(look: Look, watchers: Watchers) -> bool:
 
 
 async def _identify(look: Look, address: Address | None) -> None:
-    """A session whose token has ended is none: its browser sees what everybody sees. A wrong ``Bearer`` is refused."""
+    """A session whose token has ended is none: its browser sees what everybody sees. A wrong token is refused."""
     access, request = look.service.access, look.request
-    bearer = secret_of(request.headers.getlist("authorization")) if address and address.download else ""
-    by = await access.credential(bearer) if bearer else access.session(request.cookies.get(COOKIE, ""))
+    secret = secret_of(authorizations(request), basic=True) if address and address.download else ""
+    by = await access.credential(secret) if secret else access.session(request.cookies.get(COOKIE, ""))
     if address and address.needs is EVERYBODY and not (access.known or by.operator):
         return
     decision = await access.decide(by, Right.FETCH, SELF)
     if decision.answer is Ruling.ALLOWED:
         look.by, look.who = by, decision.who
-    elif decision.answer is Ruling.UNIDENTIFIED and not bearer:
+    elif decision.answer is Ruling.UNIDENTIFIED and not secret:
         look.by, look.who, look.stale_cookie = Credential(), ANONYMOUS, by != Credential()
     elif not (address and address.needs is EVERYBODY):
         raise AccessRefused(decision)

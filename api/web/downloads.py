@@ -4,6 +4,7 @@ A file may be hostile, and has the page's origin. So it is an image, plain text 
 """
 
 import asyncio
+import re
 from contextlib import aclosing
 from http import HTTPStatus
 from pathlib import PurePosixPath
@@ -18,8 +19,9 @@ from api.problems import problem
 from api.web.contents import make
 from api.web.frame import GUARDS
 from api.web.look import Look, Page
-from api.web.places import guess, place_of, rev_of
+from api.web.places import place_of, rev_of
 from node.pages.jobs import BEYOND_GIT, IMAGES, Made
+from node.pages.revisions import short_name
 from node.ports.errors import Busy, FetchBroke, NodeError, TooSlow
 from node.ports.object_reader import Export
 from node.protocol.ids import Digest
@@ -33,8 +35,7 @@ BEGIN_S = 30.0
 
 
 async def raw(look: Look) -> Page | ASGIApp:
-    place = look.parts["place"]
-    rev, path = place_of(look.register, place if ":" in place else ":".join(guess(look.register, place)))
+    rev, path = place_of(look.register, look.parts["place"])
     made = await make(look, "blob", rev, path)
     if not made.oid:
         return _absent(made)
@@ -45,7 +46,9 @@ async def raw(look: Look) -> Page | ASGIApp:
         return look.page(
             "trouble.html", "Not uploaded", status=404, said=said, sign_in=False, command="git lfs push --all origin"
         )
-    media_type = IMAGES.get(file.suffix.lower()) or ("" if made.binary or large else TEXT)
+    media_type = IMAGES.get(file.suffix.lower()) or (
+        f"text/plain; charset={made.charset.lower()}" if made.charset and not large else ""
+    )
     wanted = large.file if large else Export("blob", made.oid)
     return await _download(look, wanted, media_type or "application/octet-stream", "" if media_type else file.name)
 
@@ -60,9 +63,16 @@ async def archive(look: Look) -> Page | ASGIApp:
     made = await make(look, "archive", rev)
     if not made.oid:
         return _absent(made)
-    stem = f"{look.name.name}-{rev.word.replace('/', '-')}"
+    stem = f"{look.name.name}-{short_name(rev.word).replace('/', '-')}"
     export = Export("zip" if form == "zip" else "tar.gz", made.oid, f"{stem}/")
     return await _download(look, export, ARCHIVES[form], f"{stem}.{form}")
+
+
+def _attachment(name: str) -> str:
+    """RFC 6266. curl reads only ``filename``. Control and bidi characters could disguise the type of the saved file."""
+    name = "".join(each if each.isprintable() else "_" for each in name)
+    fallback = re.sub(r"[^A-Za-z0-9.+-]", "_", name)
+    return f"attachment; filename=\"{fallback}\"; filename*=UTF-8''{quote(name, safe='')}"
 
 
 def _absent(made: Made) -> Page:
@@ -76,7 +86,7 @@ async def _download(look: Look, wanted: Export | LargeFile, media_type: str, sav
     if is_kept(look.request, headers["etag"]):
         return Response(None, 304, headers)
     if save_as:
-        headers["content-disposition"] = f"attachment; filename*=UTF-8''{quote(save_as, safe='')}"
+        headers["content-disposition"] = _attachment(save_as)
     sent = [(name.encode(), value.encode()) for name, value in headers.items()]
 
     async def stream(scope: Scope, receive: Receive, send: Send) -> None:

@@ -74,7 +74,7 @@ def check(look: Look, outcome: Outcome | None, then: str = "") -> None:
     if outcome is None or outcome.kind is OutcomeKind.COMMITTED:
         return
     if outcome.kind is OutcomeKind.UNKNOWN:
-        push = transaction_path(outcome).replace("/transactions/", "/-/push/", 1)
+        push = transaction_path(outcome).replace("/transactions/", f"{look.root}/-/push/", 1)
         said = "The outcome is unknown: too few nodes answered in time, and it may still be done."
         raise NotDone(f"{said} {then or 'It is safe to send it again.'}", 202, push=push)
     if outcome.kind is OutcomeKind.ABORTED:

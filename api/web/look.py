@@ -12,6 +12,7 @@ from starlette.requests import Request
 
 from api.problems import problem
 from api.rest.bodies import read_body
+from api.sub_path import root_of
 from node.access.records import Name
 from node.access.rules import ANONYMOUS, Credential, Right, Who, right_of
 from node.config import Config
@@ -87,7 +88,18 @@ class Look:
 
     @property
     def links(self) -> Links:
-        return Links(self.register.name)
+        return Links(self.register.name, root=self.root)
+
+    @property
+    def root(self) -> str:
+        """The prefix of every address in a link or a redirect."""
+        return root_of(self.config)
+
+    @property
+    def from_browser(self) -> bool:
+        """Java's HTTP client asks for HTML too."""
+        accept, agent = (self.request.headers.get(name, "") for name in ("accept", "user-agent"))
+        return ("text/html" in accept or accept.startswith("image/")) and not agent.startswith("Java")
 
     @property
     def signed_in(self) -> bool:

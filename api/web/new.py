@@ -30,7 +30,7 @@ async def create(look: Look) -> Page | Response:
         name = await _create(look, fields)
     except NotDone as why:
         return _form(look, Typed(fields, why))
-    return forms.onward(f"/{name}")
+    return forms.onward(f"{look.root}/{name}")
 
 
 def owners(look: Look) -> list[str]:

@@ -127,6 +127,6 @@ async def _for_readers(look: Look, record: TransactionRecord, admin: bool) -> di
 async def _links(look: Look, name: RepositoryName) -> Links | None:
     """A record has the name in lower case. ``None``: there is nothing to link to now."""
     try:
-        return Links((await look.service.read(name, Consistency.LOCAL)).name)
+        return Links((await look.service.read(name, Consistency.LOCAL)).name, root=look.root)
     except (RepositoryAbsent, ReadUnavailable):
         return None

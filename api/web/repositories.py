@@ -20,7 +20,7 @@ async def index(look: Look) -> Page | Response:
     """Of all owners, or of one. ``q`` narrows the list, or is the id of a push."""
     owner, wanted, page = look.parts.get("owner", "").lower(), look.query("q").strip(), look.number("page", 1, PAGES_MAX)
     if looks_like_txn(wanted):
-        return RedirectResponse(f"/-/push/{wanted}", 303)
+        return RedirectResponse(f"{look.root}/-/push/{wanted}", 303)
     words = set(wanted.lower().split())
 
     def fits(key: str) -> bool:

@@ -20,7 +20,7 @@ _OWN = re.compile(r"/(?![/\\])[!-~]{0,2000}")
 async def ask(look: Look) -> Page | Response:
     """Without ``next`` it returns to the page that linked here. So that page need not name itself, and all 404s are equal."""
     back = _own(look.query("next") or _referrer(look))
-    return RedirectResponse(back, 303) if look.service.access.open else _form(look, back)
+    return RedirectResponse(look.root + back, 303) if look.service.access.open else _form(look, back)
 
 
 async def begin(look: Look) -> Page | Response:
@@ -46,9 +46,11 @@ def _form(look: Look, back: str, problem: str = "") -> Page:
 
 
 def _with_cookie(look: Look, to: str, value: str, for_s: int) -> Response:
-    answer = RedirectResponse(to, 303, {"cache-control": "no-store"})
+    answer = RedirectResponse(look.root + to, 303, {"cache-control": "no-store"})
     secure = look.request.headers["origin"].lower().startswith("https:")
-    answer.set_cookie(COOKIE, value, max_age=for_s, httponly=True, samesite="lax", secure=secure)
+    if look.root:  # a session from before public_url had a path would outlast this one
+        answer.delete_cookie(COOKIE)
+    answer.set_cookie(COOKIE, value, max_age=for_s, path=look.root or "/", httponly=True, samesite="lax", secure=secure)
     return answer
 
 
@@ -57,8 +59,9 @@ def _referrer(look: Look) -> str:
         parts = urlsplit(look.request.headers.get("referer", ""))
     except ValueError:
         return ""
-    here = parts.netloc == look.request.headers.get("host")
-    return f"{parts.path}?{parts.query}".rstrip("?") if here else ""
+    hosts = look.request.headers.get("host"), urlsplit(look.config.client_url).netloc
+    here = parts.netloc in hosts and parts.path.startswith(f"{look.root}/")
+    return f"{parts.path.removeprefix(look.root)}?{parts.query}".rstrip("?") if here else ""
 
 
 def _own(address: str) -> str:

@@ -30,7 +30,7 @@ def page(look: Look, error: Exception) -> Page:
         case AccessRefused() if not look.signed_in:
             title, said = (
                 "Sign in",
-                "This page is for people who are signed in." if look.by.sha256 == "" else refusal(error.decision).detail,
+                "Sign in to see this page." if look.from_browser and not look.by.sha256 else refusal(error.decision).detail,
             )
         case ReadUnavailable() if "set aside" in str(error) or "repair" in str(error):
             title, said = "Being repaired", "This copy is being repaired. Another node has it."
@@ -42,7 +42,7 @@ def page(look: Look, error: Exception) -> Page:
         "trouble.html", title, status=what.kind.status, said=said, sign_in=what.kind.status == 401, command=command
     )
     if what.kind.retry_after_s is not None:
-        made.headers["retry-after"] = str(what.kind.retry_after_s)
+        made.headers["retry-after"] = what.headers.get("Retry-After", str(what.kind.retry_after_s))
     if what.kind.status == 401:
-        made.headers["www-authenticate"] = "Bearer"
+        made.headers["www-authenticate"] = "Bearer" if look.from_browser else 'Basic realm="gitquorum"'
     return made

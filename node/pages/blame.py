@@ -1,26 +1,29 @@
-"""Who wrote each line of a file."""
+"""The commit that last changed each line of a file."""
 
 import re
+from itertools import accumulate, groupby
 from typing import NamedTuple
 
 from markupsafe import Markup
 
+from node.pages.charsets import decode, is_binary, wide_charset
 from node.pages.colours import file_lines
-from node.pages.files import is_binary
+from node.pages.files import TEXT_BYTES_MAX, facts_of, is_too_long
 from node.pages.git import Absent, Commit, Git, TooMuch, seconds
-from node.pages.html import counted, size, text_of, visible
+from node.pages.html import visible
 from node.pages.jobs import Job, Made
 from node.pages.rendering import render
 
-TEXT_BYTES_MAX, LINES_MAX = 512 * 1024, 6000
+RESERVE_S = 0.7
+"""Of the page's time, for rendering. Lines that git has not traced by then are shown without a commit."""
 
-_HEAD = re.compile(r"([0-9a-f]{40}) \d+ (\d+) (\d+)")
+_HEAD = re.compile(rb"([0-9a-f]{40}) \d+ (\d+) (\d+)")
 
 
 class Run(NamedTuple):
-    """Lines in a row that one commit wrote."""
+    """Consecutive lines of one commit."""
 
-    commit: Commit
+    commit: Commit | None
     first: int
     lines: list[Markup]
 
@@ -30,33 +33,45 @@ def make(git: Git, job: Job) -> Made:
     commit, entry = git.place(job)
     content = git.blob(entry.oid, TEXT_BYTES_MAX) if entry.is_file and commit else b""
     if not content or is_binary(content):
-        raise Absent("Only a text file has lines that somebody wrote.")
-    if entry.size > TEXT_BYTES_MAX or content.count(b"\n") > LINES_MAX:
+        raise Absent("Blame is only available for text files.")
+    if is_too_long(entry, content):
         raise TooMuch
-    spans = _spans(text_of(git.whole("blame", "--incremental", "--no-textconv", commit, "--", job.path)))
-    lines, hurried = file_lines(text_of(content), entry.name)
-    runs = [Run(by, first, lines[first - 1 : first - 1 + count]) for first, count, by in spans]
-    made = Made(
-        visible(f"Blame of {job.path} at {job.rev}"), render("blame.html", job, runs=runs), commit=commit, hurried=hurried
-    )
-    made.is_file, made.facts = True, f"{counted(len(lines), 'line')}, {size(entry.size)}"
-    return made
+    output, whole = git.some("blame", "--incremental", "--no-textconv", commit, "--", job.path, for_s=git.left_s - RESERVE_S)
+    lines, hurried = file_lines(decode(content), entry.name, git.left_s - RESERVE_S)
+    commits, runs, at = _commits_by_line(output), [], 0
+    for by, group in groupby(map(commits.get, _git_line_numbers(content, len(lines)))):
+        count = len(list(group))
+        runs.append(Run(by, at + 1, lines[at : at + count]))
+        at += count
+    html = render("blame.html", job, runs=runs, command="" if whole else git.advice)
+    title, facts = visible(f"Blame of {job.path} at {job.rev}"), facts_of(entry, content, len(lines))
+    return Made(title, html, commit=commit, hurried=hurried or not whole, is_file=True, facts=facts)
 
 
-def _spans(output: str) -> list[tuple[int, int, Commit]]:
-    """(first line, count, commit), in the order of the file. Git describes a commit only once."""
-    facts: dict[str, dict[str, str]] = {}
-    spans: list[tuple[int, int, str]] = []
-    for line in output.split("\n"):
+def _git_line_numbers(content: bytes, count: int) -> list[int]:
+    """Git ends a line at every byte 0x0A, which in UTF-16 is also a part of other characters."""
+    if not (charset := wide_charset(content)):
+        return list(range(1, count + 1))
+    lines = content.decode(charset, "replace").split("\n")
+    return list(accumulate((1 + line.encode(charset).count(b"\n") for line in lines), initial=1))[:count]
+
+
+def _commits_by_line(output: bytes) -> dict[int, Commit]:
+    """Parses ``--incremental``, which may be cut off. Each record ends with ``filename``; a commit is described only once."""
+    commits: dict[str, Commit] = {}
+    lines: dict[int, Commit] = {}
+    oid, numbers, fields = "", range(0), dict[bytes, bytes]()
+    for line in output.split(b"\n"):
+        name, _, value = line.partition(b" ")
         if head := _HEAD.fullmatch(line):
-            spans.append((int(head[2]), int(head[3]), head[1]))
-        elif spans:
-            name, _, value = line.partition(" ")
-            facts.setdefault(spans[-1][2], {}).setdefault(name, value)
-    commits = {
-        oid: Commit(
-            oid, [], said["author"][:200], seconds(said["author-time"]), seconds(said["committer-time"]), said["summary"][:200]
-        )
-        for oid, said in facts.items()
-    }
-    return [(first, count, commits[oid]) for first, count, oid in sorted(spans)]
+            oid, numbers, fields = head[1].decode(), range(int(head[2]), int(head[2]) + int(head[3])), {}
+        elif name != b"filename":
+            fields[name] = value
+        else:
+            if oid not in commits:
+                author, written, committed, summary = (
+                    decode(fields[key])[:200] for key in (b"author", b"author-time", b"committer-time", b"summary")
+                )
+                commits[oid] = Commit(oid, [], author, seconds(written), seconds(committed), summary)
+            lines |= dict.fromkeys(numbers, commits[oid])
+    return lines

@@ -46,27 +46,27 @@ class OutOfTime(BaseException):
 
 
 @contextmanager
-def in_time() -> Iterator[None]:
-    """Raises ``OutOfTime`` in the block. For the main thread, and not nested."""
+def in_time(left_s: float) -> Iterator[None]:
+    """Raises ``OutOfTime`` in the block, after ``left_s`` at the latest. For the main thread, and not nested."""
 
     def ring(*_: object) -> None:
         raise OutOfTime
 
-    for timer, number, seconds in _ALARMS:
-        signal.signal(number, ring)
-        signal.setitimer(timer, seconds)
     try:
+        for timer, number, seconds in _ALARMS:
+            signal.signal(number, ring)
+            signal.setitimer(timer, max(0.01, min(seconds, left_s)))
         yield
     finally:
         for timer, _, _ in _ALARMS:
             signal.setitimer(timer, 0)
 
 
-def file_lines(text: str, name: str) -> tuple[list[Markup], bool]:
+def file_lines(text: str, name: str, left_s: float) -> tuple[list[Markup], bool]:
     """(its lines, whether the colours were left out for lack of time)."""
     text = visible(text.replace("\r\n", "\n")).removesuffix("\n") + "\n"
     try:
-        with in_time(), suppress(ClassNotFound, RecursionError):
+        with in_time(left_s), suppress(ClassNotFound, RecursionError):
             if len(text) <= COLOURED_LENGTH_MAX:
                 return _lines(_tokens(text, get_lexer_for_filename(name))), False
     except OutOfTime:
@@ -75,7 +75,7 @@ def file_lines(text: str, name: str) -> tuple[list[Markup], bool]:
 
 
 def fenced(text: str, language: str, attributes: str) -> str:
-    """For Markdown, whose caller keeps the time. Empty: it has no colours."""
+    """A code block of a document, or empty for an unknown language. The caller limits the time."""
     try:
         return "\n".join(_lines(_tokens(text, get_lexer_by_name(language))))
     except ClassNotFound:

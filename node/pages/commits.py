@@ -2,10 +2,12 @@
 
 import shlex
 
-from node.pages import diffs
-from node.pages.git import Absent, Git, TooMuch, is_plain
+from node.pages import diffs, files
+from node.pages.charsets import decode
+from node.pages.git import SUBMODULE, Absent, Git, TooMuch, is_plain
 from node.pages.html import text_of, visible
 from node.pages.jobs import Job, Made
+from node.pages.refs import link_names
 from node.pages.rendering import render
 
 SHOWN = 50
@@ -30,9 +32,11 @@ def log(git: Git, job: Job) -> Made:
 
 
 def one(git: Git, job: Job) -> Made:
-    """A merge is compared with its first parent."""
+    """A merge is compared with its first parent. Like ``git show``, this also shows the tree or file of a tag."""
     git.advise("show", job.rev)
-    (commit,) = git.commits("-n1", git.commit_id(job.oid, job.rev))
+    if (found := git.object(job.oid, job.rev)).mode != SUBMODULE:
+        return files.make(git, job)
+    (commit,) = git.commits("-n1", found.oid)
     body, _ = git.some("log", "-n1", "--format=%b", commit.oid, bytes_max=MESSAGE_BYTES_MAX)
     diff = diffs.between(git, job, next(iter(commit.parents), diffs.EMPTY_TREE), commit.oid)
     words = ("for-each-ref", "--format=%(refname)", f"--contains={commit.oid}", "refs/heads", "refs/tags")
@@ -41,7 +45,7 @@ def one(git: Git, job: Job) -> Made:
     except TooMuch:  # one of them has a date that git cannot sort
         refs, whole = b"", False
     having = _having(text_of(refs).split("\n")[:-1] if whole else [], git)
-    html = render("commit.html", job, commit=commit, body=text_of(body).strip(), diff=diff, having=having, new=commit.oid)
+    html = render("commit.html", job, commit=commit, body=decode(body).strip(), diff=diff, having=having, new=commit.oid)
     return Made(visible(commit.subject[:100]), html, commit=commit.oid, hurried=not whole)
 
 
@@ -50,7 +54,7 @@ def _having(refs: list[str], git: Git) -> list[str]:
     head = text_of(git.whole("symbolic-ref", "HEAD")).strip() if refs else ""
     branches = sorted((ref for ref in refs if ref.startswith("refs/heads/")), key=lambda ref: ref != head)
     tags = [ref for ref in refs if ref.startswith("refs/tags/")]
-    return [ref.split("/", 2)[2] for ref in (*branches[: 1 if head in refs else CONTAINS_MAX], *tags[:1])]
+    return list(link_names(git, [*branches[: 1 if head in refs else CONTAINS_MAX], *tags[:1]]).values())
 
 
 def compare(git: Git, job: Job) -> Made:
@@ -61,7 +65,14 @@ def compare(git: Git, job: Job) -> Made:
     commits = git.commits(f"-n{SHOWN}", topic, f"^{base}")
     diff = diffs.between(git, job, fork, topic) if fork and ahead else None
     merge = "\n".join(
-        map(shlex.join, (("git", "switch", job.base), ("git", "pull", "--no-rebase", "origin", job.rev), ("git", "push")))
+        map(
+            shlex.join,
+            (
+                ("git", "switch", job.base.removeprefix("refs/heads/")),
+                ("git", "pull", "--no-rebase", "origin", job.rev),
+                ("git", "push"),
+            ),
+        )
     )
     html = render(
         "compare.html", job, ahead=ahead, behind=behind, related=bool(fork), commits=commits, diff=diff, new=topic, merge=merge

@@ -3,13 +3,16 @@
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Literal, NamedTuple
 
 from markupsafe import Markup
 
-from node.pages.git import Absent, Git, TooMuch
+from node.pages.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary
+from node.pages.git import SUBMODULE, Absent, Git, TooMuch
 from node.pages.html import text_of
-from node.pages.jobs import Job
+from node.pages.jobs import IMAGES, Job
 from node.pages.within_lines import marked
 
 FOLDED_ABOVE = 400
@@ -18,6 +21,8 @@ LINES_MAX, BYTES_MAX = 5000, 1024**2
 """Above that there are only names, and each has a page of its own."""
 FILE_LINES_MAX = 12_000
 FILES_MAX = 1000
+WIDE_FILES_MAX = 20
+"""This many binary files of a diff are checked for UTF-16 text."""
 
 NO_OID, NO_MODE = "0" * 40, "000000"
 EMPTY_TREE = "4b825dc642cb6eb9a060e54bf8d69288fbee4904"
@@ -48,6 +53,13 @@ class File:
     removed: int = 0
     binary: bool = False
     rows: list[Row] = field(default_factory=list)
+    charsets: tuple[str, ...] = ()
+    """Of the sides that have more than ASCII, the old one first."""
+
+    @property
+    def encoding(self) -> str:
+        """Shown unless it is UTF-8, because a conversion changes lines that look the same."""
+        return "" if set(self.charsets) <= {UTF_8} else " → ".join(dict.fromkeys(self.charsets))
 
     @property
     def folded(self) -> bool:
@@ -101,7 +113,43 @@ def between(git: Git, job: Job, old: str, new: str) -> Diff:
     hunks = dict(_hunks(text_of(patch))) if whole else {}
     for file in shown:  # git shows a file that became a link as deleted, and then as new
         file.rows = hunks.get((file.old_oid, file.oid)) or _both(hunks, file)
+        _decode_rows(file)
+    binary = [file for file in shown if whole and file.binary and Path(file.path).suffix.lower() not in IMAGES]
+    for file in binary[:WIDE_FILES_MAX]:
+        if git.left_s > 1 and file.oid != file.old_oid and SUBMODULE not in (file.old_mode, file.mode):
+            _compare_as_text(git, job, file, FILE_LINES_MAX - lines)
+            lines += len(file.rows)
     return Diff(files, shown, whole)
+
+
+def _decode_rows(file: File) -> None:
+    """Each side has its own encoding."""
+    raw = [(row, row.text.encode(errors="surrogateescape")) for row in file.rows]
+    sides = [b"\n".join(text for row, text in raw if row.sign in signs) for signs in (" -", " +")]
+    old, new = charsets = [charset_of(b"\n" + side) for side in sides]  # a hunk does not begin with a byte order mark
+    file.charsets = tuple(charset for charset, side in zip(charsets, sides, strict=True) if not side.isascii())
+    if {old, new} != {UTF_8}:
+        file.rows = [row._replace(text=decode(text, old if row.sign == "-" else new)) for row, text in raw]
+
+
+def _compare_as_text(git: Git, job: Job, file: File, rows_max: int) -> None:
+    """Git treats UTF-16 as binary, so it compares copies in UTF-8. Any other file, or a larger one, stays binary."""
+    oids = file.old_oid, file.oid
+    if any(is_binary(git.blob(oid, SNIFF_BYTES)) for oid in oids if oid != NO_OID):
+        return
+    sides = [b"" if oid == NO_OID else git.blob(oid, BYTES_MAX) for oid in oids]
+    if max(map(len, sides)) >= BYTES_MAX:
+        return
+    with TemporaryDirectory() as folder:
+        paths = Path(folder, "old"), Path(folder, "new")
+        for path, side in zip(paths, sides, strict=True):
+            path.write_bytes(decode(side).encode(errors="replace"))
+        words = ("diff", "--no-index", "--text", "--full-index", *(("-w",) if job.ignore_spaces else ()), *map(str, paths))
+        patch, whole = git.some(*words, bytes_max=BYTES_MAX // 4, may_find_nothing=True)
+    rows = [row for _, hunk in _hunks(text_of(patch)) for row in hunk]
+    if whole and len(rows) <= rows_max:
+        file.rows, file.binary, file.charsets = rows, False, tuple(charset_of(side) for side in sides if side)
+        file.added, file.removed = (sum(row.sign == sign for row in rows) for sign in "+-")
 
 
 def _both(hunks: dict[tuple[str, str], list[Row]], file: File) -> list[Row]:

@@ -1,6 +1,6 @@
 """Finds the id of what is to be downloaded. The node streams it."""
 
-from node.pages.files import SNIFF_BYTES, is_binary
+from node.pages.charsets import SAMPLE_BYTES, charset_of, is_binary, sample
 from node.pages.git import Absent, Git
 from node.pages.jobs import Job, Made
 from node.protocol.pointers import file_named_by
@@ -9,9 +9,10 @@ from node.protocol.pointers import file_named_by
 def blob(git: Git, job: Job) -> Made:
     _, entry = git.place(job)
     if not entry.is_file:
-        raise Absent("This is no file.")
-    head = git.blob(entry.oid, SNIFF_BYTES)
-    return Made(oid=entry.oid, binary=is_binary(head), large_file=file_named_by(head) or "")
+        raise Absent("This is not a file.")
+    head = git.blob(entry.oid, SAMPLE_BYTES)
+    charset = "" if is_binary(head) else charset_of(sample(head))
+    return Made(oid=entry.oid, charset=charset, large_file=file_named_by(head) or "")
 
 
 def patch(git: Git, job: Job) -> Made:

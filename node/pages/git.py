@@ -8,11 +8,13 @@ import select
 import shlex
 import subprocess
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from tempfile import TemporaryFile
+from typing import IO
 
+from node.pages.charsets import decode
 from node.pages.html import text_of, visible
 from node.pages.jobs import BEYOND_GIT, GIT_S, Job
 
@@ -71,6 +73,32 @@ class Entry:
         return self.mode not in (FOLDER, SUBMODULE)
 
 
+class ObjectReader:
+    """Reads many objects through one ``git cat-file --batch``. The caller limits the time."""
+
+    def __init__(self, requests: int, answers: IO[bytes]) -> None:
+        self._requests = requests
+        self._answers = answers
+
+    def contents(self, *names: str) -> list[bytes | None]:
+        """``None`` for an absent object. Names have no line ends, and together fit into a pipe. Raises ``TooMuch``."""
+        with suppress(BrokenPipeError):
+            os.write(self._requests, "".join(f"{name}\n" for name in names).encode())
+        return [self._next() for _ in names]
+
+    def _next(self) -> bytes | None:
+        if not (head := self._answers.readline()):
+            raise EOFError
+        if not (size := head.split()[-1]).isdigit():
+            return None
+        if int(size) > OUTPUT_BYTES_MAX:
+            raise TooMuch
+        content = self._answers.read(int(size))
+        if not self._answers.read(1):
+            raise EOFError
+        return content
+
+
 class Git:
     """``advice`` is the command that shows this page in a clone."""
 
@@ -78,6 +106,10 @@ class Git:
         self.advice = "git log"
         self._environment = {**os.environ, "GIT_DIR": folder, "GIT_LITERAL_PATHSPECS": "1"}
         self._ends_at = time.monotonic() + GIT_S
+
+    @property
+    def left_s(self) -> float:
+        return self._ends_at - time.monotonic()
 
     def advise(self, *words: str) -> None:
         self.advice = shlex.join(("git", *words))
@@ -108,10 +140,22 @@ class Git:
             finally:
                 git.kill()
             if code and not (code == 1 and may_find_nothing):
-                errors.seek(0)
-                said = errors.read(600).decode(errors="replace").strip()
-                raise TooMuch if code < 0 or BEYOND_GIT.search(said) else Unreadable(said or f"git {words[0]} failed")
+                raise _failure(words[0], code, errors)
         return output, whole
+
+    @contextmanager
+    def reader(self) -> Iterator[ObjectReader]:
+        """Raises ``TooMuch``, ``Unreadable``."""
+        with TemporaryFile() as errors, self._start(("cat-file", "--batch"), errors.fileno()) as git:
+            assert git.stdin is not None
+            assert git.stdout is not None
+            try:
+                with open(git.stdout.fileno(), "rb", READ_BYTES, closefd=False) as answers:
+                    yield ObjectReader(git.stdin.fileno(), answers)
+            except EOFError:
+                raise _failure("cat-file", git.wait(), errors) from None
+            finally:
+                git.kill()
 
     def _start(self, words: tuple[str, ...], errors: int) -> "subprocess.Popen[bytes]":
         if max(map(len, words)) > WORD_LENGTH_MAX:
@@ -124,7 +168,7 @@ class Git:
     def object(self, oid: str, word: str) -> Entry:
         """What an id stands for: a commit is a ``SUBMODULE``, as in a tree. Raises ``Absent``."""
         found = self.whole("cat-file", "--batch-check", stdin=f"{oid}^{{}}\n".encode()).decode().split() if oid else []
-        if len(found) != 3 and oid not in ("", word):  # a ref names it
+        if len(found) != 3 and oid not in ("", word.lower()):  # a ref names it
             raise Unreadable(f"missing object {oid}")
         if len(found) != 3:
             raise Absent(f"There is no branch, tag or commit {visible(word)}.")
@@ -134,7 +178,7 @@ class Git:
         """Raises ``Absent``."""
         found = self.object(oid, word)
         if found.mode != SUBMODULE:
-            raise Absent(f"{visible(word)} is no commit.")
+            raise Absent(f"{visible(word)} is not a commit.")
         return found.oid
 
     def place(self, job: Job) -> tuple[str, Entry]:
@@ -171,16 +215,22 @@ def is_plain(path: str) -> bool:
 
 def commits_of(output: bytes) -> list[Commit]:
     """Of ``COMMIT_FORMAT``. Git ends a message at its first NUL, so no field has one."""
-    fields = text_of(output).split("\0")
+    fields = [decode(field) for field in output.split(b"\0")]
     rows = (fields[at : at + COMMIT_FIELDS] for at in range(0, len(fields) - COMMIT_FIELDS, COMMIT_FIELDS))
     return [
-        Commit(oid.strip(), parents.split(), author[:200], seconds(written), seconds(committed), subject.rstrip())
+        Commit(oid.strip(), parents.split(), author[:200], seconds(written), seconds(committed), subject.rstrip()[:400])
         for oid, parents, author, written, committed, subject in rows
     ]
 
 
 def seconds(text: str) -> int:
     return int(text) if text.isascii() and text.isdigit() and len(text) < 20 else 0
+
+
+def _failure(command: str, code: int, errors: IO[bytes]) -> Exception:
+    errors.seek(0)
+    said = errors.read(600).decode(errors="replace").strip()
+    return TooMuch() if code < 0 or BEYOND_GIT.search(said) else Unreadable(said or f"git {command} failed")
 
 
 def _read(

@@ -1,15 +1,19 @@
 """Templates, and the words that all pages share: names, times, sizes, numbers.
 
-Everything that a template prints is escaped. Text from outside also passes ``visible``, so that it cannot turn the line around.
+Everything that a template prints is escaped and passes ``visible``, so control and bidi characters cannot disguise it.
 """
 
 import re
+import shlex
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup, escape
+
+from node.pages.links import fits
+from node.pages.revisions import short_name
 
 DAY_S = 86_400
 RECENT_S = 7 * DAY_S
@@ -27,14 +31,27 @@ def environment(*folders: Path) -> Environment:
     made = Environment(
         loader=FileSystemLoader((*folders, TEMPLATES)),
         autoescape=True,
+        finalize=_printed,
         undefined=StrictUndefined,
         trim_blocks=True,
         lstrip_blocks=True,
         auto_reload=False,
     )
     made.filters |= {"visible": visible, "name": name, "when": when, "size": size, "number": number, "counted": counted}
-    made.filters["numbered"] = numbered
+    made.filters |= {"numbered": numbered, "exact": exact, "shell": shlex.quote, "short_name": short_name}
+    made.tests["addressable"] = fits
     return made
+
+
+def _printed(value: object) -> object:
+    return visible(value) if isinstance(value, str) and not isinstance(value, Markup) else value
+
+
+def exact(value: str) -> Markup:
+    """A form value that is not displayed and must come back unchanged. HTML has no references for C1 controls."""
+    return Markup(
+        _INVISIBLE.sub(lambda found: found[0] if "\x80" <= found[0] <= "\x9f" else f"&#{ord(found[0])};", escape(value))
+    )
 
 
 def numbered(lines: Iterable[Markup], first: int = 1) -> Markup:

@@ -5,7 +5,8 @@ import re
 import msgspec
 
 HEAD_BYTES = 4
-HTML_BYTES_MAX = 2 * 1024**2
+HTML_BYTES_MAX = 8 * 1024**2
+"""The blame of a long file with many commits is the largest page."""
 
 GIT_S = 4.5
 """For all of a page. The node ends the process half a second later."""
@@ -43,12 +44,14 @@ class Job(msgspec.Struct, frozen=True):
     query: str = ""
     names_only: bool = False
     source: bool = False
-    """Markdown as it is written."""
+    """Show the source of a document or an SVG image."""
     base: str = ""
     base_oid: str = ""
     ignore_spaces: bool = False
     file: int = 0
     """Only this file of a diff, counted from 1."""
+    root: str = ""
+    """The path of ``public_url``."""
 
 
 class Made(msgspec.Struct):
@@ -63,12 +66,16 @@ class Made(msgspec.Struct):
     """Of what is to be downloaded."""
     large_file: str = ""
     """What that points to, if it is a pointer of Git LFS."""
-    binary: bool = False
+    charset: str = ""
+    """Of a raw file. Empty if it is binary."""
+    has_blame: bool = False
     is_file: bool = False
     facts: str = ""
     """Of a file: lines and size."""
     hurried: bool = False
     """Something was left out for lack of time, so the page is kept only for a minute."""
+    unfinished: bool = False
+    """The next request continues the work, so the page is not cached."""
     unreadable: str = ""
     """Why git could not read the repository."""
     fault: str = ""

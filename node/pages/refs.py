@@ -1,17 +1,21 @@
 """Branches and tags, the newest first."""
 
 import re
+from itertools import takewhile
 from typing import NamedTuple
 
+from node.pages.charsets import decode
 from node.pages.git import Git, TooMuch, seconds
 from node.pages.html import text_of
 from node.pages.jobs import Job, Made
 from node.pages.rendering import render
+from node.pages.revisions import candidates, link_name, short_name
 
 SHOWN = 100
 """Of each kind on a page."""
 
-_FORMAT = "--format=%(refname:lstrip=2)%00%(creatordate:unix)%00%(authorname)%(taggername)%00%(contents:subject)%00"
+_FIELDS = ("%(refname)", "%(creatordate:unix)", "%(authorname)%(taggername)", "%(contents:subject)", "%(objecttype)%(type)")
+_FORMAT = f"--format={'%00'.join(_FIELDS)}%00"
 
 
 class Ref(NamedTuple):
@@ -19,16 +23,27 @@ class Ref(NamedTuple):
     at: int
     author: str
     subject: str
+    is_commit: bool
 
 
 def make(git: Git, job: Job) -> Made:
-    """``job.rev`` is the default branch. ``job.query`` is a part of the names."""
+    """``job.rev`` is the full name of the default branch. ``job.query`` filters the names."""
     git.advise("for-each-ref", "--sort=-creatordate")
     branches, tags = (_newest(git, job.page, _named(prefix, job.query)) for prefix in ("refs/heads", "refs/tags"))
     more = max(len(branches), len(tags)) > SHOWN
     shown = sorted(branches[:SHOWN], key=lambda ref: ref.name != job.rev)
-    taken = {ref.name for ref in branches}
-    return Made("Branches and tags", render("refs.html", job, branches=shown, tags=tags[:SHOWN], taken=taken, more=more))
+    names = link_names(git, [ref.name for ref in (*shown, *tags)] + ([job.rev] if job.oid else []))
+    return Made("Branches and tags", render("refs.html", job, branches=shown, tags=tags[:SHOWN], names=names, more=more))
+
+
+def link_names(git: Git, refs: list[str]) -> dict[str, str]:
+    """An unambiguous name for each of these refs."""
+    rivals = [
+        rival for ref in refs for rival in takewhile(ref.__ne__, candidates(short_name(ref))) if rival.startswith("refs/")
+    ]
+    listed = git.whole("for-each-ref", "--format=%(refname)", *rivals) if rivals else b""
+    existing = {*refs, *text_of(listed).split("\n")}
+    return {ref: link_name(ref, existing) for ref in refs}
 
 
 def _named(prefix: str, part: str) -> tuple[str, ...]:
@@ -45,6 +60,9 @@ def _newest(git: Git, page: int, named: tuple[str, ...]) -> list[Ref]:
         output = git.whole(*words, "--sort=-creatordate", *named)
     except TooMuch:  # by name, if one has a date that git cannot sort
         output = git.whole(*words, *named)
-    fields = text_of(output).split("\0")
-    rows = (fields[at : at + 4] for at in range((page - 1) * SHOWN * 4, len(fields) - 4, 4))
-    return [Ref(name.lstrip("\n"), seconds(at), author[:200], subject[:400]) for name, at, author, subject in rows]
+    fields, width = output.split(b"\0"), len(_FIELDS)
+    rows = (map(decode, fields[at : at + width]) for at in range((page - 1) * SHOWN * width, len(fields) - width, width))
+    return [
+        Ref(name.lstrip("\n"), seconds(at), author[:200], subject[:400], kind.endswith("commit"))
+        for name, at, author, subject, kind in rows
+    ]

@@ -11,7 +11,7 @@ templates = cache(environment)
 
 
 def links_of(job: Job) -> Links:
-    return Links(job.repository, job.rev)
+    return Links(job.repository, job.rev, job.root)
 
 
 def render(template: str, job: Job, **values: Any) -> bytes:

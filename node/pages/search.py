@@ -1,14 +1,17 @@
 """Finds names of files, and then lines. Capitals do not matter, and no character has a special meaning."""
 
 import re
-from itertools import groupby, islice
+from itertools import groupby
 from operator import itemgetter
 
 from markupsafe import Markup
 
-from node.pages.git import Git
+from node.pages.charsets import charset_of, decode
+from node.pages.git import WORD_LENGTH_MAX, Git
 from node.pages.html import text_of, visible
 from node.pages.jobs import Job, Made
+from node.pages.links import fits
+from node.pages.markup.formats import is_rendered
 from node.pages.rendering import render
 
 NAMES_MAX, LINES_MAX, FILE_LINES_MAX = 50, 200, 10
@@ -20,7 +23,7 @@ AROUND = 120
 Hits = tuple[str, list[tuple[int, Markup]], int]
 """A path, its first lines with their numbers, and how many more it has."""
 
-_LINE = re.compile(r"[0-9a-f]{40}:([^\0]*)\0(\d+)\0([^\n]*)\n")
+_LINE = re.compile(rb"[0-9a-f]{40}:([^\0]*)\0(\d+)\0([^\n]*)\n")
 
 
 def make(git: Git, job: Job) -> Made:
@@ -33,8 +36,19 @@ def make(git: Git, job: Job) -> Made:
     if job.query and not job.names_only:
         words = ("grep", "--threads=1", "-I", "-i", "-F", "-n", "-z", "-e", job.query, top, *where)
         output, whole = git.some(*words, for_s=GREP_S, bytes_max=GREP_BYTES_MAX, may_find_nothing=True)
-    files, all_shown = _lines(text_of(output), job.query)
-    html = render("find.html", job, names=names[:NAMES_MAX], count=len(names), files=files, whole=whole and all_shown)
+    files, all_shown = _lines(output, job.query)
+    odd = [path for path in (*names[:NAMES_MAX], *(hit[0] for hit in files)) if not fits(path) and len(path) <= WORD_LENGTH_MAX]
+    oids = {each.path: each.oid for each in git.entries(top, "--", *odd[:NAMES_MAX]) if each.is_file} if odd else {}
+    html = render(
+        "find.html",
+        job,
+        oids=oids,
+        is_rendered=is_rendered,
+        names=names[:NAMES_MAX],
+        count=len(names),
+        files=files,
+        whole=whole and all_shown,
+    )
     return Made(visible(f"Find {job.query}".strip()), html, commit=commit, hurried=not whole)
 
 
@@ -45,14 +59,16 @@ def _names(paths: list[str], query: str) -> list[str]:
     return sorted(found, key=lambda path: (words[-1] not in path.lower().rpartition("/")[2], len(path))) if words else found
 
 
-def _lines(output: str, query: str) -> tuple[list[Hits], bool]:
+def _lines(output: bytes, query: str) -> tuple[list[Hits], bool]:
     """Also whether these are all files."""
     files, shown = list[Hits](), 0
     for path, group in groupby(_LINE.findall(output), itemgetter(0)):
         if shown >= LINES_MAX:
             return files, False
-        lines = [(int(number), _marked(text, query)) for _, number, text in islice(group, FILE_LINES_MAX)]
-        files.append((path, lines, sum(1 for _ in group)))
+        hits = list(group)
+        charset = charset_of(b"\n".join(text for _, _, text in hits))
+        lines = [(int(number), _marked(decode(text, charset), query)) for _, number, text in hits[:FILE_LINES_MAX]]
+        files.append((text_of(path), lines, len(hits) - len(lines)))
         shown += len(lines)
     return files, True
 

@@ -137,7 +137,7 @@ class Workers:
 
     def _keep(self, job: Job, made: Made) -> None:
         """What was not found may be pushed a moment later."""
-        if made.status != 404:
+        if made.status != 404 and not made.unfinished:
             self._kept[job] = made, asyncio.get_running_loop().time() + HURRIED_S if made.hurried else inf
             self._kept_bytes += _weight(job, made)
         while self._kept_bytes > KEPT_BYTES_MAX:

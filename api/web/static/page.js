@@ -136,6 +136,20 @@ if (find) {
   });
 }
 
+// ---- in a very long history, each request finds more of a folder's last commits.
+
+async function finishFolder() {
+  for (let round = 0; round < 20 && one("#unfinished"); round++) {
+    const page = await load(location.pathname);
+    const rows = page ? all(".files tr", page) : [];
+    if (!rows.length || one(".last a", page)?.href !== one(".last a")?.href) return;
+    all(".files tr").forEach((row, at) => one(".wide:empty", row) && row.replaceWith(rows[at]));
+    if (!one("#unfinished", page)) one("#unfinished").remove();
+  }
+}
+
+finishFolder();
+
 // ---- a double click sends a form once: only the first answer has a new token.
 
 document.addEventListener("submit", (event) => {

@@ -302,8 +302,8 @@ async def test_a_stranger_sees_of_health_only_whether_the_node_serves(service: F
     assert root["node_id"] == "node-1"
 
 
-@pytest.mark.parametrize("given", [["Bearer x", "Bearer y"], ["Basic YTpi"], ["Bearer"], ["Digest x"], [""]])
-async def test_rest_takes_one_bearer_and_never_a_browsers_password(
+@pytest.mark.parametrize("given", [["Bearer x", "Bearer y"], ["Basic !"], ["Bearer"], ["Digest x"], [""]])
+async def test_rest_refuses_malformed_and_conflicting_credentials(
     service: FakeService, tmp_path: Path, given: list[str]
 ) -> None:
     answer = await ask(app_of(service, tmp_path), "GET", "/repos", headers=[("Authorization", each) for each in given])

@@ -19,7 +19,7 @@ LINES = [
     b"a b",
     b"a  b\r",
     b"<&>",
-    b"\xff",
+    "äöüß".encode() + b"\xff",
     b"\\ x",
 ]
 

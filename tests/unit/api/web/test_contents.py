@@ -60,7 +60,8 @@ async def test_a_revision_is_a_branch_a_tag_or_an_id_and_never_an_option(here: S
     for rev, text in (
         ("HEAD", "one"),
         ("v1", "one"),
-        ("feature/x", "two"),
+        ("feature/x", "one"),
+        ("heads/feature/x", "two"),
         ("tags/feature/x", "one"),
         (second, "two"),
         (second[:7], "two"),
@@ -128,7 +129,7 @@ import os
 
 
 async def test_a_readme_can_do_nothing_and_calls_nobody(here: Site, you: Visitor) -> None:
-    await here.create(WEB, {"docs/README.md": "\n" * 8000 + HOSTILE})
+    await here.create(WEB, {"docs/README.md": "\n" * 8000 + HOSTILE, "docs/img/logo.png": PNG, "x.md": "# Top"})
     prose = (await html(you, "/files/main:docs")).partition("<article")[2].rpartition("</article>")[0]
     assert not re.search(
         r"<(script|style|iframe|form|input|svg|time|/article|/main)|\b(on\w+|style|srcset)=|href=\"\s*java|\u202e", prose, re.I
@@ -136,7 +137,7 @@ async def test_a_readme_can_do_nothing_and_calls_nobody(here: Site, you: Visitor
     assert re.findall(r'<img [^>]*src="([^"]*)"', prose) == [f"/{WEB}/raw/main:docs/img/logo.png"]
     assert re.findall(r' id="([^"]*)"', prose) == ["md-main"]
     for wanted in (
-        f'href="/{WEB}/files/main:x.md#md-Top"',
+        f'href="/{WEB}/files/main:x.md#md-top"',
         'href="https://example.org/x"',
         "<td>",
         '<span class="k">import</span>',
@@ -221,7 +222,7 @@ async def test_a_raw_file_is_an_image_text_or_a_download_and_never_a_page(here: 
         headers = (await you.get(f"/{WEB}/raw/main:{name}")).headers
         assert (headers["content-type"].partition(";")[0], headers["x-content-type-options"]) == (kind, "nosniff")
         assert "sandbox" in headers["content-security-policy"].split("; ")
-    assert headers["content-disposition"] == "attachment; filename*=UTF-8''a%22%C3%BC.bin"
+    assert headers["content-disposition"] == "attachment; filename=\"a__.bin\"; filename*=UTF-8''a%22%C3%BC.bin"
 
 
 async def test_a_file_that_pygments_never_finishes_is_plain_text_and_pushes_go_on(here: Site, you: Visitor) -> None:

@@ -29,6 +29,7 @@ OPEN = {
     "/commit/main.patch": 200,
     "/compare/main...topic": 200,
     "/refs": 200,
+    "/archive/main.tar.gz": 200,
 }
 """What a stranger gets of a public repository."""
 SIGNED_IN = {
@@ -36,7 +37,6 @@ SIGNED_IN = {
     "/log?page=2": 404,
     "/find/main:?q=the": 200,
     "/blame/main:README.md": 200,
-    "/archive/main.tar.gz": 200,
 }
 """What a reader gets beyond that."""
 ADMINS = {"/settings": 200, f"/restore?ref=refs/heads/topic&to={'1' * 40}": 200}

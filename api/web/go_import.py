@@ -1,0 +1,32 @@
+"""Tells the go command which repository holds an import path (``?go-get=1``).
+
+The answer is built from the address alone. It reveals nothing about private repositories, so it needs no credentials; git sends
+them when go fetches the module.
+"""
+
+from markupsafe import Markup
+from starlette.responses import HTMLResponse, Response
+from starlette.types import Scope
+
+from api.web.frame import GUARDS, POLICY
+from api.web.look import Look
+from node.protocol.names import BadRepositoryName, RepositoryName
+
+_PAGE = Markup('<!doctype html>\n<meta name="go-import" content="{module} git {url}.git">\n<title>go get {module}</title>\n')
+
+
+def repository_of(scope: Scope) -> RepositoryName | None:
+    """``None`` unless this is a request of the go command."""
+    if scope["method"] not in ("GET", "HEAD") or b"go-get=1" not in scope["query_string"].split(b"&"):
+        return None
+    try:
+        return RepositoryName.parse("/".join(scope["path"].split("/")[1:3]))
+    except BadRepositoryName:
+        return None
+
+
+def answer(look: Look, name: RepositoryName) -> Response:
+    url = f"{look.config.public_url or str(look.request.base_url).rstrip('/')}/{name}"
+    return HTMLResponse(
+        _PAGE.format(module=url.partition("://")[2], url=url), 200, GUARDS | {"content-security-policy": POLICY}
+    )

@@ -1,0 +1,69 @@
+"""Decodes text of unknown encoding: by its byte order mark, as UTF-8, or as chardetng (Firefox's detector) guesses.
+
+Undecodable bytes are kept, and ``html.visible`` shows them as escapes. Paths are never guessed: links need their exact bytes.
+"""
+
+import codecs
+from contextlib import suppress
+
+from chardetng_py import detect  # type: ignore[import-untyped]
+
+SNIFF_BYTES = 8000
+"""Git calls a file binary if it has a NUL within this many bytes."""
+SAMPLE_BYTES = 64 * 1024
+UTF_8 = "UTF-8"
+
+_WIDE = {
+    codecs.BOM_UTF32_LE: "UTF-32LE",
+    codecs.BOM_UTF32_BE: "UTF-32BE",
+    codecs.BOM_UTF16_LE: "UTF-16LE",
+    codecs.BOM_UTF16_BE: "UTF-16BE",
+}
+_CODECS = {"Shift_JIS": "cp932", "EUC-KR": "cp949", "GBK": "gb18030", "Big5": "big5hkscs", "windows-874": "cp874"}
+"""Where a name means a larger character set on the web than in Python, or is unknown to Python."""
+
+
+def decode(raw: bytes, charset: str = "") -> str:
+    """The text without its byte order mark."""
+    charset = charset or charset_of(raw)
+    codec = _CODECS.get(charset, charset)
+    try:
+        return raw.decode(codec, "surrogateescape").removeprefix("\ufeff")
+    except UnicodeDecodeError:  # only bytes above 127 have a surrogate
+        return raw.decode(codec, "backslashreplace").removeprefix("\ufeff")
+
+
+def charset_of(raw: bytes) -> str:
+    """The name of the encoding, as browsers know it."""
+    if wide := wide_charset(raw):
+        return wide
+    if raw.isascii() and b"\x1b$" in raw:
+        with suppress(UnicodeDecodeError):
+            raw.decode("ISO-2022-JP")
+            return "ISO-2022-JP"
+    if raw.startswith(codecs.BOM_UTF8) or _is_mostly_utf_8(raw):
+        return UTF_8
+    return str(detect(sample(b"".join(line + b"\n" for line in raw.split(b"\n") if not line.isascii()))))
+
+
+def sample(raw: bytes) -> bytes:
+    """The beginning of a text, cut between characters if possible: half a character would rule out the right encoding."""
+    head = raw[:SAMPLE_BYTES]
+    return head if len(head) < SAMPLE_BYTES else head[: max(map(head.rfind, b"\n ,")) + 1] or head
+
+
+def wide_charset(raw: bytes) -> str:
+    """UTF-16 or UTF-32 if this is such text with a byte order mark, else empty."""
+    charset = next((name for mark, name in _WIDE.items() if raw.startswith(mark)), "")
+    return charset if charset and "\0" not in raw[:SNIFF_BYTES].decode(charset, "replace") else ""
+
+
+def is_binary(raw: bytes) -> bool:
+    return b"\0" in raw[:SNIFF_BYTES] and not wide_charset(raw)
+
+
+def _is_mostly_utf_8(raw: bytes) -> bool:
+    """A stray byte must not garble the rest. Other encodings rarely form valid UTF-8 sequences by chance."""
+    text = raw.decode(errors="ignore")
+    invalid, valid = len(raw) - len(text.encode()), len(text) - len(text.encode("ascii", "ignore"))
+    return valid >= 4 * invalid

@@ -1,0 +1,39 @@
+"""Chooses a document's converter by its file name, and runs it within the time limit."""
+
+from importlib import import_module
+from pathlib import PurePosixPath
+
+from markupsafe import Markup
+
+from node.pages.colours import OutOfTime, in_time
+from node.pages.git import Git, Unreadable
+from node.pages.jobs import Job
+from node.pages.markup.sanitize import linkified, sanitized
+from node.pages.markup.targets import Targets
+from node.pages.rendering import links_of
+
+MARKDOWN = (".md", ".markdown", ".mdown", ".mdwn", ".mkd", ".mkdn", ".mkdown", ".mdx", ".rmd", ".qmd", ".livemd", ".litcoffee")
+RST = (".rst", ".rest", ".rst.txt", ".rest.txt")
+PLAIN = (".adoc", ".asciidoc", ".asc", ".org", ".textile", ".rdoc", ".pod", ".pod6", ".creole", ".mediawiki", ".wiki", ".txt")
+"""A README in these formats is shown as plain text."""
+
+
+def is_rendered(path: str) -> bool:
+    return path.lower().endswith(MARKDOWN + RST)
+
+
+def rendered(git: Git, job: Job, path: str, text: str) -> Markup | None:
+    """``None`` if the converter fails or takes too long. Converters are imported on first use."""
+    converter = import_module(f"{__package__}.{'rst' if path.lower().endswith(RST) else 'markdown'}")
+    targets = Targets(git, job.oid, links_of(job), str(PurePosixPath(path).parent))
+    try:
+        with in_time(git.left_s):
+            return sanitized(converter.to_html(text.replace("\r\n", "\n")), targets)
+    except Unreadable:
+        raise
+    except (OutOfTime, Exception):  # docutils and HTMLParser raise many types on malformed input
+        return None
+
+
+def plain(text: str) -> Markup:
+    return Markup('<pre class="plain">{}</pre>').format(linkified(text.replace("\r\n", "\n").replace("\f", "")))

@@ -1,0 +1,28 @@
+"""Resolves short ref names in the order of gitrevisions(7): a tag takes precedence over a branch."""
+
+import re
+from collections.abc import Container
+
+FULL_ID = re.compile("[0-9a-fA-F]{40}")
+
+_RULES = ("{}", "refs/{}", "refs/tags/{}", "refs/heads/{}", "refs/remotes/{}", "refs/remotes/{}/HEAD")
+
+
+def candidates(name: str) -> list[str]:
+    """The refs that ``name`` may mean, in order of precedence."""
+    return [rule.format(name) for rule in _RULES]
+
+
+def resolve(name: str, refs: Container[str]) -> str | None:
+    return next((ref for ref in candidates(name) if ref in refs), None)
+
+
+def short_name(ref: str) -> str:
+    """The name to display. It may be ambiguous, so links use ``link_name``."""
+    return re.sub("^refs/(heads|tags)/", "", ref)
+
+
+def link_name(ref: str, refs: Container[str]) -> str:
+    """The short name of ``ref``, or its full name if the short one means something else."""
+    name = short_name(ref)
+    return name if resolve(name, refs) in (ref, None) and name != "HEAD" and not FULL_ID.fullmatch(name) else ref
