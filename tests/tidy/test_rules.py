@@ -24,7 +24,7 @@ def cited(folder: str) -> dict[str, str]:
             continue
         for token in tokenize.generate_tokens(io.StringIO(text).readline):
             if token.type in (tokenize.COMMENT, tokenize.STRING):
-                for letter, first, last in RULE.findall(token.string):
+                for letter, first, last in RULE.findall(token.string.partition("# noqa")[0]):
                     rules = (f"{letter}{number}" for number in range(int(first), int(last or first) + 1))
                     found |= dict.fromkeys(rules, f"{path.relative_to(ROOT)}:{token.start[0]}")
     return found
