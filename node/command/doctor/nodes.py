@@ -20,6 +20,8 @@ def nodes_reachable(statuses: Statuses) -> list[Check]:
             found.append(Check("nodes", "problem", state["reason"], elsewhere if node.address else fix))
         elif not state["ready"]:
             found.append(Check("nodes", "problem", f"{node.id} cannot write: {state['reason']}", _fix(node, state["reason"])))
+        elif "permission denied" in (state["reason"] or ""):
+            found.append(Check("nodes", "problem", f"{node.id}: {state['reason']}", "give the file back to the node's user"))
         elif state["reason"]:
             found.append(Check("nodes", "note", f"{node.id} is ready to write, but: {state['reason']}"))
         else:
@@ -43,10 +45,7 @@ def _fix(node: NodePlace, reason: str) -> str:
     if "disk failed" in said:
         return f"dmesg | tail; if the disk is good again: {restart}"
     if "is rejoining" in said:
-        return (
-            "start the missing nodes; if they are permanently lost, see gitquorum dataloss, then: "
-            f"gitquorum rejoin --node {node.id} --from node-1,… --accept-loss (a dry run)"
-        )
+        return "start the missing nodes, or put back a journal listed here; else see what is at risk: gitquorum dataloss"
     if "another process uses the identity" in said:
         return f"stop the other process of {node.id}, then: {restart}"
     if "disk full" in said:

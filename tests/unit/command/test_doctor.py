@@ -34,6 +34,7 @@ def problems(node, capsys):
     [
         ({"lfs_store_problem": ""}, {}),
         ({"lfs_store_problem": "403 InvalidAccessKeyId"}, {"bucket": "node-1: 403 InvalidAccessKeyId"}),
+        ({"problem": "permission denied: HEAD"}, {"nodes": "node-1: permission denied: HEAD"}),
         ({"ssh": "closed"}, {"ssh": "the SSH port is closed on node-1"}),
     ],
 )
