@@ -1,7 +1,7 @@
 """HTTP to the nodes of a cluster, small and synchronous: one request, one JSON answer, everything bounded.
 
-It uses only the standard library, on purpose: the environment's proxy settings must not apply between this command and a node
-on the loopback address, and a short command should start fast.
+It uses only the standard library, because importing urllib3 would slow down every short command; ``transfers`` uses that
+for long ones. Proxy settings in the environment do not apply.
 
 All requests of a command have the same caller: its wallet (``wallet.py``) knows the secret for each address. Without a
 wallet, as in tests of an open cluster, nothing is sent.
@@ -14,11 +14,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from ssl import SSLCertVerificationError, SSLError
-from typing import Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from urllib.parse import urlsplit
 
 from node.command.output import CommandError, Exit
 from node.command.remote import trust
+
+if TYPE_CHECKING:
+    from urllib3 import BaseHTTPResponse
 
 ANSWER_BYTES_MAX = 16 * 1024 * 1024
 TIMEOUT_S = 10.0
@@ -140,9 +143,9 @@ def silence(base_url: str, error: Exception, *, sent: bool) -> NodeSilent:
     return NodeSilent(f"{base_url} does not answer: {_plain(error)}", sent=sent)
 
 
-def answer_of(response: HTTPResponse) -> NodeAnswer:
+def answer_of(response: "HTTPResponse | BaseHTTPResponse") -> NodeAnswer:
     raw = response.read(ANSWER_BYTES_MAX + 1)
-    return NodeAnswer(response.status, _decode(raw), response.getheader("Location"), response.getheader("Link"))
+    return NodeAnswer(response.status, _decode(raw), response.headers.get("Location"), response.headers.get("Link"))
 
 
 def _decode(raw: bytes) -> Any:

@@ -2,15 +2,15 @@
 
 import time
 from collections.abc import Callable, Mapping
-from contextlib import closing, suppress
-from http.client import HTTPException
+from contextlib import closing
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote
 
-from node.command.client import NodeAnswer, NodeSilent, answer_of, authorization, connection_to, get, refuse, request, silence
+from node.command.client import NodeAnswer, NodeSilent, answer_of, authorization, get, refuse, request
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repos import counted, repository_name
+from node.command.transfers import Connection
 
 SILENCE_S = 60.0
 PRUNE_S = 600.0
@@ -75,13 +75,7 @@ def upload_all(
 
 
 def _put(url: str, target: str, path: Path) -> tuple[NodeAnswer, int]:
-    with path.open("rb") as file, closing(connection_to(url, SILENCE_S)) as connection:
-        connection.blocksize = 256 * 1024
+    with path.open("rb") as file, closing(Connection(url, SILENCE_S)) as connection:
         headers = {**authorization(url), "Content-Length": str(path.stat().st_size)}
-        try:
-            with suppress(BrokenPipeError, ConnectionResetError):  # the answer may say why
-                connection.request("PUT", urlsplit(url).path.rstrip("/") + target, file, headers)
-            response = connection.getresponse()
-            return answer_of(response), int(response.getheader("X-Gitquorum-Version", "0"))
-        except (OSError, HTTPException) as error:
-            raise silence(url, error, sent=True) from error
+        with connection.request("PUT", target, headers, file) as response:
+            return answer_of(response), int(response.headers.get("X-Gitquorum-Version", "0"))

@@ -1,13 +1,12 @@
 """Checks of Git LFS: missing files, the bucket, and the upload limit of a proxy."""
 
 from contextlib import closing, suppress
-from http.client import HTTPException
-from urllib.parse import urlsplit
 
-from node.command.client import connection_to
+from node.command.client import NodeSilent
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.local.home import Cluster, Home
 from node.command.remote.cluster import RemoteHome
+from node.command.transfers import Connection
 from node.config import Config
 
 
@@ -47,8 +46,10 @@ def large_bodies(home: Home, cluster: Cluster) -> list[Check]:
 
 
 def _cuts(url: str) -> bool:
-    with closing(connection_to(url, 3.0)) as connection, suppress(OSError, HTTPException):
-        with suppress(BrokenPipeError, ConnectionResetError):
-            connection.request("PUT", f"{urlsplit(url).path}/doctor/doctor.git/info/lfs/probe", bytes(2 * 1024**2))
-        return connection.getresponse().status == 413
+    with (
+        closing(Connection(url, 3.0)) as connection,
+        suppress(NodeSilent),
+        connection.request("PUT", "/doctor/doctor.git/info/lfs/probe", {}, bytes(2 * 1024**2)) as response,
+    ):
+        return response.status == 413
     return False

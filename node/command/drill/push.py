@@ -9,16 +9,15 @@ import re
 import time
 from dataclasses import dataclass
 from enum import Enum
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from io import BytesIO
-from urllib.parse import urlsplit
 
 from dulwich.object_format import DEFAULT_OBJECT_FORMAT
 from dulwich.objects import Blob, Commit, Tree
 from dulwich.pack import write_pack_objects
 
 from api.git.pkt import FLUSH_PKT, pkt
-from node.command.client import authorization
+from node.command.client import NodeSilent, authorization
+from node.command.transfers import Connection
 
 ZERO = "0" * 40
 CAPABILITIES = "report-status side-band-64k object-format=sha1 agent=gitquorum-drill"
@@ -82,10 +81,9 @@ class Client:
     def __init__(self, node: str, url: str, repository: str, timeout_s: float) -> None:
         self.node = node
         self._url = url
-        self._parts = urlsplit(url)
-        self._path = f"{self._parts.path.rstrip('/')}/{repository}.git/git-receive-pack"
+        self._path = f"/{repository}.git/git-receive-pack"
         self._timeout_s = timeout_s
-        self._connection: HTTPConnection | None = None
+        self._connection: Connection | None = None
 
     def push(self, ref: str, old: str, new: str, pack: bytes) -> Pushed:
         """Never raises for errors of the node or the network."""
@@ -101,10 +99,7 @@ class Client:
             self._connection = None
 
     def _push(self, ref: str, old: str, new: str, pack: bytes) -> tuple[Fate, str]:
-        try:
-            connection = self._connected()
-        except OSError as error:
-            return Fate.UNREACHABLE, str(error) or type(error).__name__
+        self._connection = self._connection or Connection(self._url, self._timeout_s)
         command = f"{old} {new} {ref}\0{CAPABILITIES}".encode()
         headers = {
             "Content-Type": "application/x-git-receive-pack-request",
@@ -112,25 +107,14 @@ class Client:
             **authorization(self._url),
         }
         try:
-            connection.request("POST", self._path, pkt(command) + FLUSH_PKT + pack, headers)
-            answer = connection.getresponse()
-            body = answer.read(ANSWER_BYTES_MAX)
-        except (OSError, HTTPException) as error:
-            self.close()
-            return Fate.UNKNOWN, f"no answer: {str(error) or type(error).__name__}"
-        if answer.will_close:
-            self.close()
+            with self._connection.request("POST", self._path, headers, pkt(command) + FLUSH_PKT + pack) as answer:
+                body = answer.read(ANSWER_BYTES_MAX)
+        except NodeSilent as error:
+            return (Fate.UNKNOWN, f"no answer: {error.__cause__}") if error.sent else (Fate.UNREACHABLE, str(error.__cause__))
         if answer.status != 200:
             # A node answers so only before it has submitted anything. An unknown outcome is reported inside a 200.
             return Fate.REFUSED, f"HTTP {answer.status}: {body[:300].decode('utf-8', 'replace')}"
         return meaning(body)
-
-    def _connected(self) -> HTTPConnection:
-        if self._connection is None or self._connection.sock is None:
-            make = HTTPSConnection if self._parts.scheme == "https" else HTTPConnection
-            self._connection = make(self._parts.hostname or "", self._parts.port, timeout=self._timeout_s)
-            self._connection.connect()
-        return self._connection
 
 
 def meaning(body: bytes) -> tuple[Fate, str]:

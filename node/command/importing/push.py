@@ -6,16 +6,17 @@ Reference: gitprotocol-pack(5).
 """
 
 from collections.abc import Iterator, Mapping
-from http.client import HTTPException, HTTPResponse
 from io import BytesIO
 from pathlib import Path
 from typing import Protocol
-from urllib.parse import urlsplit
+
+from urllib3 import BaseHTTPResponse
 
 from api.git.pkt import FLUSH_PKT, pkt
 from api.git.report_status import ATOMIC_FAILED
-from node.command.client import authorization, connection_to
+from node.command.client import NodeSilent, authorization
 from node.command.output import CommandError, Exit, Output
+from node.command.transfers import Connection
 from node.ports.objects import EMPTY_PACK
 
 ZERO = "0" * 40
@@ -33,8 +34,7 @@ def push(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output
     Raises:
         CommandError: UNKNOWN if the refs may still appear; else they certainly will not.
     """
-    parts = urlsplit(url)
-    connection = connection_to(url, SILENCE_S)
+    connection = Connection(url, SILENCE_S)
     head = _commands(refs) + (b"" if pack else EMPTY_PACK)
     size = len(head) + (pack.stat().st_size if pack else 0)
     headers = {
@@ -45,20 +45,13 @@ def push(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output
     }
     body = _Body(head, pack, output)
     try:
-        path = f"{parts.path.rstrip('/')}/{name}.git/git-receive-pack"
-        try:
-            connection.request("POST", path, body, headers)
-        except OSError:
-            if connection.sock is None or body.sent == 0:
-                raise
-            # It has stopped to listen, and has probably said why.
-        answer = connection.getresponse()
-        if answer.status != 200:
-            said = answer.read(1000).decode("utf-8", "replace").strip()
-            raise CommandError(said or f"the node answers HTTP {answer.status}")
-        _finish(answer, output)
-    except (OSError, HTTPException) as error:
-        reason = str(error) or type(error).__name__
+        with connection.request("POST", f"/{name}.git/git-receive-pack", headers, body) as answer:
+            if answer.status != 200:
+                said = answer.read(1000).decode("utf-8", "replace").strip()
+                raise CommandError(said or f"the node answers HTTP {answer.status}")
+            _finish(answer, output)
+    except NodeSilent as error:
+        reason = str(error)
         if body.sent < size:
             raise CommandError(f"the node took {body.sent} of {size} bytes: {reason}", Exit.UNAVAILABLE) from error
         raise CommandError(f"outcome unknown: {reason}; look with: gitquorum repo show {name}", Exit.UNKNOWN) from error
@@ -99,7 +92,7 @@ def _commands(refs: Mapping[str, str]) -> bytes:
     return b"".join(map(pkt, lines)) + FLUSH_PKT
 
 
-def _finish(answer: HTTPResponse, output: Output) -> None:
+def _finish(answer: BaseHTTPResponse, output: Output) -> None:
     """Reads the node's report to its end, and shows what it says meanwhile. Raises ``CommandError`` if it has refused."""
     report = b""
     for packet in _packets(answer):
