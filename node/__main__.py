@@ -110,7 +110,7 @@ def init(
         bool,
         typer.Option(
             "--observability",
-            help="Write what Prometheus, Alertmanager and Grafana need: with --compose, or for an existing cluster.",
+            help="Configure Prometheus, Alertmanager and Grafana: with --compose, or for an existing cluster.",
         ),
     ] = False,
     alert_to: Annotated[
@@ -141,11 +141,11 @@ def init(
         raise CommandError("--alert-to needs --observability", Exit.USAGE)
     if compose:
         if force:
-            raise CommandError("--compose never overwrites anything: leave out --force", Exit.USAGE)
+            raise CommandError("--compose never overwrites anything: omit --force", Exit.USAGE)
         # GITQUORUM_HOME, which people export for a local cluster, says nothing about where compose.yaml is.
         source = context.parent and context.parent.get_parameter_source("directory")
         if source and source.name == "COMMANDLINE":
-            raise CommandError("--compose writes to the current folder: leave out --directory", Exit.USAGE)
+            raise CommandError("--compose writes to the current folder: omit --directory", Exit.USAGE)
         from node.command.local.compose import ComposeOptions, init_compose
 
         images = {"BASE_IMAGE": base_image, "RABBITMQ_IMAGE": rabbitmq_image}
@@ -210,7 +210,7 @@ def up(
     ] = None,
     admin: Annotated[
         str | None,
-        typer.Option(help="Name of your account on a new cluster. Default: your name here.", metavar="NAME"),
+        typer.Option(help="Name of your account on a new cluster. Default: your user name.", metavar="NAME"),
     ] = None,
     selfcheck: Annotated[bool, typer.Option("--selfcheck", help="Then run the command selfcheck.")] = False,
     image: Image = None,
@@ -232,7 +232,7 @@ def up(
 
 @app.command()
 def env(context: typer.Context, as_json: Json = False) -> None:
-    """Print what lets this shell use the cluster: eval "$(gitquorum env)"."""
+    """Print shell settings for the local cluster: eval "$(gitquorum env)"."""
     from node.command.local.shell import env as tell
 
     tell(home_of(context), Path(sys.argv[0]), Output(as_json))
@@ -266,11 +266,11 @@ def status(context: typer.Context, node: At = None, as_json: Json = False) -> No
 @app.command("open")
 def open_(
     context: typer.Context,
-    repository: Annotated[str, typer.Argument(help="OWNER/REPO. Default: the list of all.")] = "",
+    repository: Annotated[str, typer.Argument(help="OWNER/REPO. Default: the repository list.")] = "",
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Open the page in a browser, signed in as operator for an hour."""
+    """Open the web UI in a browser, signed in as operator for an hour."""
     from node.command.browser import open_page
 
     open_page(home_of(context), url_of(context, node), repository, Output(as_json))
@@ -279,10 +279,10 @@ def open_(
 @app.command()
 def logs(
     context: typer.Context,
-    follow: Annotated[bool, typer.Option("--follow", "-f", help="Go on printing new lines until Ctrl-C.")] = False,
+    follow: Annotated[bool, typer.Option("--follow", "-f", help="Keep printing new lines until Ctrl-C.")] = False,
     tx: Annotated[str, typer.Option(metavar="ID", help="Only the lines of this transaction, or of this request id.")] = "",
     node: Annotated[list[str] | None, typer.Option(help="Only this node: node-2, or 2. May be repeated.")] = None,
-    lines: Annotated[int | None, typer.Option("--lines", "-n", min=0, help="How many of the last lines. Default: 100.")] = None,
+    lines: Annotated[int | None, typer.Option("--lines", "-n", min=0, help="Number of lines to show. Default: 100.")] = None,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object a line.")] = False,
 ) -> None:
     """Show the logs of the nodes on this machine, merged by time."""
@@ -314,7 +314,7 @@ def node_key(
     file: Annotated[Path, typer.Argument(help="Where to write it. It must not exist yet.")],
     as_json: Json = False,
 ) -> None:
-    """Make a new private key for a node, and print its public key."""
+    """Generate a private key for a node, and print its public key."""
     from node.keys import write_private
 
     public = write_private(file)
@@ -337,7 +337,7 @@ def drill(
         int | None,
         typer.Option(help="Rounds per fault, each on the next node. Default: one per node."),
     ] = None,
-    only: Annotated[str | None, typer.Option(help="Faults to make, out of kill,pause,partition.", metavar="FAULTS")] = None,
+    only: Annotated[str | None, typer.Option(help="Faults to inject: kill,pause,partition.", metavar="FAULTS")] = None,
     hold: Annotated[float, typer.Option(help="Duration of a fault in seconds.")] = 5.0,
     url: Annotated[
         list[str] | None,
@@ -351,7 +351,7 @@ def drill(
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     as_json: Json = False,
 ) -> None:
-    """Kill, pause and cut off one node at a time while pushes continue, and restore it. For staging."""
+    """Kill, pause and partition one node at a time while pushes continue, and restore it. For staging."""
     from node.command.drill import drill as drills
     from node.command.drill.report import human
 
@@ -366,7 +366,7 @@ def drill(
 
 @app.command()
 def doctor(context: typer.Context, node: At = None, as_json: Json = False) -> None:
-    """Find what keeps the cluster from working, and the command that fixes each problem."""
+    """Check the cluster for problems, and show how to fix them."""
     from node.command.doctor.run import doctor as look
 
     try:
@@ -394,7 +394,7 @@ def repair(
     context: typer.Context,
     name: RepoName,
     node: Annotated[str, typer.Option("--node", help="Node whose copy is repaired (id or number).")],
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do it. Without this option, only show what would be done.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Apply the changes instead of only showing them.")] = False,
     as_json: Json = False,
 ) -> None:
     """Repair a repository on one node from the other nodes. A dry run without --yes."""
@@ -412,9 +412,10 @@ def rejoin(
         typer.Option("--from", metavar="NODE,…|none", help="Nodes whose records replace what was lost. none: start empty."),
     ] = None,
     accept_loss: Annotated[
-        bool, typer.Option("--accept-loss", help="Accept that acknowledged pushes held only by other nodes are lost for good.")
+        bool,
+        typer.Option("--accept-loss", help="Accept that acknowledged pushes held only by other nodes are permanently lost."),
     ] = False,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do it. Without this option, only show what would be done.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Apply the changes instead of only showing them.")] = False,
     as_json: Json = False,
 ) -> None:
     """Let a node that lost its data rejoin without a majority of the others. A dry run without --yes."""
@@ -425,7 +426,7 @@ def rejoin(
 
 @app.command()
 def dataloss(context: typer.Context, node: At = None, as_json: Json = False) -> None:
-    """Show what would be lost if the cluster continued with the nodes that answer. Changes nothing."""
+    """Show what would be lost if the cluster continued with the reachable nodes. Changes nothing."""
     from node.command.dataloss import dataloss as look
 
     look(cluster_of(context, node), Output(as_json))
@@ -436,10 +437,8 @@ def audit(
     context: typer.Context,
     since: Annotated[datetime | None, typer.Option(help="Only changes from this time on (UTC).")] = None,
     until: Annotated[datetime | None, typer.Option(help="Only changes before this time (UTC).")] = None,
-    account: Annotated[
-        str | None, typer.Option(help="Only what this account did, and what was changed about it.", metavar="NAME")
-    ] = None,
-    repo: Annotated[str | None, typer.Option(help="Only this repository and its rights.", metavar="OWNER/REPO")] = None,
+    account: Annotated[str | None, typer.Option(help="Only changes made by or to this account.", metavar="NAME")] = None,
+    repo: Annotated[str | None, typer.Option(help="Only this repository and its permissions.", metavar="OWNER/REPO")] = None,
     node: Annotated[str | None, typer.Option(help="Node whose disk is read (id or number). Default: the first here.")] = None,
     members: Annotated[
         list[str] | None,
@@ -454,7 +453,7 @@ def audit(
     from node.command.audit import writers
 
     if as_csv and as_json:
-        raise CommandError("--csv and --json exclude each other", Exit.USAGE)
+        raise CommandError("--csv and --json cannot be used together", Exit.USAGE)
     times = {
         name: at.replace(tzinfo=at.tzinfo or UTC).timestamp() * 1000
         for name, at in (("since_ms", since), ("until_ms", until))

@@ -226,11 +226,11 @@ def _verdict(result: dict[str, Any], sources: list[Source]) -> str:
     parts = []
     if result["lost"]:
         count = sum(len(repository["lost"]) for repository in result["repositories"])
-        parts.append(f"{count} refs would be lost if the cluster went on from the nodes that answer: start the others instead")
+        parts.append(f"{count} refs would be lost if the cluster continued with the reachable nodes: start the others instead")
     if result["undecided"]:
         count = sum(len(repository["undecided"]) for repository in result["repositories"])
         parts.append(
-            f"{count} refs were moved by changes that only a silent disk has accepted: they may have been acknowledged"
+            f"{count} refs were moved by changes that only an unreachable node has accepted: they may have been acknowledged"
         )
     if not result["certain"]:
         blind = ", ".join(source.id for source in sources if source.how == "nothing" or source.forgot)

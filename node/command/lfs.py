@@ -46,7 +46,7 @@ def prune(url: str, output: Output, *, delete: bool) -> list[dict[str, Any]]:
     if files and not delete and not output.as_json:
         output.result(files, table(("file", "bytes", "upload"), [tuple(file.values()) for file in files]))
     told = f"deleted {what}" if delete else f"no repository has {what}; delete them with: gitquorum lfs prune --yes"
-    output.result(files, told if files else "the bucket has no file that is older than a day and in no repository")
+    output.result(files, told if files else "the bucket has no unreferenced file older than a day")
     return files
 
 

@@ -34,7 +34,7 @@ def mirror(url: str, name: str, folder: Path | None, output: Output, *, local: b
         _git(given, "clone", "--mirror", source, str(target))
     else:
         if not _is_mirror(target, repository):
-            raise CommandError(f"{target} exists and is no mirror of {repository}: name another folder")
+            raise CommandError(f"{target} exists and is not a mirror of {repository}: name another folder")
         _git(given, f"--git-dir={target}", "fetch", "--prune", source, "+refs/*:refs/*")
     if not (found := get(url, path_of(repository), local=local)).ok:
         raise refuse(found, f"{target} may lack large files")

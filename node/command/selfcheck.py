@@ -34,7 +34,7 @@ def selfcheck(home: Home, output: Output) -> dict[str, Any]:
     """
     ready = [node for node in home.load().nodes if why_not_ready(node) is None]
     if not ready:
-        raise CommandError("no node is ready to write; look at: gitquorum status", Exit.UNAVAILABLE)
+        raise CommandError("no node is ready to write; see: gitquorum status", Exit.UNAVAILABLE)
     through, other = ready[0], ready[-1]
     account = get(through.url, "/whoami").body.get("account")
     repository = f"{account}/gitquorum-selfcheck" if account else REPOSITORY  # only an operator may write to that one

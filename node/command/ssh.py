@@ -27,7 +27,7 @@ def known_hosts(urls: Sequence[str], output: Output) -> list[str]:
         else:
             lines |= dict.fromkeys(answer)
     if not lines:
-        raise CommandError("no node has told its host keys; see: gitquorum status", Exit.UNAVAILABLE)
+        raise CommandError("no node returned its host keys; see: gitquorum status", Exit.UNAVAILABLE)
     if output.as_json:
         output.result(list(lines))
     else:
@@ -38,7 +38,7 @@ def known_hosts(urls: Sequence[str], output: Output) -> list[str]:
 def begin(home: Home, output: Output) -> None:
     files, keys = _files_and_keys(home)
     if len(keys) > len(PAIR):
-        raise CommandError("a rotation is under way; to end it: gitquorum ssh rotate --finish")
+        raise CommandError("a rotation is in progress; to complete it: gitquorum ssh rotate --finish")
     done = (
         "new host keys are announced beside the old ones\n"
         "OpenSSH stores them by itself if it knows the cluster by one name; all other clients need: gitquorum ssh known-hosts"
@@ -51,7 +51,7 @@ def finish(home: Home, output: Output) -> None:
     """S8 would close the port of a node that has never had the new keys."""
     files, keys = _files_and_keys(home)
     if not (new := keys[len(PAIR) :]):
-        raise CommandError("no rotation is under way; to begin one: gitquorum ssh rotate")
+        raise CommandError("no rotation is in progress; to start one: gitquorum ssh rotate")
     nodes = home.load().nodes
     for node, lines in zip(nodes, at_once(_ask, [node.url for node in nodes]), strict=True):
         if not isinstance(lines, str) and not any(line.endswith(new[0].public) for line in lines):
@@ -65,7 +65,7 @@ def replace(home: Home, output: Output, confirm: Callable[[str], bool]) -> None:
     if any(file.exists() for file in files) and not confirm(
         "Replace the host keys? Every client warns that they have changed."
     ):
-        raise CommandError("the host keys are as they were")
+        raise CommandError("the host keys are unchanged")
     then = "on each client: ssh-keygen -R HOST, and add the lines of: gitquorum ssh known-hosts"
     _write(home, files, new_pair(), output, "the host keys are new", then)
 

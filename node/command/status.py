@@ -133,7 +133,7 @@ def _human(state: dict[str, Any]) -> Group:
     ]
     parts: list[Any] = [table(("node", "url", "pid", "state", "reason"), nodes), ""]
     if lacking := [node["id"] for node in state["nodes"] if node["ready"] and _lacks_history(node)]:
-        parts += [f"not all past changes are downloaded yet on {', '.join(lacking)}: take no other disk away meanwhile", ""]
+        parts += [f"not all past changes are downloaded yet on {', '.join(lacking)}: do not remove another disk until then", ""]
     repairs = [f"{node['id']}: {said}" for node in state["nodes"] if (said := (node["health"] or {}).get("last_repair"))]
     if repairs:
         parts += ["damage found on disk and repaired:", *repairs, ""]

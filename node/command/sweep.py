@@ -25,7 +25,7 @@ def sweep(url: str, name: str, output: Output, confirm: Callable[[str], bool], *
     path = f"{path_of(repository_name(name))}/sweep"
     if not (before := get(url, path)).ok:
         raise refuse(before, f"{name} was not swept")
-    if now and not confirm(f"Remove from {name}, for good, everything that no branch or tag reaches now?"):
+    if now and not confirm(f"Remove from {name}, permanently, all objects that are unreachable now?"):
         raise CommandError(f"{name} was not swept")
     marked = settled(write(url, "POST", path, {"now": now}, look=f"gitquorum audit --repo {name}"), f"{name} was not swept")
     lately = f"what refs have reached within sweep_days (since version {marked['keeps_from']})"

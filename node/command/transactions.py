@@ -17,7 +17,7 @@ _TABLES = ("votes", "phases_ms", "rejections")
 
 
 def show(url: str, txn: str, output: Output, repo: str | None = None, base: int | None = None) -> dict[str, Any]:
-    """``GET /transactions/{id}``. Any node can answer; it asks the others. ``txn`` may be the address that came with an
+    """``GET /transactions/{id}``. Any node can answer; it asks the others. ``txn`` may be the URL returned with an
     ``unknown``. Only its id, repository and base are taken: the node that it names may be gone, and gets no token."""
     if "/transactions/" in txn:
         txn, repo, base = _parts(txn, repo, base)
@@ -26,7 +26,7 @@ def show(url: str, txn: str, output: Output, repo: str | None = None, base: int 
     except BadIdentifier as error:
         raise CommandError(f"{txn!r}: {error}", Exit.USAGE) from error
     if (repo is None) != (base is None):
-        raise CommandError("give both --repo and --base, as in the address that came with the outcome, or neither", Exit.USAGE)
+        raise CommandError("give both --repo and --base, as in the URL returned with the outcome, or neither", Exit.USAGE)
     query = "" if repo is None else "?" + urlencode({"repo": repo, "base": base}, safe="/")
     answer = get(url, f"/transactions/{quote(txn, safe='')}{query}")
     if not answer.ok:
@@ -46,7 +46,7 @@ def _parts(address: str, repo: str | None, base: int | None) -> tuple[str, str |
     path, _, query = address.partition("?")
     named = dict(parse_qsl(query))
     if "repo" in named and base is None and not re.fullmatch("[0-9]{1,16}", named.get("base", "")):
-        raise CommandError("the address has no base; put it in quotes, or the shell cuts it at the &", Exit.USAGE)
+        raise CommandError("the URL has no base; put it in quotes, or the shell cuts it at the &", Exit.USAGE)
     return path.rpartition("/")[2], repo or named.get("repo"), int(named["base"]) if base is None and "repo" in named else base
 
 

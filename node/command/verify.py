@@ -92,7 +92,7 @@ def _verdict(nodes: list[dict[str, Any]], replicas: list[dict[str, Any]]) -> str
     unrepaired = [report for report in reports if report["problem"]]
     if reports:
         parts.append(f"damage found: {len(reports)}, repaired: {len(reports) - len(unrepaired)}")
-    parts += [f"{node['id']} could not look at {node['skipped']}: try again" for node in nodes if node["skipped"]]
+    parts += [f"{node['id']} could not check {node['skipped']}: try again" for node in nodes if node["skipped"]]
     parts += [f"{each['repo_id']}: the replicas differ" for each in replicas if not each["agree"]]
     return "; ".join(parts)
 

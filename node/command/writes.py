@@ -25,7 +25,7 @@ def write(
     except NodeSilent as error:
         if not error.sent:
             raise CommandError(str(error), Exit.UNAVAILABLE) from error
-        raise CommandError(f"outcome unknown: {error}; look with: {look}", Exit.UNKNOWN) from error
+        raise CommandError(f"outcome unknown: {error}; check with: {look}", Exit.UNKNOWN) from error
 
 
 def settled(answer: NodeAnswer, failed: str) -> dict[str, Any]:

@@ -101,7 +101,7 @@ def test_an_operator_saves_what_a_lonely_node_has(closed: Cluster) -> None:
 
     closed.cli("repo", "create", "ada/other")
     other = closed.cli("repo", "mirror", "ada/other", str(copy), ok=False)
-    assert "is no mirror of ada/other" in other.err, "it would remove all that is there"
+    assert "is not a mirror of ada/other" in other.err, "it would remove all that is there"
 
     second = work.commit("second")
     work.git("push", address, "HEAD:main")

@@ -182,7 +182,7 @@ def test_openssh_does_not_notice_a_rotation_and_a_node_with_other_keys_closes(ss
             said = greet(ssh, node, by_name)
             assert (said.code, said.err.count("\n"), said.err[:10]) == (0, 1, "Hello ada."), said
 
-    assert "no rotation is under way" in ssh.cli("ssh", "rotate", "--finish", ok=False).err
+    assert "no rotation is in progress" in ssh.cli("ssh", "rotate", "--finish", ok=False).err
     ssh.cli("ssh", "rotate")
     connect_to_all()
     with (ssh.folder / "known_hosts").open("a") as by_address:

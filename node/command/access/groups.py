@@ -17,7 +17,7 @@ def add(url: str, name: str, output: Output) -> dict[str, Any]:
     if not change(url, {group: {"kind": "group"}}, f"{group} was not added", look=LOOK):
         raise CommandError(f"{group} exists already; see: {LOOK}")
     older = taken_over(url, group)
-    lines = [f"{group} is a group now; give it members with: gitquorum group set {group} NAME write"]
+    lines = [f"{group} is now a group; add members with: gitquorum group set {group} NAME write"]
     if older:
         lines.append(f"these repositories are {group}'s now: {', '.join(older)}")
     output.result({"group": group, "repositories": older}, "\n".join(lines))
@@ -41,9 +41,9 @@ def set_member(url: str, name: str, member: str, role: str, output: Output) -> d
     """``role``: read, write, admin; or ``none``, which takes the account out. Warns if it was no member."""
     group, account = owner_name(name), owner_name(member)
     wanted = None if role == "none" else role
-    changed = change(url, {group: {"members": {account: wanted}}}, f"{group} is as it was", look=LOOK)
+    changed = change(url, {group: {"members": {account: wanted}}}, f"{group} is unchanged", look=LOOK)
     if wanted is None and not changed:
-        output.warning(f"{account} was no member of {group}; check the spelling with: {LOOK}")
+        output.warning(f"{account} was not a member of {group}; check the spelling with: {LOOK}")
     output.result({"group": group, "account": account, "role": wanted, "changed": changed})
     return {"changed": changed}
 
@@ -53,7 +53,7 @@ def remove(url: str, name: str, output: Output, confirm: Callable[[str], bool]) 
     group = owner_name(name)
     check_kind(url, group, "group")
     left = taken_over(url, group)
-    if not confirm(f"Remove the group {group}? Nobody can ever have this name again."):
+    if not confirm(f"Remove the group {group}? The name cannot be reused."):
         raise CommandError(f"{group} was not removed")
     if not change(url, {group: None}, f"{group} was not removed", look=LOOK):
         raise CommandError(f"there is no group {group}; see: {LOOK}", Exit.NOT_FOUND)

@@ -30,7 +30,7 @@ def admit(
 ) -> dict[str, Any]:
     """Replaces the job of that name."""
     if issuer is None or subject is None:
-        raise CommandError(f"say which job: gitquorum repo job {name} {job} ISSUER SUBJECT", Exit.USAGE)
+        raise CommandError(f"specify the job: gitquorum repo job {name} {job} ISSUER SUBJECT", Exit.USAGE)
     wanted = dict(claim.partition("=")[::2] for claim in claims)
     if not all(wanted.values()):
         raise CommandError("--claim needs a name and a value: --claim repository_id=456", Exit.USAGE)
@@ -44,7 +44,7 @@ def remove(url: str, name: str, job: str, output: Output) -> dict[str, Any]:
 
 def _set(url: str, name: str, job: str, wanted: dict[str, Any] | None, output: Output) -> dict[str, Any]:
     repository = repository_key(name)
-    failed = f"the access of the job {job} to {name} is as it was"
+    failed = f"the access of the job {job} to {name} is unchanged"
     changed = change(url, {repository: {"jobs": {job: wanted}}}, failed, look=f"gitquorum repo job {name}")
     output.result({"repo_id": repository, "job": job, "changed": changed})
     return {"changed": changed}

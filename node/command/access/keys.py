@@ -38,7 +38,7 @@ def add(url: str, holder: Holder, name: str, key: str, output: Output, *, may: s
         raise CommandError(f"--name {name!r}: {str(error).replace('token', 'key')}", Exit.USAGE) from error
     held = record(url, holder.name)
     if name in held.get("tokens", {}):
-        raise CommandError(f"{holder.name} has a token {name}, and history must tell them apart: choose another --name")
+        raise CommandError(f"{holder.name} has a token {name}, and a key cannot share its name: choose another --name")
     if held.get("keys", {}).get(name, {"key": key})["key"].split()[:2] != key.split():
         raise CommandError(
             f"{holder.name} has a key {name} already: choose another --name, or: gitquorum key remove {name}{holder.option}"

@@ -21,7 +21,7 @@ def show(url: str, account: str | None, output: Output) -> list[dict[str, Any]]:
     while path is not None:
         answer = get(url, path)
         if not answer.ok:
-            raise refuse(answer, "the changes of access rights cannot be read")
+            raise refuse(answer, "cannot read the access log")
         found += answer.body["changes"]
         path = next_page(answer.link)
     rows = [

@@ -61,7 +61,7 @@ def record(url: str, name: str) -> Record:
         who = get(url, "/whoami").body
         if who.get("account") == name:
             raise CommandError(f"the token {who['name']} may only revoke itself: for more, use one made with --may all")
-        raise CommandError(f"there is no {name}, or you may not see its record: that takes an admin's token", Exit.NOT_FOUND)
+        raise CommandError(f"there is no {name}, or you may not see its record: that requires an admin's token", Exit.NOT_FOUND)
     answer = get(url, f"/repos/{name}/access")  # perhaps nothing is set for it
     if not answer.ok:
         raise refuse(answer, name)
@@ -93,7 +93,7 @@ def made_by(url: str, who: str) -> tuple[list[Record], list[str]]:
     try:
         everything = records(url)
     except (CommandError, NodeSilent) as error:
-        return [], [f"which tokens {who} has made for others cannot be told: {error}"]
+        return [], [f"which tokens {who} created for others is unknown: {error}"]
     found, commands = [], []
     for name, each in everything.items():
         if name == who:
@@ -111,7 +111,7 @@ def made_by(url: str, who: str) -> tuple[list[Record], list[str]]:
             if _is_by(job, who):
                 found.append({"job": label, what: name})
                 commands.append(f"  gitquorum repo job {name} {label} --off")
-    return found, [f"{who} has made these, and they still work; to end them:", *commands] if found else []
+    return found, [f"{who} created these credentials, which are still valid; to revoke them:", *commands] if found else []
 
 
 def _is_by(held: Record, who: str) -> bool:

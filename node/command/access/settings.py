@@ -18,7 +18,7 @@ def grant(url: str, name: str, who: str, role: str, output: Output) -> dict[str,
     wanted = None if role == "none" else role
     missing = wanted is None and holder not in record(url, repository).get("grants", {})
     changed = change(
-        url, {repository: {"grants": {holder: wanted}}}, f"{who}'s access to {name} is as it was", look=_look(name)
+        url, {repository: {"grants": {holder: wanted}}}, f"{who}'s access to {name} is unchanged", look=_look(name)
     )
     if missing:
         output.warning(f"{holder} had no grant on {name}; check the spelling with: {_look(name)}")
@@ -51,12 +51,12 @@ def edit(url: str, name: str, output: Output, settings: Mapping[str, object], de
     if default_branch is not None:
         head = default_branch if default_branch.startswith("refs/") else f"refs/heads/{default_branch}"
         answer = write(url, "PATCH", path_of(repository), {"head": head}, look=f"gitquorum repo show {name}")
-        changed = settled(answer, f"the default branch of {name} is as it was").get("changed", True)
+        changed = settled(answer, f"the default branch of {name} is unchanged").get("changed", True)
         wanted_head = {"head": head}
     else:
         wanted_head = {}
     if wanted:
-        failed = f"{', '.join(wanted)}: {name} is as it was"
+        failed = f"{', '.join(wanted)}: {name} is unchanged"
         changed = change(url, {repository.key: wanted}, failed, look=_look(name)) or changed
     output.result({"repo_id": str(repository), **wanted_head, **wanted, "changed": changed})
     return {"changed": changed}
@@ -67,11 +67,11 @@ def protect(
 ) -> dict[str, Any]:
     """``push`` and ``force``: roles, accounts and groups; empty: as it is, or the default of a new rule."""
     if off and (push or force):
-        raise CommandError("--off removes the rule: leave out --push and --force", Exit.USAGE)
+        raise CommandError("--off removes the rule: omit --push and --force", Exit.USAGE)
     repository, refs = repository_key(name), full_pattern(pattern)
     rule = None if off else {key: list(names) for key, names in (("push", push), ("force", force)) if names}
     rules = {*ALWAYS, *record(url, repository).get("protect", {})}
-    changed = change(url, {repository: {"protect": {refs: rule}}}, f"{refs} is protected as it was", look=_look(name))
+    changed = change(url, {repository: {"protect": {refs: rule}}}, f"{refs} keeps its protection", look=_look(name))
     if off and refs in ALWAYS:
         output.warning(f"{refs} keeps the default rule; to open it: gitquorum repo protect {name} '{refs}' --force write")
     elif off and refs not in rules:
@@ -90,7 +90,7 @@ def show_protected(url: str, name: str, output: Output) -> dict[str, Any]:
     found: dict[str, Any] = {**always, **record(url, repository_key(name)).get("protect", {})}
     rules = {refs: {"push": ["write"], "force": ["admin"], **rule} for refs, rule in found.items()}
     rows = [(refs, ", ".join(rule["push"]), ", ".join(rule["force"])) for refs, rule in rules.items()]
-    output.result(rules, table(("refs", "who may push", "who may also rewind, delete, move a tag"), rows))
+    output.result(rules, table(("refs", "who may push", "who may also force-push, delete, move a tag"), rows))
     return rules
 
 

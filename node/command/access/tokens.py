@@ -37,14 +37,14 @@ class Holder:
 def whose(url: str, user: str | None, repository: str | None, what: str = "token") -> Holder:
     """Raises ``CommandError`` (USAGE) if no holder is named and this user has no token."""
     if user is not None and repository is not None:
-        raise CommandError(f"--user and --repo exclude each other: a {what} has one holder", Exit.USAGE)
+        raise CommandError(f"--user and --repo cannot be used together: a {what} has one holder", Exit.USAGE)
     if user is not None:
         return Holder(owner_name(user))
     if repository is not None:
         return Holder(repository_key(repository))
     answer = request(url, "GET", "/whoami", headers=authorization(url, own=True))
     if not answer.ok:
-        raise refuse(answer, "who you are cannot be told")
+        raise refuse(answer, "cannot identify your account")
     if not answer.body.get("account"):
         raise CommandError(
             f"whose {what}? You have no token of your own here: add --user NAME, or --repo OWNER/REPO", Exit.USAGE
@@ -82,7 +82,7 @@ def issue(url: str, holder: str, name: str, may: str, days: int, *, replace: boo
         raise CommandError(f"{holder} has a token {name} already; to replace it: {again}")
     if answer.status == 202:
         raise CommandError(
-            f"outcome unknown: {holder} may have a token {name} now, whose secret nobody knows; replace it with: {again}",
+            f"outcome unknown: {holder} may have a token {name} now, whose secret was not received; replace it with: {again}",
             Exit.UNKNOWN,
         )
     return settled(answer, f"{holder} has no new token")
@@ -131,7 +131,7 @@ def revoke_everybodys(url: str, output: Output, confirm: Callable[[str], bool]) 
         raise _only_admins(who)
     before = records(url)
     holders = [name for name, each in before.items() if each.get("tokens")]
-    if not confirm(f"Revoke all tokens of {len(holders)} accounts and repositories? Everybody, CI too, needs a new one then."):
+    if not confirm(f"Revoke all tokens of {len(holders)} accounts and repositories? All users and CI jobs will need new ones."):
         raise CommandError("no token was revoked")
     holders.sort(key=lambda name: name == who.body.get("account"))
     done = 0
@@ -147,7 +147,7 @@ def revoke_everybodys(url: str, output: Output, confirm: Callable[[str], bool]) 
         after = {}
         output.warning("your token is revoked too; to see whether any was made meanwhile, as operator: gitquorum access log")
     if again := [name for name, each in after.items() if each.get("tokens")]:
-        raise CommandError(f"somebody has made tokens meanwhile, for {', '.join(again[:5])}: run it again")
+        raise CommandError(f"new tokens were created in the meantime for {', '.join(again[:5])}: run it again")
     if keyed := sum(bool(each.get("keys")) for each in before.values()):
         output.warning(f"SSH keys of {keyed} accounts and repositories still work; to see who added them: gitquorum audit")
     output.result({"revoked": holders}, f"all tokens of {len(holders)} accounts and repositories are revoked")

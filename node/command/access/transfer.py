@@ -47,10 +47,10 @@ def import_(url: str, file: Path, output: Output, *, yes: bool) -> dict[str, Any
     there = {repo["repo_id"].lower() for repo in list_repos(url, REPOSITORIES_MAX)[0]}
     possible, left_out = possible_of(_living(wanted), there, before.keys() - _living(before).keys())
     if left_out:
-        output.progress(f"left out, as they do not exist any more: {', '.join(left_out[:20])}{' …' * (len(left_out) > 20)}")
+        output.progress(f"skipped because they no longer exist: {', '.join(left_out[:20])}{' …' * (len(left_out) > 20)}")
     patch = difference(_living(before), possible)
     if not patch:
-        output.result({"patch": {}, "changed": False}, "everything is as the file says")
+        output.result({"patch": {}, "changed": False}, "the cluster already matches the file")
         return {}
     steps = steps_of(patch, before)
     _rehearse(steps, before)
@@ -61,7 +61,7 @@ def import_(url: str, file: Path, output: Output, *, yes: bool) -> dict[str, Any
         output.progress("nothing was changed; to do it, add --yes")
         return patch
     for number, portion in enumerate(steps, start=1):
-        failed = f"stopped before step {number} of {len(steps)}; run it again to go on"
+        failed = f"stopped before step {number} of {len(steps)}; run it again to resume"
         change(url, portion, failed, look=f"gitquorum access import {file}")
     output.result({"patch": patch, "changed": True}, table(("record", "setting", "is now"), rows))
     return patch

@@ -81,7 +81,7 @@ def show_list(url: str, output: Output) -> list[dict[str, Any]]:
 def link(url: str, name: str, issuer: str, subject: str | None, output: Output) -> dict[str, Any]:
     """``subject`` is what the issuer calls this person in ``sub``; ``None`` ends the login, and the tokens stay."""
     account = owner_name(name)
-    failed = f"the login of {account} at {issuer} is as it was"
+    failed = f"the login of {account} at {issuer} is unchanged"
     changed = change(url, {account: {"links": {issuer: subject}}}, failed, look="gitquorum access export")
     text = f"{account} can sign in with {issuer}" if subject else f"{account} can no longer sign in with {issuer}"
     output.result({"account": account, "issuer": issuer, "subject": subject, "changed": changed}, text)

@@ -75,7 +75,7 @@ def audit(home: Home, node: str | None, wanted: AuditFilter, earlier: Sequence[S
     except (OSError, StorageError, sqlite3.Error) as error:
         raise CommandError(f"the journal of {place.id} cannot be read: {error}; try another one with --node") from error
     if flaws:
-        raise CommandError(f"{flaws} entries on {place.id} cannot be believed; look at another node with --node")
+        raise CommandError(f"{flaws} entries on {place.id} failed verification; check another node with --node")
 
 
 def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: AuditFilter, writer: Writer, disk: Line) -> int:

@@ -49,7 +49,7 @@ class Text:
         sys.stdout.write("\n")
         held = [(*(t[k] for k in ("token", "may", "made")), _age(t), t["ends"] or "never", t["made_by"]) for t in tokens]
         self._output.result(None, table(("token", "may", "made", "age", "expires", "made by"), held))
-        state = {True: "encrypted", False: "not encrypted", None: "nobody can tell whether it is encrypted"}
+        state = {True: "encrypted", False: "not encrypted", None: "encryption unknown"}
         sys.stdout.write(f"\ndisk of {disk['node']}: {state[disk['encrypted']]}\n")
 
 

@@ -171,8 +171,10 @@ def _check_well(targets: Sequence[Target], timeout_s: float) -> None:
     give_up_at = time.monotonic() + timeout_s
     while problems := [problem for target in targets if (problem := _unwell(target, len(targets)))]:
         if time.monotonic() >= give_up_at:
-            word = "not everything is well" if not timeout_s else f"not everything is well {timeout_s:.0f} s after a round"
-            raise CommandError(f"{word}: {'; '.join(problems)}; look at: gitquorum status", Exit.UNAVAILABLE)
+            word = (
+                "the cluster is not healthy" if not timeout_s else f"the cluster is not healthy {timeout_s:.0f} s after a round"
+            )
+            raise CommandError(f"{word}: {'; '.join(problems)}; see: gitquorum status", Exit.UNAVAILABLE)
         time.sleep(0.2)
 
 

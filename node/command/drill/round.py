@@ -136,7 +136,7 @@ def run_round(
         fault_at = time.monotonic()
         try:
             fault.begin()
-            say(f"{hit.id}: {_DONE[fault.kind]}, pushes go on for {hold_s:g} s")
+            say(f"{hit.id}: {_DONE[fault.kind]}, pushes continue for {hold_s:g} s")
             time.sleep(hold_s)
         finally:
             with undoing():

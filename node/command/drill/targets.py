@@ -146,7 +146,7 @@ def token_of(place: NodePlace) -> str:
 def _process(target: Target) -> psutil.Process:
     process = processes.running(target.place) if target.place is not None else None
     if process is None:
-        raise CommandError(f"{target.id} does not run; start it: gitquorum start {target.id}", Exit.UNAVAILABLE)
+        raise CommandError(f"{target.id} is not running; start it: gitquorum start {target.id}", Exit.UNAVAILABLE)
     return process
 
 

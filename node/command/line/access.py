@@ -8,12 +8,12 @@ import typer
 from node.command.line.options import At, Json, commands, url_of
 from node.command.output import Output
 
-app = commands("All accounts, groups and rights as one file.")
+app = commands("Export, import and review accounts, groups and permissions.")
 
 
 @app.command()
 def export(context: typer.Context, node: At = None) -> None:
-    """Print all records as JSON: accounts, groups, settings of repositories, hashes of tokens."""
+    """Print all records as JSON: accounts, groups, repository settings and token hashes."""
     from node.command.access import transfer
 
     transfer.export(url_of(context, node))
@@ -23,11 +23,11 @@ def export(context: typer.Context, node: At = None) -> None:
 def import_(
     context: typer.Context,
     file: Annotated[Path, typer.Argument(help="As printed by: gitquorum access export", metavar="FILE")],
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do it. Without this option, only show the difference.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Apply the changes instead of only showing them.")] = False,
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Make all records as a file says. What is not in the file is removed."""
+    """Replace all access records with those in a file, removing any others. A dry run without --yes."""
     from node.command.access import transfer
 
     transfer.import_(url_of(context, node), file, Output(as_json), yes=yes)
@@ -36,13 +36,11 @@ def import_(
 @app.command()
 def log(
     context: typer.Context,
-    account: Annotated[
-        str | None, typer.Argument(help="Only what this account did, and what was changed about it.", metavar="[NAME]")
-    ] = None,
+    account: Annotated[str | None, typer.Argument(help="Only changes made by or to this account.", metavar="[NAME]")] = None,
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Show who changed which right, and when: of everything that you may edit."""
+    """Show the history of permission changes for everything you administer."""
     from node.command.access import log as changes
 
     changes.show(url_of(context, node), account, Output(as_json))

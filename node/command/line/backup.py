@@ -34,18 +34,18 @@ app = typer.Typer(
     no_args_is_help=True,
 )
 
-Folder = Annotated[Path, typer.Argument(help="The folder of back-ups.", metavar="FOLDER")]
+Folder = Annotated[Path, typer.Argument(help="The folder of backups.", metavar="FOLDER")]
 
 
 @app.command()
 def make(
     context: typer.Context,
     folder: Folder,
-    keep: Annotated[int | None, typer.Option(min=1, metavar="N", help="Then remove all but the last N back-ups.")] = None,
+    keep: Annotated[int | None, typer.Option(min=1, metavar="N", help="Then remove all but the last N backups.")] = None,
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Make a back-up while the cluster runs; the word make may be left out. Copies only what the folder lacks."""
+    """Make a backup while the cluster runs; the word make may be left out. Copies only what the folder lacks."""
     from node.command.backup.backup import backup
 
     backup(url_of(context, node), folder, keep, Output(as_json))
@@ -53,7 +53,7 @@ def make(
 
 @app.command()
 def verify(folder: Folder, as_json: Json = False) -> None:
-    """List the back-ups, and check every byte and signature. Needs no cluster. Exit code 1 if anything is damaged."""
+    """List the backups, and check every byte and signature. Needs no cluster. Exit code 1 if anything is damaged."""
     from node.command.backup.verify import verify as look
 
     look(folder, Output(as_json))
@@ -62,7 +62,7 @@ def verify(folder: Folder, as_json: Json = False) -> None:
 def restore(
     context: typer.Context,
     folder: Folder,
-    number: Annotated[int | None, typer.Option(min=1, metavar="N", help="Which back-up. Default: the last.")] = None,
+    number: Annotated[int | None, typer.Option(min=1, metavar="N", help="Which backup. Default: the last.")] = None,
     only: Annotated[
         list[str] | None, typer.Option(metavar="OWNER/REPO", help="Only this repository, and no accounts. Repeatable.")
     ] = None,
@@ -73,7 +73,7 @@ def restore(
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Add the repositories of a back-up that the cluster lacks; to a new cluster also the accounts. Overwrites nothing."""
+    """Restore missing repositories from a backup, and on a new cluster also the accounts. Overwrites nothing."""
     from node.command.backup.restore import restore as bring_back
 
     bring_back(url_of(context, node), folder, Output(as_json), number=number, only=only or (), trust_names=trust_names)

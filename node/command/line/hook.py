@@ -7,18 +7,16 @@ import typer
 from node.command.line.options import At, Json, Yes, commands, confirm_on_terminal, url_of
 from node.command.output import Output
 
-app = commands("Webhooks: tell a CI server or a chat that repositories have changed.")
+app = commands("Manage webhooks, which notify other services of repository changes.")
 
 Name = Annotated[str, typer.Argument(help="Name of the hook.", metavar="NAME")]
-Url = Annotated[str, typer.Argument(help="Where events go. hook_targets in node.toml must list its origin.", metavar="URL")]
-Repos = Annotated[
-    list[str], typer.Option("--repos", help="acme/web, 'acme/*' or '*'. You need admin on it. Repeat it for more.")
-]
+Url = Annotated[str, typer.Argument(help="URL of the receiver. hook_targets in node.toml must list its origin.", metavar="URL")]
+Repos = Annotated[list[str], typer.Option("--repos", help="acme/web, 'acme/*' or '*'. Requires the admin role. Repeatable.")]
 
 
 @app.command()
 def add(context: typer.Context, name: Name, url: Url, repos: Repos, node: At = None, as_json: Json = False) -> None:
-    """Add a hook. Prints the secret of its signatures once."""
+    """Add a webhook, and print its signing secret once."""
     from node.command import hooks
 
     hooks.add(url_of(context, node), name, url, repos, Output(as_json))
@@ -26,7 +24,7 @@ def add(context: typer.Context, name: Name, url: Url, repos: Repos, node: At = N
 
 @app.command("list")
 def list_(context: typer.Context, node: At = None, as_json: Json = False) -> None:
-    """List your hooks, and why events wait. Cluster admins see all hooks."""
+    """List your webhooks and their delivery status. Cluster admins see all webhooks."""
     from node.command import hooks
 
     hooks.show_list(url_of(context, node), Output(as_json))
@@ -34,7 +32,7 @@ def list_(context: typer.Context, node: At = None, as_json: Json = False) -> Non
 
 @app.command("test")
 def try_(context: typer.Context, name: Name, node: At = None, as_json: Json = False) -> None:
-    """Send a test event, and show the receiver's answer."""
+    """Send a test event, and show the receiver's response."""
     from node.command import hooks
 
     hooks.test(url_of(context, node), name, Output(as_json))
@@ -42,7 +40,7 @@ def try_(context: typer.Context, name: Name, node: At = None, as_json: Json = Fa
 
 @app.command()
 def remove(context: typer.Context, name: Name, yes: Yes = False, node: At = None, as_json: Json = False) -> None:
-    """Remove a hook. Events that wait are not sent."""
+    """Remove a webhook and discard its pending events."""
     from node.command import hooks
 
     confirm_on_terminal(f"Remove the webhook {name}, its secret and its undelivered events?", yes=yes)

@@ -8,7 +8,7 @@ import typer
 from node.command.line.options import At, Json, Yes, commands, confirm_on_terminal, url_of
 from node.command.output import Output
 
-app = commands("SSH keys: what git signs in with over SSH. Without --user or --repo, your own.")
+app = commands("Manage SSH keys: your own, unless --user or --repo is given.")
 
 User = Annotated[str | None, typer.Option("--user", help="The key of another account.", metavar="NAME")]
 Repo = Annotated[str | None, typer.Option("--repo", help="A deploy key: for one repository only.", metavar="OWNER/REPO")]
@@ -18,10 +18,10 @@ Repo = Annotated[str | None, typer.Option("--repo", help="A deploy key: for one 
 def add(
     context: typer.Context,
     file: Annotated[Path, typer.Argument(help="The public key, as ~/.ssh/id_ed25519.pub; - for standard input.")],
-    name: Annotated[str | None, typer.Option(help="What lists and history call it. Default: the name of the file.")] = None,
+    name: Annotated[str | None, typer.Option(help="Name of the key. Default: the name of the file.")] = None,
     user: User = None,
     repo: Repo = None,
-    read: Annotated[bool, typer.Option("--read", help="It may only read.")] = False,
+    read: Annotated[bool, typer.Option("--read", help="Read-only access.")] = False,
     days: Annotated[int | None, typer.Option(min=1, max=36_500, help="Days until it expires. Default: never.")] = None,
     node: At = None,
     as_json: Json = False,
@@ -53,7 +53,7 @@ def remove(
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """End a key at once, also in connections that are open."""
+    """Remove a key immediately, even for open connections."""
     from node.command.access import keys, tokens
 
     url = url_of(context, node)

@@ -7,7 +7,7 @@ import typer
 from node.command.line.options import At, Json, RepoName, commands, url_of
 from node.command.output import Output
 
-app = commands("Large files and locks of Git LFS. For daily work, use git lfs.")
+app = commands("Administer Git LFS files and locks. For daily work, use git lfs.")
 
 
 @app.command()
@@ -18,7 +18,7 @@ def unlock(
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Remove anybody's lock. It takes admin on the repository, which no SSH key has."""
+    """Remove any user's lock. Requires a token with the admin role on the repository."""
     from node.command import lfs
 
     lfs.unlock(url_of(context, node), name, path, Output(as_json))
@@ -31,7 +31,7 @@ def prune(
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """List the files in the bucket that no repository has, and that are older than a day. Every node has to be up."""
+    """List unreferenced files in the bucket that are older than a day. All nodes must be up."""
     from node.command import lfs
 
     lfs.prune(url_of(context, node), Output(as_json), delete=yes)

@@ -25,7 +25,7 @@ At = Annotated[
     typer.Option(
         "--node",
         envvar="GITQUORUM_NODE",
-        help="Node to ask: id, number or http:// URL. Default: the first that answers.",
+        help="Node to contact: id, number or URL. Default: the first reachable node.",
     ),
 ]
 

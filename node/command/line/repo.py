@@ -9,10 +9,10 @@ import typer
 from node.command.line.options import At, Json, RepoName, Yes, commands, confirm, confirm_on_terminal, url_of
 from node.command.output import Output
 
-app = commands("Repositories, and who may do what with them.")
+app = commands("Manage repositories and their permissions.")
 
 Who = Annotated[str, typer.Argument(help="An account or a group.", metavar="NAME")]
-Role = Annotated[Literal["read", "write", "admin", "none"], typer.Argument(help="none withdraws the access.")]
+Role = Annotated[Literal["read", "write", "admin", "none"], typer.Argument(help="none revokes access.")]
 
 
 @app.command()
@@ -26,14 +26,14 @@ def create(context: typer.Context, name: RepoName, node: At = None, as_json: Jso
 @app.command()
 def fork(
     context: typer.Context,
-    parent: Annotated[str, typer.Argument(help="The repository to copy. You need write on it.", metavar="OWNER/PARENT")],
+    parent: Annotated[str, typer.Argument(help="The repository to copy. Requires write access.", metavar="OWNER/PARENT")],
     name: RepoName,
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Copy a repository within the cluster, with its large files. The copy takes no room.
+    """Copy a repository within the cluster, with its large files. The copy uses no extra disk space.
 
-    It is private, and has no grants, tokens, keys, locks or hooks. If the command breaks off, run it again.
+    It is private, and has no grants, tokens, keys, locks or hooks. If the command is interrupted, run it again.
     """
     from node.command import repos
 
@@ -48,15 +48,13 @@ def import_(
     skip_invalid_refs: Annotated[
         bool, typer.Option("--skip-invalid-refs", help="Leave out refs whose names are too long or not UTF-8.")
     ] = False,
-    missing_files: Annotated[
-        bool, typer.Option("--missing-files", help="Go on without large files that cannot be had.")
-    ] = False,
+    missing_files: Annotated[bool, typer.Option("--missing-files", help="Skip LFS files that cannot be downloaded.")] = False,
     node: At = None,
     as_json: Json = False,
 ) -> None:
     """Copy a repository from another Git server: branches, tags, notes, default branch and large files.
 
-    It needs room for the whole repository in the temporary folder (TMPDIR).
+    It needs space for the whole repository in the temporary folder (TMPDIR).
     """
     from node.command.importing import importing
 
@@ -69,14 +67,12 @@ def import_(
 def mirror(
     context: typer.Context,
     name: RepoName,
-    folder: Annotated[Path | None, typer.Argument(help="Where to. Default: REPO.git in this folder.")] = None,
-    local: Annotated[
-        bool, typer.Option("--local", help="Take what that node has, even if no majority answers. It may be out of date.")
-    ] = False,
+    folder: Annotated[Path | None, typer.Argument(help="Destination. Default: REPO.git in this folder.")] = None,
+    local: Annotated[bool, typer.Option("--local", help="Read from the node without a quorum. The data may be stale.")] = False,
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Copy a repository into a bare one, as a backup; again: bring it up to date."""
+    """Create or update a local bare mirror of a repository."""
     from node.command import mirror
 
     mirror.mirror(url_of(context, node), name, folder, Output(as_json), local=local)
@@ -100,7 +96,7 @@ def show(context: typer.Context, name: RepoName, node: At = None, as_json: Json 
 
 @app.command()
 def access(context: typer.Context, name: RepoName, node: At = None, as_json: Json = False) -> None:
-    """Show who may do what with a repository, and why."""
+    """Show the permissions on a repository and where each comes from."""
     from node.command.access import settings
 
     settings.show(url_of(context, node), name, Output(as_json))
@@ -118,18 +114,16 @@ def grant(context: typer.Context, name: RepoName, who: Who, role: Role, node: At
 def edit(
     context: typer.Context,
     name: RepoName,
-    public: Annotated[
-        bool | None, typer.Option("--public/--private", help="Whether everybody may clone it, without an account too.")
-    ] = None,
+    public: Annotated[bool | None, typer.Option("--public/--private", help="Allow or forbid anonymous read access.")] = None,
     about: Annotated[str | None, typer.Option(help="Description, up to 160 characters.")] = None,
     default_branch: Annotated[str | None, typer.Option(help="The branch that a clone checks out.", metavar="BRANCH")] = None,
     archived: Annotated[
-        bool | None, typer.Option("--archived/--no-archived", help="Whether it is read-only: it takes no pushes.")
+        bool | None, typer.Option("--archived/--no-archived", help="An archived repository rejects pushes.")
     ] = None,
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Change a repository's settings. What is not named stays as it is."""
+    """Change a repository's settings. Omitted settings are unchanged."""
     from node.command.access import settings
 
     wanted = {"public": public, "about": about, "archived": archived}
@@ -150,7 +144,7 @@ def protect(
     ] = None,
     force: Annotated[
         list[str] | None,
-        typer.Option(help="Who may also rewind or delete it. Default: admin.", metavar="NAME"),
+        typer.Option(help="Who may also force-push or delete it. Default: admin.", metavar="NAME"),
     ] = None,
     off: Annotated[bool, typer.Option("--off", help="Remove this rule.")] = False,
     node: At = None,
@@ -172,17 +166,17 @@ def job(
     name: RepoName,
     job: Annotated[str | None, typer.Argument(help="A name for the job, for history. Without it, show all.")] = None,
     issuer: Annotated[str | None, typer.Argument(help="Name of the issuer in node.toml.")] = None,
-    subject: Annotated[str | None, typer.Argument(help="What the issuer calls the job: sub.")] = None,
+    subject: Annotated[str | None, typer.Argument(help="The job's OIDC subject (sub claim).")] = None,
     claim: Annotated[
         list[str] | None,
-        typer.Option(help="What else the issuer must say of it, such as repository_id=456. Repeatable.", metavar="NAME=VALUE"),
+        typer.Option(help="Another required claim, such as repository_id=456. Repeatable.", metavar="NAME=VALUE"),
     ] = None,
-    read: Annotated[bool, typer.Option("--read", help="It may only read.")] = False,
-    off: Annotated[bool, typer.Option("--off", help="Withdraw its access.")] = False,
+    read: Annotated[bool, typer.Option("--read", help="Read-only access.")] = False,
+    off: Annotated[bool, typer.Option("--off", help="Revoke its access.")] = False,
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Let a CI job use a repository without a token, by what its issuer says of it."""
+    """Give a CI job access to a repository through its OIDC identity."""
     from node.command.access import jobs
 
     url, output = url_of(context, node), Output(as_json)
@@ -234,14 +228,16 @@ def sweep(
     context: typer.Context,
     name: RepoName,
     now: Annotated[
-        bool, typer.Option("--now", help="Keep only what refs reach now. For a password that was pushed. Asks first.")
+        bool, typer.Option("--now", help="Remove all unreachable objects now, such as a leaked secret. Asks for confirmation.")
     ] = False,
-    wait: Annotated[float, typer.Option(min=0, help="Seconds to wait for its end. It goes on without this command.")] = 3600,
+    wait: Annotated[
+        float, typer.Option(min=0, help="Seconds to wait for completion. It then continues in the background.")
+    ] = 3600,
     yes: Yes = False,
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Remove what no branch or tag has reached for 14 days. Pushes go on meanwhile."""
+    """Garbage-collect objects that have been unreachable for 14 days. Does not block pushes."""
     from node.command.sweep import sweep as run
 
     run(url_of(context, node), name, Output(as_json), lambda question: yes or confirm(question, "sweep"), now=now, wait_s=wait)
@@ -249,7 +245,7 @@ def sweep(
 
 @app.command()
 def delete(context: typer.Context, name: RepoName, yes: Yes = False, node: At = None, as_json: Json = False) -> None:
-    """Delete a repository on every node. Asks first."""
+    """Delete a repository on every node. Asks for confirmation."""
     from node.command import repos
 
     repos.delete(url_of(context, node), name, Output(as_json), lambda question: yes or confirm(question, "delete"))

@@ -7,7 +7,7 @@ import typer
 from node.command.line.options import At, Json, Yes, cluster_of, commands, confirm, confirm_on_terminal, home_of, url_of
 from node.command.output import CommandError, Exit, Output
 
-app = commands("The host keys by which SSH clients know this cluster.")
+app = commands("Show and rotate the cluster's SSH host keys.")
 
 
 @app.command("known-hosts")
@@ -23,15 +23,17 @@ def known_hosts(context: typer.Context, node: At = None, as_json: Json = False) 
 def rotate(
     context: typer.Context,
     finish: Annotated[bool, typer.Option("--finish", help="Drop the old keys: about 30 days after the first step.")] = False,
-    now: Annotated[bool, typer.Option("--now", help="Replace all keys at once, after a theft. Every client warns.")] = False,
+    now: Annotated[
+        bool, typer.Option("--now", help="Replace all keys immediately, after a compromise. Clients will warn.")
+    ] = False,
     yes: Yes = False,
     as_json: Json = False,
 ) -> None:
-    """Make new host keys. Nodes announce them beside the old ones until --finish."""
+    """Generate new host keys. Nodes announce them alongside the old ones until --finish."""
     from node.command import ssh
 
     if finish and now:
-        raise CommandError("--finish and --now exclude each other", Exit.USAGE)
+        raise CommandError("--finish and --now cannot be used together", Exit.USAGE)
     home, output = home_of(context), Output(as_json)
     if now:
         ssh.replace(home, output, lambda question: yes or confirm(question, "replace them"))

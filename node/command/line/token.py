@@ -7,7 +7,7 @@ import typer
 from node.command.line.options import At, Json, Yes, commands, confirm, confirm_on_terminal, home_of, url_of
 from node.command.output import CommandError, Exit, Output
 
-app = commands("Tokens: what git sends as password. Without --user or --repo, your own.")
+app = commands("Manage access tokens: your own, unless --user or --repo is given.")
 
 Name = Annotated[str, typer.Argument(help="Name of the token, for example laptop.", metavar="NAME")]
 User = Annotated[str | None, typer.Option("--user", help="The token of another account.", metavar="NAME")]
@@ -26,9 +26,9 @@ def create(
     name: Name,
     user: User = None,
     repo: Repo = None,
-    read: Annotated[bool, typer.Option("--read", help="It may only read: short for --may read.")] = False,
+    read: Annotated[bool, typer.Option("--read", help="Read-only access: short for --may read.")] = False,
     may: Annotated[
-        Literal["read", "write", "all"], typer.Option(help="The most that it allows. all: settings and other tokens, too.")
+        Literal["read", "write", "all"], typer.Option(help="Scope of the token. all includes settings and other tokens.")
     ] = "write",
     days: Days = None,
     node: At = None,
@@ -44,7 +44,7 @@ def create(
 
 @app.command("list")
 def list_(context: typer.Context, user: User = None, repo: Repo = None, node: At = None, as_json: Json = False) -> None:
-    """List tokens. Their secrets are stored nowhere."""
+    """List tokens. Their secrets are not stored."""
     from node.command.access import tokens
 
     url = url_of(context, node)
@@ -76,13 +76,13 @@ def revoke(
     repo: Repo = None,
     all_: Annotated[bool, typer.Option("--all", help="All tokens of that account or repository.")] = False,
     everybody: Annotated[
-        bool, typer.Option("--everybody", help="With --all: of all accounts and repositories. Asks first.")
+        bool, typer.Option("--everybody", help="With --all: of all accounts and repositories. Asks for confirmation.")
     ] = False,
     yes: Yes = False,
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """End a token at once."""
+    """Revoke a token immediately."""
     from node.command.access import tokens
 
     if all_ == (name is not None) or (everybody and (not all_ or user or repo)):

@@ -15,18 +15,16 @@ def show(
     context: typer.Context,
     transaction: Annotated[
         str,
-        typer.Argument(
-            help="Transaction id, as printed by a push. Or, in quotes, the address that came with an unknown outcome."
-        ),
+        typer.Argument(help="Transaction id, as printed by a push. Or, in quotes, the URL returned with an unknown outcome."),
     ],
-    repo: Annotated[str | None, typer.Option(metavar="OWNER/REPO", help="The repository in that address; with --base.")] = None,
+    repo: Annotated[str | None, typer.Option(metavar="OWNER/REPO", help="The repository in that URL; with --base.")] = None,
     base: Annotated[
-        int | None, typer.Option(min=0, help="The base in that address: the outcome is told even if no record is left.")
+        int | None, typer.Option(min=0, help="The base in that URL: finds the outcome even after its record has expired.")
     ] = None,
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Show the outcome of a transaction, its votes, where its time went, and the node that settled it."""
+    """Show the outcome of a transaction, its votes, its timing, and the node that settled it."""
     from node.command import transactions
 
     transactions.show(url_of(context, node), transaction, Output(as_json), repo, base)

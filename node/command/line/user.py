@@ -7,7 +7,7 @@ import typer
 from node.command.line.options import At, Json, Yes, commands, confirm, url_of
 from node.command.output import Output
 
-app = commands("Accounts: people and bots.")
+app = commands("Manage accounts for people and bots.")
 
 Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
 
@@ -16,7 +16,7 @@ Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NA
 def add(
     context: typer.Context,
     name: Account,
-    admin: Annotated[bool, typer.Option("--admin", help="A cluster admin, who may do everything.")] = False,
+    admin: Annotated[bool, typer.Option("--admin", help="Make the account a cluster admin.")] = False,
     node: At = None,
     as_json: Json = False,
 ) -> None:
@@ -42,7 +42,7 @@ def edit(
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Make somebody a cluster admin, or end that."""
+    """Grant or revoke the cluster admin role."""
     from node.command.access import users
 
     users.edit(url_of(context, node), name, Output(as_json), admin=admin)
@@ -56,13 +56,11 @@ def link(
     context: typer.Context,
     name: Account,
     issuer: Issuer,
-    subject: Annotated[
-        str, typer.Argument(help="What the issuer calls this person. Whoever signs in without a link is shown it.")
-    ],
+    subject: Annotated[str, typer.Argument(help="The user's OIDC subject. A sign-in attempt without a link displays it.")],
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Let somebody sign in with a company login."""
+    """Link an account to a single sign-on (OIDC) identity."""
     from node.command.access import users
 
     users.link(url_of(context, node), name, issuer, subject, Output(as_json))
@@ -70,7 +68,7 @@ def link(
 
 @app.command()
 def unlink(context: typer.Context, name: Account, issuer: Issuer, node: At = None, as_json: Json = False) -> None:
-    """End a company login. The account and its tokens stay."""
+    """Unlink a single sign-on identity. Keeps the account and its tokens."""
     from node.command.access import users
 
     users.link(url_of(context, node), name, issuer, None, Output(as_json))
@@ -78,7 +76,7 @@ def unlink(context: typer.Context, name: Account, issuer: Issuer, node: At = Non
 
 @app.command()
 def disable(context: typer.Context, name: Account, node: At = None, as_json: Json = False) -> None:
-    """Lock somebody out."""
+    """Disable an account."""
     from node.command.access import users
 
     users.disable(url_of(context, node), name, Output(as_json))
@@ -86,7 +84,7 @@ def disable(context: typer.Context, name: Account, node: At = None, as_json: Jso
 
 @app.command()
 def enable(context: typer.Context, name: Account, node: At = None, as_json: Json = False) -> None:
-    """Let somebody in again who was locked out."""
+    """Enable a disabled account."""
     from node.command.access import users
 
     users.enable(url_of(context, node), name, Output(as_json))
@@ -94,7 +92,7 @@ def enable(context: typer.Context, name: Account, node: At = None, as_json: Json
 
 @app.command()
 def remove(context: typer.Context, name: Account, yes: Yes = False, node: At = None, as_json: Json = False) -> None:
-    """Remove an account and its tokens for good. Asks first. The name is never used again."""
+    """Remove an account and its tokens permanently. Asks for confirmation. The name cannot be reused."""
     from node.command.access import users
 
     users.remove(url_of(context, node), name, Output(as_json), lambda question: yes or confirm(question, "remove"))

@@ -99,6 +99,6 @@ def start_broker(home: Home, output: Output, image: str = docker.IMAGE) -> dict[
 def _own_broker(home: Home, cluster: Cluster, image: str = docker.IMAGE) -> brokers.ClusterBroker:
     broker = brokers.broker_of(home, cluster, image)
     if not broker.ours:
-        why = "uses a broker that is not ours" if cluster.broker.kind == "url" else "has no broker (direct transport)"
+        why = "uses an external broker" if cluster.broker.kind == "url" else "has no broker (direct transport)"
         raise CommandError(f"this cluster {why}; nothing to kill or start", Exit.USAGE)
     return broker

@@ -284,7 +284,7 @@ class Home:
         """
         if self.config.is_file() and not self.exists:
             raise CommandError(
-                f"{self.folder} is the folder of one node, which this command does not start or end: name another folder with "
+                f"{self.folder} is the folder of one node, which this command does not start or stop: name another folder with "
                 "--directory",
                 Exit.USAGE,
             )

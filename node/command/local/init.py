@@ -128,7 +128,7 @@ def set_transport(path: Path, amqp_url: str | None) -> None:
     text = "\n".join(lines) + "\n"
     parsed = tomllib.loads(text)
     if parsed.get("transport") != ("direct" if amqp_url is None else "amqp") or parsed.get("amqp_url") != amqp_url:
-        raise CommandError(f"{path} could not be changed; set transport and amqp_url in it by hand, then run it again")
+        raise CommandError(f"{path} could not be changed; set transport and amqp_url in it manually, then run it again")
     if text != read_text(path):
         write_private_text(path, text)
 

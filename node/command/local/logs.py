@@ -47,7 +47,7 @@ def show(home: Home, wanted: Wanted, output: Output) -> None:
         last = deque(heapq.merge(*(log.whole() for log in logs), key=_BY_TIME), maxlen=count)
         if about and not last and not wanted.follow:
             raise CommandError(
-                f'no line names {about}. A push that succeeds is logged only with log_level = "debug"; '
+                f'no log line mentions {about}. A push that succeeds is logged only with log_level = "debug"; '
                 f"try: gitquorum tx show {about}",
                 Exit.NOT_FOUND,
             )

@@ -191,7 +191,7 @@ def wait_ready(nodes: tuple[NodePlace, ...], timeout_s: float) -> None:
                 raise CommandError(f"{node.id} ended: {_last_words(node)} (log: {node.log})")
         if waiting and time.monotonic() >= give_up_at:
             told = "; ".join(f"{name}: {reasons[name]}" for name in waiting)
-            raise CommandError(f"not ready after {timeout_s:.0f} s: {told}; look at: gitquorum status", Exit.UNAVAILABLE)
+            raise CommandError(f"not ready after {timeout_s:.0f} s: {told}; see: gitquorum status", Exit.UNAVAILABLE)
         if waiting:
             time.sleep(POLL_S)
 

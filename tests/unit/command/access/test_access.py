@@ -226,7 +226,7 @@ def test_whoever_has_no_token_of_his_own_has_to_name_somebody(node: AccessNode) 
 
     with acting_with(Operator()), refused(Exit.USAGE, "whose token?.*--user NAME"):
         whose(node.url, None, None)
-    with refused(Exit.USAGE, "exclude each other"):
+    with refused(Exit.USAGE, "cannot be used together"):
         whose(node.url, "ada", "alice/project")
 
 
@@ -295,7 +295,7 @@ def test_a_token_that_is_made_while_all_are_revoked_is_named(node: AccessNode, m
         records.change(url, {"bob": user("bob")}, failed, look=look)
 
     monkeypatch.setattr(tokens, "change", made_meanwhile)
-    with refused(Exit.FAILED, "somebody has made tokens meanwhile, for bob: run it again"):
+    with refused(Exit.FAILED, "new tokens were created in the meantime for bob: run it again"):
         tokens.revoke_everybodys(node.url, Recorder(), lambda question: True)
 
 
@@ -370,7 +370,7 @@ def test_a_withdrawal_that_takes_less_than_it_seems_to_says_so(node: AccessNode)
     settings.grant(node.url, "alice/project", "acme", "none", output)
     assert [line.partition(";")[0] for line in output.said] == [
         "bbo had no grant on carol/old",
-        "bbo was no member of acme",
+        "bbo was not a member of acme",
         "bob still has read on alice/project: member of acme",
     ]
 
@@ -476,7 +476,7 @@ def test_an_older_file_locks_out_whom_it_says_and_leaves_out_what_is_gone(
     assert node.record("bob")["disabled"]
     assert node.record("carol") == {"kind": "removed"}
     assert node.record("alice/project") == {"grants": {"bob": "write"}, "protect": {"refs/heads/x": {"push": ("bob",)}}}
-    assert output.said[0] == "left out, as they do not exist any more: carol, gone/away"
+    assert output.said[0] == "skipped because they no longer exist: carol, gone/away"
     assert len([each for each in node.asked if each.method == "PATCH" and b"bob" in each.body]) == 1, "all of it, or nothing"
 
 

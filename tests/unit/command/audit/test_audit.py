@@ -250,7 +250,7 @@ def test_the_command_reads_the_disk_of_the_node_whose_folder_it_is(
     assert sorted((path.name, path.stat().st_mtime_ns) for path in (disk / ".journal").iterdir()) == before
     edit(disk, f"DELETE FROM history WHERE {PUSH}")
     assert main(["-C", str(folder), "audit", "--csv"]) == 1
-    assert "1 entries on node-1 cannot be believed" in capsys.readouterr().err
+    assert "1 entries on node-1 failed verification" in capsys.readouterr().err
     assert main(["-C", str(folder), "audit", "--node", "2"]) == 1
     assert "node-2" in capsys.readouterr().err
 

@@ -252,7 +252,7 @@ def test_the_command_says_what_comes_next(
     assert command.main(["--directory", str(project / ".gitquorum"), "init", "--broker-cluster"]) == Exit.USAGE
     capsys.readouterr()
     assert command.main(["--directory", str(project / ".gitquorum"), "init", "--compose"]) == Exit.USAGE
-    assert "leave out --directory" in capsys.readouterr().err
+    assert "omit --directory" in capsys.readouterr().err
     (project / "x").mkdir()
     monkeypatch.chdir(project / "x")
     assert command.main(["init", "--compose"]) == Exit.USAGE
