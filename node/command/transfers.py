@@ -1,4 +1,4 @@
-"""HTTP for pushes, uploads and backups, with urllib3. Short API requests use ``client``, which starts faster."""
+"""HTTP for pushes and uploads, with urllib3. API requests and backups use ``client``, which starts faster."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager

@@ -2,18 +2,19 @@
 
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from http import HTTPStatus
+from http.client import HTTPException, HTTPResponse
 from itertools import count
 from typing import TypeVar
+from urllib.parse import urlsplit
 
 import msgspec
-from urllib3 import BaseHTTPResponse
 
 from node.command.backup.folder import Folder
 from node.command.backup.proof import value_in
-from node.command.client import NodeSilent, answer_of, authorization, refuse
+from node.command.client import NodeSilent, answer_of, authorization, connection_to, refuse, silence
 from node.command.output import CommandError, Exit
-from node.command.transfers import Connection
 from node.ports.snapshots import Signers
 from node.protocol.catch_up import HistoryRefused
 from node.protocol.change import Change, PackRef
@@ -36,7 +37,7 @@ class Source:
 
     def __init__(self, url: str) -> None:
         self.url = url
-        self._connection = Connection(url, SILENCE_S)
+        self._connection = connection_to(url, SILENCE_S)
         self.signers = msgspec.json.decode(self._get("", "back-ups cannot be made or restored", self._all), type=Signers)
 
     def close(self) -> None:
@@ -98,7 +99,7 @@ class Source:
     def copy(self, repository: RepoId, pack: PackRef, folder: Folder) -> bool:
         """Whether the pack and its index have arrived whole. If not, they were replaced, or are damaged on this node."""
 
-        def store(answer: BaseHTTPResponse) -> bool:
+        def store(answer: HTTPResponse) -> bool:
             parts = (pack.size_bytes, "pack", pack.sha256), (pack.index_size_bytes, "idx", pack.index_sha256)
             whole = all(folder.put(self._pieces(answer, size), kind, digest) == digest for size, kind, digest in parts)
             return whole and not self._all(answer)
@@ -108,14 +109,14 @@ class Source:
     def copy_file(self, repository: RepoId, file: LargeFile, folder: Folder) -> bool:
         """The same for a large file."""
 
-        def store(answer: BaseHTTPResponse) -> bool:
+        def store(answer: HTTPResponse) -> bool:
             return folder.put(self._pieces(answer, file.size_bytes), "lfs", file.sha256) == file.sha256 and not self._all(
                 answer
             )
 
         return self._copy(f"/{repository}/files/{file.sha256}", repository, store)
 
-    def _copy(self, path: str, repository: RepoId, store: Callable[[BaseHTTPResponse], bool]) -> bool:
+    def _copy(self, path: str, repository: RepoId, store: Callable[[HTTPResponse], bool]) -> bool:
         try:
             return self._get(path, repository, store)
         except CommandError as error:
@@ -123,7 +124,7 @@ class Source:
                 return False
             raise
 
-    def _get(self, path: str, what: str, read: Callable[[BaseHTTPResponse], Got]) -> Got:
+    def _get(self, path: str, what: str, read: Callable[[HTTPResponse], Got]) -> Got:
         for tries in count():
             try:
                 return self._once(path, what, read)
@@ -133,16 +134,30 @@ class Source:
             time.sleep(PAUSES_S[tries])
         raise AssertionError("count() never ends")
 
-    def _once(self, path: str, what: str, read: Callable[[BaseHTTPResponse], Got]) -> Got:
-        with self._connection.request("GET", f"/snapshots{path}", authorization(self.url)) as answer:
+    def _once(self, path: str, what: str, read: Callable[[HTTPResponse], Got]) -> Got:
+        connection, answer = self._connection, None
+        target = f"{urlsplit(self.url).path.rstrip('/')}/snapshots{path}"
+        try:
+            self._heard(partial(connection.request, "GET", target, headers=authorization(self.url)))
+            answer = self._heard(connection.getresponse)
             if answer.status not in (HTTPStatus.OK, HTTPStatus.NO_CONTENT):
-                raise refuse(answer_of(answer), what)
+                raise refuse(self._heard(partial(answer_of, answer)), what)
             return read(answer)
+        finally:
+            if answer is None or not answer.isclosed():
+                connection.close()
 
-    def _all(self, answer: BaseHTTPResponse) -> bytes:
-        return answer.read()
+    def _all(self, answer: HTTPResponse) -> bytes:
+        return self._heard(answer.read)
 
-    def _pieces(self, answer: BaseHTTPResponse, size: int) -> Iterator[bytes]:
-        while size and (piece := answer.read(min(size, PIECE_BYTES))):
+    def _pieces(self, answer: HTTPResponse, size: int) -> Iterator[bytes]:
+        while size and (piece := self._heard(partial(answer.read, min(size, PIECE_BYTES)))):
             yield piece
             size -= len(piece)
+
+    def _heard(self, call: Callable[[], Got]) -> Got:
+        """Keeps errors of the network apart from those of the folder: both are ``OSError``."""
+        try:
+            return call()
+        except (OSError, HTTPException) as error:
+            raise silence(self.url, error, sent=True) from error
