@@ -108,7 +108,7 @@ def test_help_lists_every_command_under_a_task_and_begins_with_up(capsys):
 
 def command_names(app: typer.Typer, before: str = "") -> Iterator[str]:
     for each in app.registered_commands:
-        yield before + (each.name or (each.callback.__name__ if each.callback else ""))
+        yield before + (each.name or (each.callback.__name__.replace("_", "-") if each.callback else ""))
     for inner in app.registered_groups:
         assert inner.typer_instance is not None
         yield from command_names(inner.typer_instance, f"{inner.name} ")
