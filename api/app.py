@@ -15,13 +15,14 @@ from starlette.exceptions import HTTPException
 from starlette.routing import Match
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from api.access import Door
-from api.ceiling import Ceiling
+from api.authorization import Authorizer
 from api.lfs.app import PATH as LFS_PATH
 from api.lfs.app import Lfs
 from api.problems import Problem, problem
+from api.rate_limiter import RateLimiter
 from api.replicate import PATH as REPLICATE_PATH
 from api.replicate import Replicate
+from api.request_log import RequestLog
 from api.rest import openapi
 from api.rest.access import AccessRoutes
 from api.rest.bucket import BucketRoutes
@@ -36,16 +37,15 @@ from api.rest.ssh import SshRoutes
 from api.rest.transactions import TransactionRoutes
 from api.rest.undo import UndoRoutes
 from api.rest.upgrade import UpgradeRoutes
-from api.server.edge import Edge, explained
+from api.server.middleware import RequestMiddleware, explained
 from api.sub_path import SubPath
-from api.visits import Visits
 from api.web.app import Web
 from node.config import Config
-from node.machine import Sampler
 from node.peers.partition import Isolation
+from node.platform.machine import Sampler
+from node.ports.maintenance import IntegrityCheck, Rejoins
 from node.ports.service import Service
 from node.ports.transport import DirectEndpoint
-from node.ports.upkeep import Care, Rejoins
 
 VERSION = "1.0.0"
 """The version of the API, not of the program."""
@@ -62,13 +62,13 @@ def create_app(
     direct: DirectEndpoint | None = None,
     smart_http: ASGIApp | None = None,
     web: Web | None = None,
-    care: Care | None = None,
+    integrity: IntegrityCheck | None = None,
     rejoins: Rejoins | None = None,
     isolation: Isolation | None = None,
-    visits: Visits | None = None,
+    request_log: RequestLog | None = None,
 ) -> FastAPI:
     """Everything that the node's one port serves; ``isolation`` if drills are allowed."""
-    sampler, visits = Sampler(config), visits or Visits()
+    sampler, request_log = Sampler(config), request_log or RequestLog()
 
     @asynccontextmanager
     async def lifespan(app: FastAPI) -> AsyncIterator[None]:
@@ -79,7 +79,7 @@ def create_app(
             await sampler.stop()
 
     lfs = None if smart_http is None else Lfs(service, config)
-    app = _Application(lifespan, visits, web, smart_http, None if direct is None else Replicate(direct, config), lfs)
+    app = _Application(lifespan, request_log, web, smart_http, None if direct is None else Replicate(direct, config), lfs)
     routers = [
         HealthRoutes(service, sampler).router,
         SshRoutes(service, config).router,
@@ -92,19 +92,19 @@ def create_app(
         BucketRoutes(service).router,
         UpgradeRoutes(service, config).router,
     ]
-    if care is not None:
-        routers.append(RepairRoutes(care).router)
+    if integrity is not None:
+        routers.append(RepairRoutes(integrity).router)
     if rejoins is not None:
         routers.append(RejoinRoutes(rejoins, config).router)
     if isolation is not None:
         routers.append(DrillRoutes(isolation, config).router)
-    door = [Depends(Door(lambda: service.access, Ceiling(config)))]
+    authorizer = [Depends(Authorizer(lambda: service.access, RateLimiter(config)))]
     for router in routers:
-        app.include_router(router, dependencies=door)
+        app.include_router(router, dependencies=authorizer)
     app.state.config = config
     app.sub_path = SubPath.of(config, service) if config else None
     app.state.routers = routers  # FastAPI keeps them wrapped, without their methods, which a 405 has to name
-    app.add_middleware(Edge, visits, rest=config)
+    app.add_middleware(RequestMiddleware, request_log, rest=config)
     return app
 
 
@@ -117,16 +117,16 @@ class _Application(FastAPI):
     def __init__(
         self,
         lifespan: Any,
-        visits: Visits,
+        request_log: RequestLog,
         web: Web | None,
         smart_http: ASGIApp | None,
         replicate: ASGIApp | None,
         lfs: Lfs | None,
     ) -> None:
-        self._web = None if web is None else (web.takes, Edge(web, visits, "page"))
-        self._smart_http = None if smart_http is None else Edge(smart_http, visits, "refs")
-        self._lfs = None if lfs is None else Edge(lfs, visits, "lfs")
-        self._replicate = None if replicate is None else Edge(replicate, visits, "peer")
+        self._web = None if web is None else (web.takes, RequestMiddleware(web, request_log, "page"))
+        self._smart_http = None if smart_http is None else RequestMiddleware(smart_http, request_log, "refs")
+        self._lfs = None if lfs is None else RequestMiddleware(lfs, request_log, "lfs")
+        self._replicate = None if replicate is None else RequestMiddleware(replicate, request_log, "peer")
         super().__init__(
             title="gitquorum",
             version=VERSION,

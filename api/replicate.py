@@ -1,4 +1,4 @@
-"""``POST /replicate/{kind}``: the entrance for other nodes. ``ports.DirectEndpoint`` judges the content of the envelope.
+"""``POST /replicate/{kind}``: the entrance for other nodes. ``ports.DirectEndpoint`` validates the content of the envelope.
 
 This module only limits the size of an envelope, and the total of all that are being read at once: any client can send one, and
 its signature can be verified only when it is complete. Not part of the public API, so not in its document, and not in FastAPI:

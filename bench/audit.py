@@ -24,7 +24,7 @@ from bench.journal import MEMBERS, Repository
 from bench.lab import machine, tell
 from node.command.local.home import Cluster, Home
 from node.command.local.init import init
-from node.keys import read_private
+from node.crypto.keys import read_private
 from node.protocol.acceptor import CommitOp
 from node.protocol.certificate import Certificate, SignedVote, StatementKind
 from node.protocol.change import Change

@@ -16,14 +16,14 @@ ROWS = {
     "may this client?": "node.access",
     "git judges": """
         node.storage.git.quarantine node.storage.git.index_pack node.storage.git.ref_targets node.storage.git.process
-        node.storage.git.judge node.storage.git.plain node.storage.git.small_pack subprocess""",
+        node.storage.git.pack_validator node.storage.git.plain node.storage.git.small_pack subprocess""",
     "protocol core, names": "node.protocol enum dataclasses typing",
-    "envelopes, keys, broker": "broker node.keys pika nacl base64 json secrets logging",
+    "envelopes, keys, broker": "broker node.crypto.keys pika nacl base64 json secrets logging",
     "journal": "node.storage.journal",
     "the push through the node": """
-        node node.pages node.ssh node.ports node.service node.replica node.peers node.membership node.upkeep node.hooks
-        node.service.lfs""",
-    "metrics and logs": "node.counts node.logs node.replica.report node.telemetry api.visits structlog",
+        node node.pages node.ssh node.ports node.service node.replica node.peers node.membership node.maintenance node.hooks
+        node.common node.crypto node.platform node.text node.service.lfs""",
+    "metrics and logs": "node.common.counts node.common.logs node.replica.report node.telemetry api.request_log structlog",
     "objects and refs in the folder": """
         node.storage node.storage.git node.storage.lfs pathlib posixpath genericpath os shutil tempfile""",
     "loop, threads, timeouts, contexts": "asyncio threading concurrent selectors socket contextlib weakref _weakrefset",

@@ -7,7 +7,7 @@ import time
 from statistics import median
 
 from node.protocol.ids import NodeId
-from tests.kit.broker_samples import codec, keyrings, letters, prepare
+from tests.kit.broker_samples import codec, keyrings, prepare, tag_all
 
 ROUNDS, TIMES = 15, 320
 TARGET_MS = 0.4
@@ -19,7 +19,7 @@ def main() -> None:
     rings = keyrings(one, two)
     sender, receiver = codec(one, rings), codec(two, rings)
     for count in (1, 32):
-        prepares = letters(*(prepare(txn=f"tx-{number}", pack_bytes=1024) for number in range(count)))
+        prepares = tag_all(*(prepare(txn=f"tx-{number}", pack_bytes=1024) for number in range(count)))
         sealing, opening = [], []
         for _ in range(ROUNDS):
             began = time.perf_counter()

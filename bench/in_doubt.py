@@ -2,9 +2,9 @@
 
 Three ways to die, in turn:
 
-    before-decision      a quorum has voted yes, nothing is decided: both others hold the change and wait (node/faults.py)
-    before-commit-sent   decided and durable at the coordinator, nobody has heard of it
-    at-random            SIGKILL somewhere in the middle of a push, other pushes going on through another node
+    before-decision      a quorum has voted yes, nothing is decided: both others hold the change and wait
+    (node/common/fault_points.py) before-commit-sent   decided and durable at the coordinator, nobody has heard of it at-random
+    SIGKILL somewhere in the middle of a push, other pushes going on through another node
 
 Counted from the moment at which the client's connection broke (the node's death) until ``GET /transactions/{id}`` on another
 node says committed or aborted. The client has no id: it is read from that node's history, where the change appears; at random

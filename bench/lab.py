@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from node.command.client import LOCAL, NodeSilent, acting_with, request
+from node.command.credential_store import CredentialStore
 from node.command.drill.doubts import NodeHistory
 from node.command.drill.push import Client, Fate, Pushed
 from node.command.drill.targets import Target
@@ -25,7 +26,6 @@ from node.command.local.down import down
 from node.command.local.home import Cluster, Home, NodePlace
 from node.command.local.up import UpOptions, up, why_not_ready
 from node.command.output import Output
-from node.command.wallet import Wallet
 from tests.cluster.harness import free_port_range
 
 DEADLINE_S = 2.0
@@ -138,7 +138,7 @@ def lab(
     with tempfile.TemporaryDirectory(prefix="gitquorum-lab-") as folder:
         home, output = Home(Path(folder) / "state"), Output(as_json=True)
         try:
-            with acting_with(Wallet(home)):
+            with acting_with(CredentialStore(home)):
                 up(home, UpOptions(nodes, free_port_range(nodes), broker, image, access=access), output)
                 made = Lab(home, home.load())
                 made.wait_well()

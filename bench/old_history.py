@@ -23,8 +23,8 @@ from bench.lab import Lab, lab, machine, tell, wait
 from node.command.client import request
 from node.command.drill.load import Lane
 from node.command.drill.push import Fate
-from node.storage.journal.aging import NEWEST_PLAIN
 from node.storage.journal.blocks import ROWS_MAX
+from node.storage.journal.compaction import NEWEST_PLAIN
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, connect_reader
 
 NAME = "bench/old-history"

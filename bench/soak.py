@@ -31,7 +31,7 @@ from node.command.client import request
 LIMIT_MIB = 150
 REPOSITORIES = 100
 LINES = 12
-LOOK_S = 0.25
+POLL_S = 0.25
 
 
 def main() -> int:
@@ -50,7 +50,7 @@ def main() -> int:
                     while time.monotonic() < began + 1 or not all(work.done() for work in works):
                         now = map(_mib, nodes)
                         peaks = [(max(own, a), max(gits, b)) for (own, gits), (a, b) in zip(peaks, now, strict=True)]
-                        time.sleep(LOOK_S)
+                        time.sleep(POLL_S)
                     done += len([work.result() for work in works])
                 most = max(most, *(own for own, _ in peaks))
                 held = "  ".join(f"{own:5.1f} + {gits:4.1f}" for own, gits in peaks)

@@ -72,13 +72,13 @@ class Bench:
     def signing_in(self) -> dict[str, float]:
         """A child's processor time is read when it has signed in, and stays connected."""
         first_s, greetings = self.greet(), [self.greet() for _ in range(ROUNDS)]
-        (forker,) = (each for each in self.node.children() if "node.ssh.process" in each.cmdline())
-        alone_mb, before = forker.memory_full_info().pss / 1e6, sum(self.node.cpu_times()[:2])
+        (fork_server,) = (each for each in self.node.children() if "node.ssh.process" in each.cmdline())
+        alone_mb, before = fork_server.memory_full_info().pss / 1e6, sum(self.node.cpu_times()[:2])
         held = []
         for _ in range(ROUNDS):
             held.append(Popen([*self.ssh, "git-receive-pack pusher/small"], stdin=PIPE, stdout=PIPE))
             held[-1].stdout.read(4)
-        children, node_s = forker.children(), sum(self.node.cpu_times()[:2]) - before
+        children, node_s = fork_server.children(), sum(self.node.cpu_times()[:2]) - before
         child_ms = median(int(Path(f"/proc/{each.pid}/schedstat").read_text().split()[0]) / 1e6 for each in children)
         each_mb = median(each.memory_full_info().pss for each in children) / 1e6
         for client in held:

@@ -15,9 +15,9 @@ from pathlib import Path
 from statistics import median
 from time import monotonic
 
-from api.visits import Visit, Visits
+from api.request_log import RequestLog, RequestLogEntry
 from bench.lab import machine
-from node.counts import Histogram
+from node.common.counts import Histogram
 from node.protocol.ids import NodeId, TxnId
 from node.protocol.messages import Prepare, Vote, VoteKind
 from node.protocol.outcome import Outcome, OutcomeKind
@@ -36,13 +36,13 @@ class Replay:
     """One node's counts, and the messages of one push."""
 
     def __init__(self) -> None:
-        self.visits, self.report, self.syncs = Visits(), Report(), Histogram()
+        self.visits, self.report, self.syncs = RequestLog(), Report(), Histogram()
         self.outcome = Outcome(OutcomeKind.COMMITTED, TxnId("20261226-0123456789abcdef0123"))
         self.prepare = object.__new__(Prepare)  # a yes reads nothing of it
         self.vote = Vote(*[None] * 4, VoteKind.YES, *[None] * 3, held_ms=1.0, disk_ms=0.5)
 
     def request(self, route: str) -> None:
-        visit = Visit("0123456789abcdef", route, monotonic())
+        visit = RequestLogEntry("0123456789abcdef", route, monotonic())
         visit.status, visit.answered_at = 200, monotonic()
         self.visits.end(visit, {})
 

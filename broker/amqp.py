@@ -1,8 +1,8 @@
-"""``ports.Transport`` over RabbitMQ: ``publisher.py`` sends mail, ``consumer.py`` receives it.
+"""``ports.Transport`` over RabbitMQ: ``publisher.py`` sends messages, ``consumer.py`` receives them.
 
-The broker may lose, duplicate and delay anything, and this file promises no more. It keeps nothing: mail that cannot be sent
-now is refused, and an acknowledgement waits for no disk. What a crash loses is sent again by the machines that wait for an
-answer (``peers/mail.py``), so no state lives in a queue alone.
+The broker may lose, duplicate and delay anything, and this file promises no more. It keeps nothing: messages that cannot be
+sent now is refused, and an acknowledgement waits for no disk. What a crash loses is sent again by the machines that wait for an
+answer (``peers/outbox.py``), so no state lives in a queue alone.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from broker.consumer import Consumer
 from broker.publisher import Publisher
 from broker.topology import QueueType, for_node
 from node.ports.errors import PeerUnreachable
-from node.ports.transport import Letter, Mailbox
+from node.ports.transport import Mailbox, TaggedMessage
 from node.protocol.ids import NodeId
 
 _log = logging.getLogger(__name__)
@@ -35,7 +35,7 @@ class AmqpTransport:
         Connects only in ``start``.
         """
         self.counters: Counter[str] = Counter()
-        """Lost or refused mail: returned, dead lettered, outdated, wrong user."""
+        """Lost or refused messages: returned, dead lettered, outdated, wrong user."""
         self._codec = codec
         self._members = frozenset(members)
         self._mailbox: Mailbox | None = None
@@ -78,13 +78,13 @@ class AmqpTransport:
             cause = f"{self._consumer.link.place}: {error}"
             raise PeerUnreachable(f"the broker keeps copies of recent pushes, and cannot be reached: {cause}") from error
 
-    def post(self, to: NodeId, letters: Sequence[Letter]) -> None:
+    def post(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
         if not self.up:
             raise PeerUnreachable(self.detail)
         if to not in self._members:
             raise PeerUnreachable(f"{to} is no member")
         try:
-            for sealed in self._codec.seal_all(to, letters):
+            for sealed in self._codec.seal_all(to, messages):
                 self._publisher.publish(sealed)
         except LinkLost as error:
             raise PeerUnreachable(f"{self._publisher.link.place}: {error}") from error
@@ -107,7 +107,7 @@ class AmqpTransport:
             # The broker guarantees user_id. If this node has a broker user of its own name, all other nodes have one too.
             return self._refuse("wrong user", f"{opened.sender}'s message came from {user}")
         if self._mailbox is not None:
-            self._mailbox.deliver(opened.sender, opened.letters)
+            self._mailbox.deliver(opened.sender, opened.messages)
         return True
 
     def _refuse(self, reason: str, detail: str) -> bool:

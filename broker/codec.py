@@ -1,16 +1,16 @@
-"""Letters ⇄ envelope: versioned, signed JSON that people can read and only its sender can have made.
+"""Messages ⇄ envelope: versioned, signed JSON that people can read and only its sender can have made.
 
     {"v":4,"cluster":…,"sender":…,"receiver":…,"life":{…},"incarnations":[…],"sent_at_ms":…,
      "letters":[{"kind":"gitquorum.prepare.v1","id":…,"body":{…}}],"signature":"base64"}
 
-The signature is the last field, and covers every byte before it. Nothing is canonicalised, and no letter is parsed before the
-signature is verified. So a letter cannot be replayed to another receiver, as another kind, in another cluster or as the answer
-to another request. A replay to the same receiver is harmless: it answers from its record. Clocks need not agree, so no letter
+The signature is the last field, and covers every byte before it. Nothing is canonicalised, and no message is parsed before the
+signature is verified. So a message cannot be replayed to another receiver, as another kind, in another cluster or as the answer
+to another request. A replay to the same receiver is harmless: it answers from its record. Clocks need not agree, so no message
 is refused for being late.
 
-Each letter is judged alone (M3): one that cannot be sealed or opened is logged and left out. Only a bad signature or a wrong
-header refuses all of them. ``life`` and ``incarnations`` say who speaks (R4); they are read when the envelope is sealed (M5),
-and one place decides whether they count: ``ports.Origins``.
+Each message is validated alone (M3): one that cannot be sealed or opened is logged and left out. Only a bad signature or a
+wrong header refuses all of them. ``life`` and ``incarnations`` say who speaks (R4); they are read when the envelope is sealed
+(M5), and one place decides whether they count: ``ports.Origins``.
 
 ``v`` gives the cluster level of the content: 3 is level 1, 4 is level 2. ``protocol/levels.py`` decides which versions a node
 sends and accepts.
@@ -32,15 +32,15 @@ import msgspec
 import structlog
 
 from broker.kinds import BY_MESSAGE, BY_NAME, ENVELOPE_BYTES_MAX, TRANSPORT_REPLIES, TRANSPORT_REQUESTS, Kind
+from node.ports.epochs import Origin, Origins
 from node.ports.errors import NodeError
 from node.ports.levels import LevelState
-from node.ports.lives import Origin, Origins
-from node.ports.surroundings import Signer
-from node.ports.transport import Letter
+from node.ports.system import Signer
+from node.ports.transport import TaggedMessage
+from node.protocol.epochs import JournalEpoch
 from node.protocol.ids import NodeId
 from node.protocol.incarnations import Incarnations
 from node.protocol.levels import HIGHEST, LOWEST
-from node.protocol.lives import Life
 from node.protocol.messages import Message, Ping, Pong
 
 VERSIONS = {level: level + 2 for level in range(LOWEST, HIGHEST + 1)}
@@ -51,18 +51,18 @@ _HEARTBEATS = frozenset(BY_MESSAGE[message].name for message in (Ping, Pong))
 _DOMAIN = b"gitquorum-envelope-v2\n"
 _ID = pattern(r"[A-Za-z0-9._-]{1,64}")
 
-_FROM_NEWEST_LIFE = frozenset(name for name, kind in BY_NAME.items() if kind.from_newest_life)
+_FROM_NEWEST_EPOCH = frozenset(name for name, kind in BY_NAME.items() if kind.from_newest_epoch)
 
-LETTERS_MAX = 64
-LETTERS_BYTES_MAX = 1024 * 1024
-"""M2: an envelope is full with so many letters or bytes. A larger letter travels alone."""
+MESSAGES_MAX = 64
+MESSAGES_BYTES_MAX = 1024 * 1024
+"""M2: an envelope is full with so many messages or bytes. A larger message travels alone."""
 
 _log = logging.getLogger(__name__)
 log = structlog.get_logger()
 
 
 class EnvelopeRefused(NodeError):
-    """An envelope or letter that is refused, or cannot be made; ``reason`` is a key of ``Codec.refused``."""
+    """An envelope or message that is refused, or cannot be made; ``reason`` is a key of ``Codec.refused``."""
 
     def __init__(self, reason: str, detail: str = "") -> None:
         super().__init__(f"{reason}: {detail}" if detail else reason)
@@ -70,7 +70,7 @@ class EnvelopeRefused(NodeError):
 
 
 OUTDATED = "outdated"
-"""The reason of a letter from an older life of its sender (R4). That happens to honest nodes too, after a restart."""
+"""The reason of a message from an older epoch of its sender (R4). That happens to honest nodes too, after a restart."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,26 +78,26 @@ class Sealed:
     """An envelope ready to be sent, and what its transport needs to know about it."""
 
     receiver: NodeId
-    letters: tuple[Letter, ...]
+    messages: tuple[TaggedMessage, ...]
     sent_at_ms: int
     data: bytes
 
     @property
     def kind(self) -> Kind:
-        """Of the first letter."""
-        return BY_MESSAGE[type(self.letters[0].message)]
+        """Of the first message."""
+        return BY_MESSAGE[type(self.messages[0].message)]
 
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """Verified letters from ``sender`` to this node: at least one."""
+    """Verified messages from ``sender`` to this node: at least one."""
 
     sender: NodeId
-    letters: tuple[Letter, ...]
+    messages: tuple[TaggedMessage, ...]
 
 
 class Item(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    """A letter on the wire."""
+    """A message on the wire."""
 
     kind: str
     id: str
@@ -111,10 +111,10 @@ class Envelope(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     cluster: str
     sender: str
     receiver: str
-    life: Life
+    epoch: JournalEpoch = msgspec.field(name="life")
     incarnations: Incarnations
     sent_at_ms: int
-    letters: msgspec.Raw
+    messages: msgspec.Raw = msgspec.field(name="letters")
     signature: str
 
 
@@ -150,50 +150,50 @@ class Codec:
 
     # ------------------------------------------------------------ sealing
 
-    def seal(self, to: NodeId, letter: Letter) -> Sealed:
-        """Sign one letter to ``to``.
+    def seal(self, to: NodeId, tagged: TaggedMessage) -> Sealed:
+        """Sign one message to ``to``.
 
         Raises:
             EnvelopeRefused: it is larger than its kind may be, or contains invalid Unicode; nothing is counted.
         """
-        return self._seal(to, [(letter, self._item(letter))])
+        return self._seal(to, [(tagged, self._item(tagged))])
 
-    def seal_all(self, to: NodeId, letters: Sequence[Letter]) -> Iterator[Sealed]:
-        """Sign letters to ``to``, in their order, in as few envelopes as M2 allows."""
-        waiting: list[tuple[Letter, bytes]] = []
+    def seal_all(self, to: NodeId, messages: Sequence[TaggedMessage]) -> Iterator[Sealed]:
+        """Sign messages to ``to``, in their order, in as few envelopes as M2 allows."""
+        waiting: list[tuple[TaggedMessage, bytes]] = []
         size = 0
-        for letter in letters:
+        for tagged in messages:
             try:
-                item = self._item(letter)
+                item = self._item(tagged)
             except EnvelopeRefused as refusal:
-                _log.error("%s to %s not sent: %s", type(letter.message).__name__, to, refusal)
+                _log.error("%s to %s not sent: %s", type(tagged.message).__name__, to, refusal)
                 continue
-            if waiting and (len(waiting) == LETTERS_MAX or size + len(item) > LETTERS_BYTES_MAX):
+            if waiting and (len(waiting) == MESSAGES_MAX or size + len(item) > MESSAGES_BYTES_MAX):
                 yield self._seal(to, waiting)
                 waiting, size = [], 0
-            waiting.append((letter, item))
+            waiting.append((tagged, item))
             size += len(item)
         if waiting:
             yield self._seal(to, waiting)
 
-    def _item(self, letter: Letter) -> bytes:
-        kind = BY_MESSAGE[type(letter.message)]
-        if self._last[0] is not letter.message:
+    def _item(self, tagged: TaggedMessage) -> bytes:
+        kind = BY_MESSAGE[type(tagged.message)]
+        if self._last[0] is not tagged.message:
             try:
-                self._last = (letter.message, _encoder.encode(letter.message))
+                self._last = (tagged.message, _encoder.encode(tagged.message))
             except UnicodeEncodeError as error:
                 raise EnvelopeRefused("not UTF-8", str(error)) from error
         body = self._last[1]
         if len(body) > kind.bytes_max:
             raise EnvelopeRefused("oversize", f"a {kind.word} of {len(body)} bytes; {kind.bytes_max} are the most")
-        return _encoder.encode(Item(kind.name, letter.id, msgspec.Raw(body)))
+        return _encoder.encode(Item(kind.name, tagged.id, msgspec.Raw(body)))
 
-    def _seal(self, to: NodeId, items: Sequence[tuple[Letter, bytes]]) -> Sealed:
+    def _seal(self, to: NodeId, items: Sequence[tuple[TaggedMessage, bytes]]) -> Sealed:
         origin, sent_at_ms = self.origins.own, self._wall_ms()
         sealed, encoded = zip(*items, strict=True)
-        letters = msgspec.Raw(b"[%b]" % b",".join(encoded))
+        messages = msgspec.Raw(b"[%b]" % b",".join(encoded))
         version = VERSIONS[self._levels.current.sending]
-        envelope = Envelope(version, self.cluster, self.me, to, origin.life, origin.incarnations, sent_at_ms, letters, "")
+        envelope = Envelope(version, self.cluster, self.me, to, origin.epoch, origin.incarnations, sent_at_ms, messages, "")
         signed = _encoder.encode(envelope).removesuffix(_UNSIGNED)
         data = signed + _ending(self._signer.sign(_DOMAIN + signed))
         return Sealed(to, sealed, sent_at_ms, data)
@@ -201,15 +201,15 @@ class Codec:
     # ------------------------------------------------------------ opening
 
     def open(self, data: bytes) -> Opened:
-        """Verify and decode an envelope. Letters that are refused are left out.
+        """Verify and decode an envelope. Messages that are refused are left out.
 
         Raises:
-            EnvelopeRefused: the envelope, or every letter in it. Everything that is refused is counted.
+            EnvelopeRefused: the envelope, or every message in it. Everything that is refused is counted.
         """
         try:
             envelope = self._verified(data)
-            items = _decode(_items_decoder(), envelope.letters, "malformed")
-            if not 0 < len(items) <= LETTERS_MAX:
+            items = _decode(_items_decoder(), envelope.messages, "malformed")
+            if not 0 < len(items) <= MESSAGES_MAX:
                 raise EnvelopeRefused("malformed", f"{len(items)} letters")
             if _LEVELS[envelope.v] != self._levels.current.active:
                 self._check_level(envelope, items)
@@ -227,22 +227,22 @@ class Codec:
         self._levels.current = own.received(level)
 
     def _opened(self, envelope: Envelope, items: Sequence[Item]) -> Opened:
-        sender, letters, refused = NodeId(envelope.sender), [], []
-        judged = not _FROM_NEWEST_LIFE.isdisjoint([item.kind for item in items])
-        outdated = judged and not self.origins.counts(sender, Origin(envelope.life, envelope.incarnations))
+        sender, messages, refused = NodeId(envelope.sender), [], []
+        judged = not _FROM_NEWEST_EPOCH.isdisjoint([item.kind for item in items])
+        outdated = judged and not self.origins.counts(sender, Origin(envelope.epoch, envelope.incarnations))
         for item in items:
             try:
-                letters.append(_letter(item, outdated=outdated))
+                messages.append(_tagged(item, outdated=outdated))
             except EnvelopeRefused as refusal:
                 self.refused[refusal.reason] += 1
                 refused.append(refusal)
                 if refusal.reason == OUTDATED:
                     _log_outdated(sender, BY_NAME[item.kind])
-        if not letters:
+        if not messages:
             raise refused[0]
         if refused:
             _log.warning("%d of %d letters of %s refused: %s", len(refused), len(items), sender, refused[0])
-        return Opened(sender, tuple(letters))
+        return Opened(sender, tuple(messages))
 
     def _verified(self, data: bytes) -> Envelope:
         if len(data) > ENVELOPE_BYTES_MAX:
@@ -277,7 +277,7 @@ def _log_outdated(sender: NodeId, kind: Kind) -> None:
         log.warning("answer of an older life", peer=sender, kind=kind.message.__name__)
 
 
-def _letter(item: Item, *, outdated: bool) -> Letter:
+def _tagged(item: Item, *, outdated: bool) -> TaggedMessage:
     kind = BY_NAME.get(item.kind)
     if kind is None:
         raise EnvelopeRefused("unknown kind", repr(item.kind[:64]))
@@ -285,9 +285,9 @@ def _letter(item: Item, *, outdated: bool) -> Letter:
         raise EnvelopeRefused("oversize", f"a {kind.word} of {size} bytes")
     if not _ID.fullmatch(item.id):
         raise EnvelopeRefused("malformed", "an id out of bounds")
-    if outdated and kind.from_newest_life:
+    if outdated and kind.from_newest_epoch:
         raise EnvelopeRefused(OUTDATED, f"a {kind.word} from an older life of its sender")
-    return Letter(item.id, _decode(_body_decoder(kind), item.body, "bad body"))
+    return TaggedMessage(item.id, _decode(_body_decoder(kind), item.body, "bad body"))
 
 
 def _ending(signature: bytes) -> bytes:

@@ -1,8 +1,8 @@
 """The client half of direct HTTP: envelopes by ``POST {url}/replicate/{kind}``.
 
 ``HttpPeers`` carries questions, staging and packs with every transport; the reply's envelope comes in the response.
-``DirectTransport`` adds mail, if there is no working broker. The server half is ``direct_server.py``, behind the front end's
-one port.
+``DirectTransport`` adds messages, if there is no working broker. The server half is ``direct_server.py``, behind the front
+end's one port.
 
 There are several pools of keep-alive connections: bulk requests take long, and must not keep a ping or a prepare waiting for a
 connection. Every message is safe to repeat. So if the peer was just closing the connection, the message is sent again, once.
@@ -19,12 +19,12 @@ import aiohttp
 from broker.codec import Codec, EnvelopeRefused, Opened, Sealed
 from broker.http_exchange import CONNECT_TIMEOUT_S, IDLE_S, REFUSAL_BYTES_MAX, Dropped, HttpPeer, MalformedAnswer, Unreachable
 from broker.kinds import BY_MESSAGE, BY_WORD, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
+from node.crypto.tls import peer_context
 from node.peers.retry_budget import RetryBudget
 from node.ports.errors import NoAnswer, PeerUnreachable, TransportError
-from node.ports.transport import Answers, Letter, Mailbox
+from node.ports.transport import Answers, Mailbox, TaggedMessage
 from node.protocol.ids import NodeId
 from node.protocol.messages import AnyDownload, Commit, DirectReply, DirectRequest, Message, Query
-from node.tls import peer_context
 
 OUTSTANDING_MAX = 4096
 CONNECTIONS_PER_PEER = 64
@@ -35,10 +35,10 @@ TURN_S = 60.0
 """How long a download waits for one of the peer's connections, if all of them are transferring packs."""
 CHUNK_BYTES = 256 * 1024
 HOLD_S = 1.0
-"""How long the response to a request waits for mail in the other direction: the reply, most likely."""
+"""How long the response to a request waits for messages in the other direction: the reply, most likely."""
 HELD_MAX = 8
 """Responses to one peer that wait. More would take the connections that its questions need."""
-MAIL_TIMEOUT_S = HOLD_S + 2.0
+SEND_TIMEOUT_S = HOLD_S + 2.0
 STOP_S = 0.5
 """How long a stopping node goes on sending: the last votes, most likely."""
 
@@ -73,20 +73,20 @@ class HttpPeers:
 
     async def ask(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
         sealed = self._seal(to, message)
-        return self._open(sealed, await self._answer_to(sealed, timeout_s))[sealed.letters[0].id]
+        return self._open(sealed, await self._answer_to(sealed, timeout_s))[sealed.messages[0].id]
 
     async def ask_together(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
         if to not in self._urls:
             raise PeerUnreachable(f"{to} is no peer")
         asked = {self.codec.origins.next_id(): query for query in queries}
-        (sealed,) = self.codec.seal_all(to, [Letter(*each) for each in asked.items()])
+        (sealed,) = self.codec.seal_all(to, [TaggedMessage(*each) for each in asked.items()])
         data = await self._answer_to(sealed, timeout_s)
         return {asked[number]: reply for number, reply in self._open(sealed, data).items()} if data else {}
 
     def _answer_to(self, sealed: Sealed, timeout_s: float) -> Awaitable[bytes]:
         kind = sealed.kind
         (answer,) = kind.answers
-        return self.exchange(sealed, kind.word, len(sealed.letters) * BY_WORD[answer].bytes_max, timeout_s)
+        return self.exchange(sealed, kind.word, len(sealed.messages) * BY_WORD[answer].bytes_max, timeout_s)
 
     async def exchange(self, sealed: Sealed, word: str, answer_bytes_max: int, timeout_s: float) -> bytes:
         """One envelope, and the body of the response. Raises ``PeerUnreachable`` or ``NoAnswer``."""
@@ -133,7 +133,7 @@ class HttpPeers:
         if to not in self._urls:
             raise PeerUnreachable(f"{to} is no peer")
         try:
-            return self.codec.seal(to, Letter(self.codec.origins.next_id(), message))
+            return self.codec.seal(to, TaggedMessage(self.codec.origins.next_id(), message))
         except EnvelopeRefused as refusal:
             raise PeerUnreachable(str(refusal)) from refusal
 
@@ -168,10 +168,10 @@ class HttpPeers:
             opened = self.codec.open(data)
         except EnvelopeRefused as refusal:
             raise NoAnswer(f"the answer of {sealed.receiver} was refused: {refusal}") from refusal
-        if wrong := _misfit(sealed, opened):
+        if wrong := _mismatch(sealed, opened):
             self.codec.refused["wrong answer"] += 1
             raise NoAnswer(f"the answer of {sealed.receiver} was refused: {wrong}")
-        return {letter.id: cast(DirectReply, letter.message) for letter in opened.letters}
+        return {tagged.id: cast(DirectReply, tagged.message) for tagged in opened.messages}
 
     def _stream(self, sealed: Sealed, stall_s: float) -> "aiohttp.client._RequestContextManager":
         word = sealed.kind.word
@@ -195,11 +195,11 @@ class HttpPeers:
 class DirectTransport:
     """``ports.Transport`` without a broker.
 
-    Mail travels in both directions over one request: the response to an envelope waits a moment, and takes the next mail for
-    its sender. So a vote needs no request of its own, and reaches a peer that this node cannot connect to.
+    Messages travel in both directions over one request: the response to an envelope waits a moment, and takes the next envelope
+    for its sender. So a vote needs no request of its own, and reaches a peer that this node cannot connect to.
 
-    Mail in a response is lost if the peer is gone by then. This node notices that only by its silence. Commits are not sent
-    again, so they never travel in a response."""
+    Messages in a response are lost if the peer is gone by then. This node notices that only by its silence. Commits are not
+    sent again, so they never travel in a response."""
 
     name = "direct"
 
@@ -210,7 +210,7 @@ class DirectTransport:
         self._turned = asyncio.Event()
         self._sending: set[asyncio.Task[None]] = set()
         self._held: dict[NodeId, deque[asyncio.Future[bytes]]] = {node: deque() for node in peers.peers}
-        """The bodies of responses that wait for mail to that peer, oldest first."""
+        """The bodies of responses that wait for messages to that peer, oldest first."""
 
     def __repr__(self) -> str:
         return f"<DirectTransport {self._codec.me}: {self.detail}>"
@@ -247,16 +247,16 @@ class DirectTransport:
     async def renew_copies(self, *, empty: bool) -> None:
         """There are none."""
 
-    def post(self, to: NodeId, letters: Sequence[Letter]) -> None:
+    def post(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
         if not self.up:
             raise PeerUnreachable("stopped")
         if to not in self._held:
             raise PeerUnreachable(f"{to} is no peer")
         if len(self._sending) >= OUTSTANDING_MAX:
             raise PeerUnreachable("transport overloaded")
-        for sealed in self._codec.seal_all(to, letters):
+        for sealed in self._codec.seal_all(to, messages):
             held = self._held[to]
-            if held and not any(isinstance(letter.message, Commit) for letter in sealed.letters):
+            if held and not any(isinstance(tagged.message, Commit) for tagged in sealed.messages):
                 held.popleft().set_result(sealed.data)
             else:
                 task = asyncio.create_task(self._send(sealed))
@@ -267,7 +267,7 @@ class DirectTransport:
         loop = asyncio.get_running_loop()
         sent_at = loop.time()
         try:
-            data = await self._peers.exchange(sealed, REQUESTS, REQUEST_BYTES_MAX, MAIL_TIMEOUT_S)
+            data = await self._peers.exchange(sealed, REQUESTS, REQUEST_BYTES_MAX, SEND_TIMEOUT_S)
             opened = self._codec.open(data) if data else None
         except EnvelopeRefused as refusal:
             _log.warning("mail of %s refused: %s", sealed.receiver, refusal)
@@ -276,15 +276,15 @@ class DirectTransport:
                 self._mailbox.undeliverable(sealed.receiver, str(error), loop.time() - sent_at)
         else:
             if opened is not None and self._mailbox is not None:
-                self._mailbox.deliver(opened.sender, opened.letters)
+                self._mailbox.deliver(opened.sender, opened.messages)
 
     async def take(self, opened: Opened) -> bytes:
-        """Deliver a peer's mail. Returns the next envelope for that peer, or nothing if there is none for ``HOLD_S``."""
+        """Deliver a peer's messages. Returns the next envelope for that peer, or nothing if there is none for ``HOLD_S``."""
         if self._mailbox is None:
             raise PeerUnreachable("this node is stopping")
-        self._mailbox.deliver(opened.sender, opened.letters)
+        self._mailbox.deliver(opened.sender, opened.messages)
         held = self._held.get(opened.sender)
-        if held is None or not any(BY_MESSAGE[type(letter.message)].answers for letter in opened.letters):
+        if held is None or not any(BY_MESSAGE[type(tagged.message)].answers for tagged in opened.messages):
             return b""
         if len(held) == HELD_MAX:
             held.popleft().set_result(b"")
@@ -298,15 +298,15 @@ class DirectTransport:
         return body.result() if body.done() else b""
 
 
-def _misfit(sealed: Sealed, opened: Opened) -> str:
+def _mismatch(sealed: Sealed, opened: Opened) -> str:
     """Empty if it comes from the peer that was asked, replies to this very request, and is of a kind that answers it."""
     if opened.sender != sealed.receiver:
         return f"it comes from {opened.sender}"
-    asked = {letter.id for letter in sealed.letters}
-    for letter in opened.letters:
-        if letter.id not in asked:
+    asked = {tagged.id for tagged in sealed.messages}
+    for tagged in opened.messages:
+        if tagged.id not in asked:
             return "it answers another request"
-        if (word := BY_MESSAGE[type(letter.message)].word) not in sealed.kind.answers:
+        if (word := BY_MESSAGE[type(tagged.message)].word) not in sealed.kind.answers:
             return f"a {word} is no answer to a {sealed.kind.word}"
     return ""
 

@@ -18,7 +18,7 @@ from broker.codec import OUTDATED, Codec, EnvelopeRefused, Opened
 from broker.direct import DirectTransport
 from broker.kinds import BY_MESSAGE, DIRECT_REQUESTS, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
 from node.ports.errors import NodeError
-from node.ports.transport import DirectAnswer, Letter, Respondent
+from node.ports.transport import DirectAnswer, Respondent, TaggedMessage
 from node.protocol.messages import AnyDownload, DirectReply, DirectRequest, HistoryPage, Query, Status
 
 SERVED_MAX = 1024
@@ -80,13 +80,13 @@ class DirectServer:
         opened = self._codec.open(body)
         if kind == REQUESTS and self._transport is not None:
             return DirectAnswer(HTTPStatus.OK, await self._transport.take(opened))
-        (word, *more) = (BY_MESSAGE[type(letter.message)].word for letter in opened.letters)
+        (word, *more) = (BY_MESSAGE[type(tagged.message)].word for tagged in opened.messages)
         if more and {kind, word, *more} == {"query"}:
             return DirectAnswer(HTTPStatus.OK, await self._answer_all(opened))
         if more or word != kind:
             self._codec.refused["wrong path"] += 1
             raise EnvelopeRefused("wrong path", f"a {word} sent as {kind}")
-        message = cast(DirectRequest, opened.letters[0].message)
+        message = cast(DirectRequest, opened.messages[0].message)
         if isinstance(message, AnyDownload):
             return await self._download(opened, message)
         return self._seal(opened, await self._respondent.on_question(opened.sender, message))
@@ -94,8 +94,8 @@ class DirectServer:
     async def _answer_all(self, opened: Opened) -> bytes:
         """M3: a query that fails or takes long is left out. The peer asks it again alone, and hears the reason then."""
         answers = {
-            letter.id: asyncio.create_task(self._respondent.on_question(opened.sender, cast(Query, letter.message)))
-            for letter in opened.letters
+            tagged.id: asyncio.create_task(self._respondent.on_question(opened.sender, cast(Query, tagged.message)))
+            for tagged in opened.messages
         }
         try:
             await asyncio.wait(answers.values(), timeout=COMPANY_S)
@@ -105,8 +105,10 @@ class DirectServer:
             replies = await asyncio.gather(*answers.values(), return_exceptions=True)
         if all(isinstance(reply, NodeError) for reply in replies):
             raise cast(NodeError, replies[0])  # the peer's circuit breaker must not take this for a good answer
-        letters = [Letter(number, reply) for number, reply in zip(answers, replies, strict=True) if isinstance(reply, Status)]
-        return next((sealed.data for sealed in self._codec.seal_all(opened.sender, letters)), b"")
+        messages = [
+            TaggedMessage(number, reply) for number, reply in zip(answers, replies, strict=True) if isinstance(reply, Status)
+        ]
+        return next((sealed.data for sealed in self._codec.seal_all(opened.sender, messages)), b"")
 
     async def _download(self, opened: Opened, download: AnyDownload) -> DirectAnswer:
         chunks = await self._respondent.on_download(opened.sender, download)
@@ -118,13 +120,13 @@ class DirectServer:
         """If a page of history is too large, its first half is sent: the peer continues from its end."""
         while True:
             try:
-                sealed = self._codec.seal(opened.sender, Letter(opened.letters[0].id, reply))
+                sealed = self._codec.seal(opened.sender, TaggedMessage(opened.messages[0].id, reply))
             except EnvelopeRefused as refusal:
                 if isinstance(reply, HistoryPage) and refusal.reason == "oversize" and len(reply.entries) > 1:
                     reply = replace(reply, entries=reply.entries[: len(reply.entries) // 2], packs=())
                     continue
                 _log.error("%s to %s not sent: %s", type(reply).__name__, opened.sender, refusal)
-                asked = BY_MESSAGE[type(opened.letters[0].message)].word
+                asked = BY_MESSAGE[type(opened.messages[0].message)].word
                 _log.error("reply to %s of %s not sent: %s", asked, opened.sender, refusal)  # its name in c5eb477
                 return problem(HTTPStatus.INTERNAL_SERVER_ERROR, f"the answer cannot be sent: {refusal}")
             return DirectAnswer(HTTPStatus.OK, sealed.data)

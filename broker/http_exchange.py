@@ -18,7 +18,7 @@ from urllib.parse import quote, urlsplit
 
 import httptools
 
-from node.tls import expired_on, peer_context
+from node.crypto.tls import expired_on, peer_context
 
 CONNECT_TIMEOUT_S = 2.0
 IDLE_S = 12.0
@@ -142,10 +142,10 @@ class HttpPeer:
         if self._stopped:
             connection.cut()
             raise Unreachable("this node is stopping")
-        self._look_at_certificate(connection)
+        self._check_certificate(connection)
         return connection
 
-    def _look_at_certificate(self, connection: "_Connection") -> None:
+    def _check_certificate(self, connection: "_Connection") -> None:
         """An expired one is accepted, and logged once."""
         expired = expired_on(connection.certificate)
         if expired and expired != self._expired:

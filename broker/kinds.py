@@ -16,7 +16,7 @@ OBJECTS_BYTES_MAX = 12 * _MIB
 PAGE_BYTES_MAX = 48 * _MIB
 """A page of history; never goes through the broker."""
 HEADER_BYTES_MAX = 64 * _KIB
-"""What an envelope adds to its letters."""
+"""What an envelope adds to its messages."""
 ENVELOPE_BYTES_MAX = max(OBJECTS_BYTES_MAX, PAGE_BYTES_MAX) + HEADER_BYTES_MAX
 """Larger envelopes are refused unread."""
 REQUEST_BYTES_MAX = OBJECTS_BYTES_MAX + HEADER_BYTES_MAX
@@ -39,9 +39,9 @@ class Kind:
     bytes_max: int
     answers: tuple[str, ...] = ()
     """Words of the kinds that may answer it; empty for a reply, and for a commit."""
-    from_newest_life: bool = False
-    """R4: it speaks for a repository, and counts only from the newest life of its sender. Heartbeats and rejoining nodes
-    compare lives; for them every life is worth hearing."""
+    from_newest_epoch: bool = False
+    """R4: it speaks for a repository, and counts only from the newest epoch of its sender. Heartbeats and rejoining nodes
+    compare epochs; for them every epoch is worth hearing."""
 
     @cached_property
     def name(self) -> str:
@@ -50,22 +50,22 @@ class Kind:
 
 
 TRANSPORT_REPLIES = (
-    Kind(m.Promise, "promise", OBJECTS_BYTES_MAX, from_newest_life=True),
-    Kind(m.Refused, "refused", 16 * _KIB, from_newest_life=True),
-    Kind(m.Vote, "vote", 16 * _KIB, from_newest_life=True),
+    Kind(m.Promise, "promise", OBJECTS_BYTES_MAX, from_newest_epoch=True),
+    Kind(m.Refused, "refused", 16 * _KIB, from_newest_epoch=True),
+    Kind(m.Vote, "vote", 16 * _KIB, from_newest_epoch=True),
 )
 _ANY = tuple(kind.word for kind in TRANSPORT_REPLIES)
 
 TRANSPORT_REQUESTS = (
-    Kind(m.Claim, "claim", 16 * _KIB, _ANY, from_newest_life=True),
-    Kind(m.Prepare, "prepare", OBJECTS_BYTES_MAX, _ANY, from_newest_life=True),
-    Kind(m.Abort, "abort", 16 * _KIB, _ANY, from_newest_life=True),
-    Kind(m.Commit, "commit", 256 * _KIB, from_newest_life=True),
+    Kind(m.Claim, "claim", 16 * _KIB, _ANY, from_newest_epoch=True),
+    Kind(m.Prepare, "prepare", OBJECTS_BYTES_MAX, _ANY, from_newest_epoch=True),
+    Kind(m.Abort, "abort", 16 * _KIB, _ANY, from_newest_epoch=True),
+    Kind(m.Commit, "commit", 256 * _KIB, from_newest_epoch=True),
 )
 DIRECT_REPLIES = (
     Kind(m.Staged, "staged", 64 * _KIB),
     Kind(m.Pong, "pong", 16 * _KIB),
-    Kind(m.Status, "status", 16 * _KIB, from_newest_life=True),
+    Kind(m.Status, "status", 16 * _KIB, from_newest_epoch=True),
     Kind(m.HistoryPage, "history-page", PAGE_BYTES_MAX),
     Kind(m.SnapshotPage, "snapshot-page", PAGE_BYTES_MAX),
     Kind(m.SummaryPage, "summary-page", 4 * _MIB),

@@ -4,8 +4,8 @@ It does not use publisher confirms. The vote is the confirmation, and a broker's
 queue lost 2,978 of 2,978 unconfirmed messages to a ``kill -9``; a publish to a missing queue is confirmed). For the same reason
 messages are not persistent. It uses ``mandatory`` instead: a message without a queue comes back at once.
 
-An envelope with one letter has that letter's kind as AMQP ``type`` and in its routing key. One with several counts the kinds in
-its headers (M6).
+An envelope with one message has that message's kind as AMQP ``type`` and in its routing key. One with several counts the kinds
+in its headers (M6).
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from broker.codec import Sealed
 from broker.connection import Link, LinkLost, Session
 from broker.kinds import BY_MESSAGE, MANY, REPLIES, REQUESTS, TRANSPORT_REQUESTS
 from broker.topology import EXCHANGE, replies, routing_key
-from node.ports.transport import Letter
+from node.ports.transport import TaggedMessage
 from node.protocol.ids import NodeId
 from node.protocol.messages import Message, Prepare
 
@@ -67,19 +67,19 @@ class Publisher:
         if self.link.session.unsent_bytes > UNSENT_BYTES_MAX:
             raise LinkLost("the broker reads too slowly")
         kind = sealed.kind
-        several, asks = len(sealed.letters) > 1, kind in TRANSPORT_REQUESTS
+        several, asks = len(sealed.messages) > 1, kind in TRANSPORT_REQUESTS
         word = (REQUESTS if asks else REPLIES) if several else kind.word
         properties = pika.BasicProperties(
             content_type="application/json",
             type=MANY if several else kind.name,
-            message_id=sealed.letters[0].id if asks else None,
-            correlation_id=sealed.letters[0].id,
+            message_id=sealed.messages[0].id if asks else None,
+            correlation_id=sealed.messages[0].id,
             reply_to=replies(self._me) if asks else None,
             app_id="gitquorum",
             user_id=self.link.user,
             timestamp=sealed.sent_at_ms // 1000,
             expiration=str(EXPIRATION_MS),
-            headers=_headers(self._me, sealed.receiver, sealed.letters, asks=asks),
+            headers=_headers(self._me, sealed.receiver, sealed.messages, asks=asks),
         )
         try:
             key = routing_key(self._me, sealed.receiver, word)
@@ -88,16 +88,16 @@ class Publisher:
             raise LinkLost(str(error) or type(error).__name__) from error
 
 
-def _headers(me: NodeId, to: NodeId, letters: Sequence[Letter], *, asks: bool) -> dict[str, Any]:
+def _headers(me: NodeId, to: NodeId, messages: Sequence[TaggedMessage], *, asks: bool) -> dict[str, Any]:
     """For people who look at a queue. No node trusts the headers, since no signature covers them."""
     headers: dict[str, Any] = {"sender": str(me), "receiver": str(to)}
-    if len(letters) == 1:
-        return headers | _about(letters[0].message)
-    headers |= Counter(BY_MESSAGE[type(letter.message)].word for letter in letters)
-    repositories = dict.fromkeys(str(getattr(letter.message, "repository", "")) for letter in letters)
+    if len(messages) == 1:
+        return headers | _about(messages[0].message)
+    headers |= Counter(BY_MESSAGE[type(tagged.message)].word for tagged in messages)
+    repositories = dict.fromkeys(str(getattr(tagged.message, "repository", "")) for tagged in messages)
     headers["repositories"] = list(repositories)[:NAMED_MAX]
     if not asks:
-        headers["answers"] = [letter.id for letter in letters]
+        headers["answers"] = [tagged.id for tagged in messages]
     return headers
 
 

@@ -17,7 +17,7 @@ a receiver that has none.
 
 A node declares its own queues at every reconnect, and its user may configure only these: it cannot delete what others need. The
 inspect queue is the exception, since its length is a node's setting. ``definitions`` creates the exchanges and the dead
-letters. A node creates them only if they are missing and its user may, that is on a broker whose user all nodes share.
+messages. A node creates them only if they are missing and its user may, that is on a broker whose user all nodes share.
 """
 
 import os
@@ -54,7 +54,7 @@ QUORUM_MEMBERS = 3
 DELIVERIES_MAX = 20
 """How often a message may come back unsettled before it is dead-lettered: one that crashes its node each time."""
 LOOKS_MAX = 1_000_000
-"""The same for the queues that people inspect. Every look puts all messages back, and must not use up their limit."""
+"""The same for the queues that people inspect. Every check puts all messages back, and must not use up their limit."""
 
 NODE_CONNECTIONS_MAX = 16
 """A node has two. The connections of a node that was cut off stay until the broker misses their heartbeats (about 18 s), and by
@@ -63,7 +63,7 @@ NODE_CHANNELS_MAX = 64
 """A node has two, and three more for a moment while it declares; four for each connection."""
 OPERATOR_CONNECTIONS_MAX = 16
 OPERATOR_CHANNELS_MAX = 64
-"""The management UI opens one of each for every look."""
+"""The management UI opens one of each for every check."""
 SPARE_QUEUES_MAX = 16
 """Queues that an operator adds by hand, beside those in ``whole``. Nodes may not declare any."""
 
@@ -180,7 +180,7 @@ def permissions(node: NodeId) -> Permissions:
 
     To declare a queue with a dead-letter exchange, a user needs write on the exchange. To bind a queue, it needs write on the
     queue, and read on the exchange and on the topic. So a node cannot bind its queue to another's messages, nor to their dead
-    letters. A user that may configure something may also delete it: of the shared parts that is only the inspect queue.
+    messages. A user that may configure something may also delete it: of the shared parts that is only the inspect queue.
 
     A node must be able to declare and bind again what was deleted. So it could still give its own queues other arguments,
     including a dead-letter key in another's name, and use its own word in bindings of the shared queues and exchanges.
@@ -279,18 +279,18 @@ def _bounds(length: int, size_bytes: int, age_ms: int) -> dict[str, Any]:
 
 def _kind(queue_type: QueueType, deliveries_max: int, *, dead_letters: bool = False) -> dict[str, Any]:
     """Every argument that RabbitMQ 3.10 and 4.x both know for this kind of queue, but with different defaults."""
-    letters = {"x-dead-letter-exchange": DEAD_EXCHANGE} if dead_letters else {}
+    messages = {"x-dead-letter-exchange": DEAD_EXCHANGE} if dead_letters else {}
     if queue_type == "classic":
-        return {"x-queue-type": "classic", **letters}
+        return {"x-queue-type": "classic", **messages}
     if dead_letters:
         # At least once is for messages that must not be lost, and needs another x-overflow.
-        letters["x-dead-letter-strategy"] = "at-most-once"
+        messages["x-dead-letter-strategy"] = "at-most-once"
     return {
         "x-queue-type": "quorum",
         "x-delivery-limit": deliveries_max,
         "x-quorum-initial-group-size": QUORUM_MEMBERS,
         "x-queue-leader-locator": "balanced",
-        **letters,
+        **messages,
     }
 
 

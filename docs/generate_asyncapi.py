@@ -1,10 +1,10 @@
-"""Writes ``asyncapi.json`` from ``broker.asyncapi``; a test runs it with ``--check``."""
+"""Writes ``asyncapi.json`` from ``tools.asyncapi``; a test runs it with ``--check``."""
 
 import json
 import sys
 from pathlib import Path
 
-from broker.asyncapi import document
+from tools.asyncapi import document
 
 PAGE = Path(__file__).with_name("asyncapi.json")
 

@@ -1,4 +1,4 @@
-"""Makes the screenshots in docs/images/ anew, from a cluster that it starts. Its repositories are made up.
+"""Makes the screenshots in docs/images/ again, from a cluster that it starts. Its repositories are made up.
 
 The times of pushes are real, so run it on a quiet machine.
 

@@ -15,6 +15,7 @@ import typer
 
 from node import __version__
 from node.command import client
+from node.command.credential_store import CredentialStore
 from node.command.line import access, backup, broker, group, hook, key, lfs, login, repo, ssh, token, tx, upgrade, user
 from node.command.line.options import (
     At,
@@ -32,9 +33,8 @@ from node.command.line.options import (
 from node.command.line.sections import SectionedGroup
 from node.command.local.home import FOLDER, Home, NoCluster
 from node.command.output import CommandError, Exit, Output
-from node.command.wallet import Wallet
-from node.printable import printable_lines
-from node.text_files import InvalidFile
+from node.text.files import InvalidFile
+from node.text.printable import printable_lines
 
 app = typer.Typer(
     name="gitquorum",
@@ -79,7 +79,7 @@ def settings(
     named = source is None or source.name != "DEFAULT"
     if not named:
         home.check_found()
-    context.obj = Settings(home, Wallet(home), named)
+    context.obj = Settings(home, CredentialStore(home), named)
     context.with_resource(client.acting_with(context.obj.wallet))
 
 
@@ -315,7 +315,7 @@ def node_key(
     as_json: Json = False,
 ) -> None:
     """Generate a private key for a node, and print its public key."""
-    from node.keys import write_private
+    from node.crypto.keys import write_private
 
     public = write_private(file)
     Output(as_json).result({"file": str(file), "public_key": public}, public)

@@ -16,12 +16,12 @@ from pydantic import BaseModel, ConfigDict, Field, field_validator, model_valida
 from pydantic_settings import BaseSettings, PydanticBaseSettingsSource, SettingsConfigDict, TomlConfigSettingsSource
 
 from node.access.hooks import split_url
-from node.faults import FaultPoint
+from node.common.fault_points import FaultPoint
 from node.protocol.ids import NodeId
 from node.protocol.names import check_node_id, check_token_name
 from node.protocol.quorum import VoterSet, majority, quorum
 from node.protocol.timing import Timing
-from node.text_files import read_toml
+from node.text.files import read_toml
 
 Positive = Annotated[float, Field(gt=0, le=86_400)]
 
@@ -391,7 +391,7 @@ class Config(BaseSettings):
     )
 
     fault_points: tuple[FaultPoint, ...] = Field(
-        default=(), description="For tests: where this process crashes. See node/faults.py."
+        default=(), description="For tests: where this process crashes. See node/common/fault_points.py."
     )
 
     @classmethod

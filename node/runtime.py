@@ -8,31 +8,45 @@ from contextlib import AsyncExitStack
 
 import structlog
 
+from node.common.fault_points import Faults
+from node.common.tasks import Supervisor, Tasks
 from node.config import Config
-from node.faults import Faults
+from node.crypto.host_keys import HostKeys
+from node.crypto.tls import ServerCertificate
 from node.hooks.sender import Sender
-from node.host_keys import HostKeys
+from node.maintenance.anti_entropy import AntiEntropy
+from node.maintenance.backfill import Backfill
+from node.maintenance.history_compaction import HistoryCompaction
+from node.maintenance.lag_detector import LagDetector
+from node.maintenance.lfs_reconciler import LfsReconciler
+from node.maintenance.pack_replacement import PackReplacement
+from node.maintenance.pack_scheduler import PackScheduler
+from node.maintenance.read_repair import ReadRepair
+from node.maintenance.repair import Repair
+from node.maintenance.replica_check import ReplicaChecker
+from node.maintenance.scrub import Scrub
+from node.maintenance.usage import Usage
 from node.membership.membership import Membership
-from node.peers.lives import SeenLives
+from node.peers.epochs import SeenEpochs
+from node.peers.fencing import Fence
 from node.peers.majority import Majority
 from node.peers.peers import Peers
 from node.peers.retry_budget import RetryBudget
-from node.peers.voice import Voice
 from node.ports.hooks import HookEdges
 from node.ports.journal import Journal
 from node.ports.large_files import Bucket
 from node.ports.objects import ObjectStore
-from node.ports.surroundings import Clock, Entropy, Signer
+from node.ports.system import Clock, Entropy, Signer
 from node.ports.transport import Direct, Transport
+from node.protocol.epochs import MemberState
 from node.protocol.ids import NodeId
-from node.protocol.lives import MemberState
 from node.protocol.messages import Pong
 from node.replica.alarms import Alarms
 from node.replica.context import Context
 from node.replica.damage_signs import DamageSigns
+from node.replica.dirty_set import DirtySet
 from node.replica.distribute import Distributor
 from node.replica.file_copies import FileCopies
-from node.replica.moves import Moves
 from node.replica.records import Records
 from node.replica.registry import Registry
 from node.replica.relay import Relays
@@ -44,27 +58,13 @@ from node.service.disk import Disk
 from node.service.overview import NodeOverview
 from node.service.peers import PeerService
 from node.service.status import NodeStatus
-from node.tasks import Lasting, Tasks
 from node.telemetry.readings import Readings
 from node.telemetry.traces import Traces
-from node.tls import ServerCertificate
-from node.upkeep.anti_entropy import AntiEntropy
-from node.upkeep.audit import Examiner
-from node.upkeep.backfill import Backfill
-from node.upkeep.file_keeper import FileKeeper
-from node.upkeep.follower import Follower
-from node.upkeep.healing import Healing
-from node.upkeep.old_history import OldHistory
-from node.upkeep.packing import Packing
-from node.upkeep.repair import Repair
-from node.upkeep.replacing import Replacing
-from node.upkeep.scrub import Scrub
-from node.upkeep.usage import Usage
 
 log = structlog.get_logger()
 
 DISK_WATCH_S, SHORT_WATCH_S = 5.0, 1.0
-"""Intervals between looks at the free space: as a rule, and while it is short. Writes cause looks too."""
+"""Intervals between checks at the free space: as a rule, and while it is short. Writes cause looks too."""
 PLACE_WATCH_S = 2.0
 """Interval between checks that the journal's files are still there; each transaction checks too."""
 
@@ -83,7 +83,7 @@ class Runtime:
         store: ObjectStore,
         transport: Transport,
         direct: Direct,
-        lives: SeenLives,
+        epochs: SeenEpochs,
         hooks: HookEdges,
         fallback: Transport | None = None,
         budget: RetryBudget | None = None,
@@ -91,16 +91,16 @@ class Runtime:
         host_keys: HostKeys | None = None,
         bucket: Bucket | None = None,
     ) -> None:
-        """``lives`` says who speaks, and adapters read it for every envelope. ``budget`` is given if an adapter retries
+        """``epochs`` says who speaks, and adapters read it for every envelope. ``budget`` is given if an adapter retries
         requests by itself, and must share it. ``certificate`` is only watched here, and ``host_keys`` compared."""
         self._host_keys = host_keys
         self._bucket = bucket
         self._tasks = Tasks()
-        self._lasting = lasting = Lasting(clock)
+        self._supervisor = supervisor = Supervisor(clock)
         self.parted = asyncio.Event()
-        """The journal is gone, and nothing speaks for it any more: ``serve.py`` starts over with another one."""
+        """The journal is gone, and nothing serves it any more: ``serve.py`` starts over with another one."""
         self._disk = disk = Disk(config, journal, store)
-        peers = Peers(config, clock, direct, transport, journal, lives, budget or RetryBudget(clock), lasting, fallback)
+        peers = Peers(config, clock, direct, transport, journal, epochs, budget or RetryBudget(clock), supervisor, fallback)
         report = Report(debug=config.log_level == "debug")
         self._context = context = Context(
             config,
@@ -111,40 +111,40 @@ class Runtime:
             store,
             peers,
             Majority(config.me, peers, clock),
-            Voice(),
+            Fence(),
             Transactions(journal, clock, report),
             Alarms(),
             Faults(config.fault_points),
             DamageSigns(),
             report,
-            Moves(config.join_packs),
+            DirtySet(config.join_packs),
             FileCopies(config, peers, store.files),
         )
         self._registry = registry = Registry(context)
         self.membership = Membership(context, registry, self._tasks)
-        examiner = Examiner(context, registry)
-        self._keeper = keeper = FileKeeper(context)
-        self.care = Scrub(context, registry, examiner, Repair(context, registry, examiner, self.membership), keeper)
-        context.voice.speakers.append(self)
-        self.healing = Healing(context, registry, examiner, self.care)
+        checker = ReplicaChecker(context, registry)
+        self._reconciler = reconciler = LfsReconciler(context)
+        self.integrity = Scrub(context, registry, checker, Repair(context, registry, checker, self.membership), reconciler)
+        context.fence.components.append(self)
+        self.read_repair = ReadRepair(context, registry, checker, self.integrity)
         self.anti_entropy = AntiEntropy(context, registry, self.membership, self._tasks)
-        self._follower = Follower(peers, registry, journal.followed, clock, self._tasks)
+        self._lag_detector = LagDetector(peers, registry, journal.followed, clock, self._tasks)
         self._backfill = backfill = Backfill(context, registry)
-        self._old_history = OldHistory(context, registry)
-        self._access = access = Access(context, registry, self.healing)
+        self._old_history = HistoryCompaction(context, registry)
+        self._access = access = Access(context, registry, self.read_repair)
         self.hooks = sender = Sender(context, registry, access, access.changed, hooks)
         hook_key = sender.delivery.key_fingerprint
         self.status = status = NodeStatus(
             context,
             self.membership,
             disk,
-            self.care,
+            self.integrity,
             access,
-            lasting,
+            supervisor,
             certificate,
             hook_key,
             host_keys,
-            keeper,
+            reconciler,
             bucket,
             backfill,
         )
@@ -157,7 +157,7 @@ class Runtime:
             records,
             distributor,
             disk,
-            self.healing,
+            self.read_repair,
             access,
             status,
             sender,
@@ -166,8 +166,8 @@ class Runtime:
             bucket,
             self.membership.upgrade,
         )
-        replacing = Replacing(context, registry, distributor)
-        self._packing = packing = Packing(context, registry, replacing, self.service.writes.gate, self._tasks)
+        replacing = PackReplacement(context, registry, distributor)
+        self._packing = packing = PackScheduler(context, registry, replacing, self.service.writes.limiter, self._tasks)
         self.serving = PeerService(
             context,
             disk,
@@ -190,16 +190,16 @@ class Runtime:
             status,
             self.membership,
             registry,
-            self._follower,
+            self._lag_detector,
             access,
             self.service,
             disk,
-            self.care,
+            self.integrity,
             usage,
             certificate,
             sender,
             self.traces,
-            keeper,
+            reconciler,
             backfill,
         )
         peers.on_pong = self._on_pong
@@ -208,30 +208,30 @@ class Runtime:
     async def start(self) -> None:
         """Replay, sweep, connect, ask the others. Old doubts are settled from then on. A rejoining node replays its journal
         only once it has learned it again. Raises ``StorageError``."""
-        if self._context.journal.lives.member_record.state is not MemberState.REJOINING:
+        if self._context.journal.epochs.member_record.state is not MemberState.REJOINING:
             await self._registry.place_all()
-        peers, spawn, lasting = self._context.peers, self._tasks.spawn, self._lasting.run
-        await peers.mail.start(self.serving)
+        peers, spawn, supervisor = self._context.peers, self._tasks.spawn, self._supervisor.run
+        await peers.outbox.start(self.serving)
         spawn(peers.heartbeats.run())
-        spawn(lasting("the look at the transport", peers.watch_transport))
-        spawn(lasting("the keeping of what was seen of peers", peers.lives.run))
-        spawn(lasting("the look at access rights", self._access.run))
-        spawn(lasting("the look at the disk", self._watch_disk))
-        spawn(lasting("the look at the journal's place", self._watch_place))
-        spawn(lasting("the look at signs of damage", self.healing.run))
-        spawn(lasting("the cluster level", self.membership.upgrade.run))
-        spawn(lasting("the scrub", self.care.run))
-        spawn(lasting("the repairs", self.care.run_repairs))
-        spawn(lasting("the download of skipped history", self._backfill.run))
-        spawn(lasting("the compression of old history", self._old_history.run))
-        spawn(lasting("the upkeep of packs", self._packing.run))
-        spawn(lasting("the look at large files", self._keeper.look))
-        spawn(lasting("the download of large files", self._keeper.fetch))
-        spawn(lasting("the scrub of large files", self._keeper.scrub))
-        spawn(lasting("the check of the bucket", self.service.files.check_bucket))
-        spawn(lasting("the webhooks", self.hooks.run))
+        spawn(supervisor("the check of the transport", peers.watch_transport))
+        spawn(supervisor("the keeping of what was seen of peers", peers.epochs.run))
+        spawn(supervisor("the check of access rights", self._access.run))
+        spawn(supervisor("the check of the disk", self._watch_disk))
+        spawn(supervisor("the check of the journal's place", self._watch_place))
+        spawn(supervisor("the check of signs of damage", self.read_repair.run))
+        spawn(supervisor("the cluster level", self.membership.upgrade.run))
+        spawn(supervisor("the scrub", self.integrity.run))
+        spawn(supervisor("the repairs", self.integrity.run_repairs))
+        spawn(supervisor("the download of skipped history", self._backfill.run))
+        spawn(supervisor("the compression of old history", self._old_history.run))
+        spawn(supervisor("the maintenance of packs", self._packing.run))
+        spawn(supervisor("the check of large files", self._reconciler.look))
+        spawn(supervisor("the download of large files", self._reconciler.fetch))
+        spawn(supervisor("the scrub of large files", self._reconciler.scrub))
+        spawn(supervisor("the check of the bucket", self.service.files.check_bucket))
+        spawn(supervisor("the webhooks", self.hooks.run))
         if self._context.config.otlp_url:
-            spawn(lasting("the traces", self.traces.run))
+            spawn(supervisor("the traces", self.traces.run))
         await self.membership.start()
         self.status.started = True
         identity = self._context.journal.identity
@@ -250,13 +250,13 @@ class Runtime:
             stack.push_async_callback(context.files.close)
             stack.push_async_callback(self._registry.close)
             stack.push_async_callback(self.membership.close)
-            stack.push_async_callback(self.healing.close)
+            stack.push_async_callback(self.read_repair.close)
             stack.push_async_callback(self.service.close)
             stack.push_async_callback(self._access.close)
             stack.push_async_callback(context.majority.close)
             stack.push_async_callback(self.hooks.close)
             stack.push_async_callback(self._tasks.end)
-            await context.peers.mail.stop()
+            await context.peers.outbox.stop()
 
     def rejoin(self, reason: str) -> None:
         """The journal no longer has all that was written: the node marks itself, and learns everything again (R4)."""
@@ -298,5 +298,5 @@ class Runtime:
         self._overview.free_bytes[peer] = pong.free_bytes
         if self._host_keys is not None:
             self._host_keys.peers[peer] = pong.host_keys
-        self._follower.on_pong(peer, pong)
+        self._lag_detector.on_pong(peer, pong)
         self.anti_entropy.on_pong(peer, pong)

@@ -3,8 +3,8 @@
 Order matters: the data directory is locked and the journal opened first (a second process is refused before it touches
 anything), then replay and the protocol, then the front end. Shutdown is in reverse order.
 
-If the journal is gone, the node does all of it again with another one (``anew.py``). The old front end keeps running until that
-journal is open, to say what the node waits for. Then all clients are disconnected, as by a crash.
+If the journal is gone, the node does all of it again with another one (``reopen.py``). The old front end keeps running until
+that journal is open, to say what the node waits for. Then all clients are disconnected, as by a crash.
 """
 
 import asyncio
@@ -23,26 +23,28 @@ from pydantic import ValidationError
 from api.app import create_app
 from api.git.smart_http import SmartHttp
 from api.replicate import PATH as REPLICATE_PATH
+from api.request_log import RequestLog
 from api.server.connection import Connections
 from api.server.limits import Limits
 from api.server.server import serve as serve_http
-from api.ssh.call import House
-from api.ssh.door import Door
-from api.visits import Visits
+from api.ssh.call import SshContext
+from api.ssh.listener import SshListener
 from api.web.app import Web
 from broker.amqp import AmqpTransport
 from broker.codec import Codec
 from broker.direct import DirectTransport, HttpPeers
 from broker.direct_server import DirectServer
+from node.common.logs import configure
 from node.config import Config, plain
+from node.crypto.host_keys import HostKeys
+from node.crypto.keys import KeyRefused, Keyring, read_hook_key, read_private
+from node.crypto.tls import CertificateRefused, ServerCertificate
 from node.hooks.receivers import HttpReceivers
-from node.host_keys import HostKeys
-from node.keys import KeyRefused, Keyring, read_hook_key, read_private
-from node.logs import configure
 from node.pages.workers import Workers
-from node.peers.lives import SeenLives
+from node.peers.epochs import SeenEpochs
 from node.peers.partition import GatedEndpoint, GatedPeers, GatedTransport, Isolation
 from node.peers.retry_budget import RetryBudget
+from node.platform.system import VERSION, SystemClock, SystemEntropy
 from node.ports.errors import NodeError
 from node.ports.hooks import HookEdges
 from node.ports.large_files import Bucket
@@ -53,16 +55,14 @@ from node.storage.environment import check_environment
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.hook_marks import SqliteMarks
-from node.storage.journal.anew import Open, another
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.migration_settings import STAYS_OPEN, migrate_settings
-from node.system import VERSION, SystemClock, SystemEntropy
+from node.storage.journal.reopen import Open, another
 from node.telemetry.port import MetricsPort
-from node.telemetry.readings import each, of_gate
+from node.telemetry.readings import each, of_limiter
 from node.telemetry.scrapes import Scrapes, Source
 from node.telemetry.text import Reading
-from node.text_files import InvalidFile
-from node.tls import CertificateRefused, ServerCertificate
+from node.text.files import InvalidFile
 
 log = structlog.get_logger()
 
@@ -146,8 +146,8 @@ async def _live(
 ) -> SqliteJournal | None:
     """Run the node as long as this journal lasts. Returns the next one, or ``None`` if the process was told to stop."""
     store = await asyncio.to_thread(DiskObjects, config.data_dir, _limits(config))
-    lives = SeenLives(journal.lives)
-    codec = Codec(config.signed_cluster, config.me, signer, lives, members=config.voters.nodes, levels=journal.levels)
+    epochs = SeenEpochs(journal.epochs)
+    codec = Codec(config.signed_cluster, config.me, signer, epochs, members=config.voters.nodes, levels=journal.levels)
     clock = SystemClock()
     budget = RetryBudget(clock)
     http_peers = HttpPeers(codec, config.urls, budget)
@@ -168,7 +168,7 @@ async def _live(
         transport=transport,
         fallback=fallback,
         direct=peers,
-        lives=lives,
+        epochs=epochs,
         hooks=HookEdges(hook_key, HttpReceivers(), SqliteMarks(config.data_dir)),
         budget=budget,
         certificate=certificate,
@@ -180,8 +180,8 @@ async def _live(
         direct = GatedEndpoint(direct, isolation)
     workers = Workers(store.git_environment)
     smart_http = SmartHttp(runtime.service, config)
-    visits = Visits(debug=config.log_level == "debug", link=runtime.traces.link if config.otlp_url else None)
-    connections = Connections(Limits.of(config), visits)
+    request_log = RequestLog(debug=config.log_level == "debug", link=runtime.traces.link if config.otlp_url else None)
+    connections = Connections(Limits.of(config), request_log)
     app = create_app(
         runtime.service,
         config,
@@ -189,13 +189,13 @@ async def _live(
         smart_http=smart_http,
         web=Web(runtime.service, config, workers) if config.pages else None,
         isolation=isolation,
-        care=runtime.care,
+        integrity=runtime.integrity,
         rejoins=runtime.membership,
-        visits=visits,
+        request_log=request_log,
     )
-    house = House(runtime.service, config, visits, smart_http.budget, smart_http.ceiling)
-    ssh = Door(house, host_keys, partial(runtime.status.takes, "read"), partial(setattr, runtime.status, "ssh"))
-    adapters = partial(_readings, config, visits, connections, ssh, codec, journal, store, workers)
+    ssh_context = SshContext(runtime.service, config, request_log, smart_http.budget, smart_http.rate_limiter)
+    ssh = SshListener(ssh_context, host_keys, partial(runtime.status.takes, "read"), partial(setattr, runtime.status, "ssh"))
+    adapters = partial(_readings, config, request_log, connections, ssh, codec, journal, store, workers)
     cut = asyncio.Event()
 
     async def follow() -> SqliteJournal:
@@ -246,22 +246,22 @@ async def _metrics(config: Config, runtime: Runtime, adapters: Source) -> AsyncI
 
 def _readings(
     config: Config,
-    visits: Visits,
+    request_log: RequestLog,
     connections: Connections,
-    ssh: Door,
+    ssh: SshListener,
     codec: Codec,
     journal: SqliteJournal,
     store: DiskObjects,
     workers: Workers,
 ) -> Iterator[Reading]:
     """What the adapters have counted."""
-    yield from each("requests_total", visits.told)
-    yield from each("request_seconds", visits.seconds)
+    yield from each("requests_total", request_log.told)
+    yield from each("request_seconds", request_log.seconds)
     yield from each("connections", connections.by_side(REPLICATE_PATH))
-    yield from of_gate("connections", connections.load)
-    yield from of_gate("ssh", ssh.load)
-    yield from of_gate("pages", workers.gate.load)
-    yield from of_gate("packs", store.load)
+    yield from of_limiter("connections", connections.load)
+    yield from of_limiter("ssh", ssh.load)
+    yield from of_limiter("pages", workers.limiter.load)
+    yield from of_limiter("packs", store.load)
     yield from each("messages_refused_total", codec.refused)
     yield from each("git_seconds", store.git_seconds)
     yield Reading("journal_sync_seconds", journal.sync_seconds)

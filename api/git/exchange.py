@@ -23,12 +23,12 @@ from api.git.body import RequestBody
 from api.git.pkt import pkt
 from api.problems import CONTENT_TYPE as PROBLEM_JSON
 from api.problems import Problem
-from api.visits import visit_of
+from api.request_log import log_entry_of
 from node.config import Config
 from node.ports.objects import Stored
 from node.ports.service import Consistency
-from node.printable import printable_lines
 from node.protocol.ids import Position
+from node.text.printable import printable_lines
 
 Header = tuple[bytes, bytes]
 
@@ -68,7 +68,7 @@ class GitExchange:
         """Who gets the turn when many wait."""
         self.warning = ""
         """What a push is told about its token."""
-        self.visit = visit_of(scope)
+        self.log_entry = log_entry_of(scope)
         self.started = False
         self.linger = (LINGER_BYTES_MAX, LINGER_S)
         """How much of the request, and for how long, is read on behind an answer."""
@@ -119,7 +119,7 @@ class GitExchange:
             if sending.done():
                 sending.result()
             else:
-                self.visit.tell("left", "the client hung up")
+                self.log_entry.tell("left", "the client hung up")
         finally:
             for task in (sending, watching):
                 task.cancel()
@@ -132,8 +132,8 @@ class GitExchange:
     async def refuse(self, problem: Problem, *, in_band: bytes = b"") -> None:
         """Say why there is no answer. ``in_band``: the content type in which git looks for an ``ERR`` packet."""
         kind = problem.kind
-        self.visit.refuse(problem)
-        request_id = self.visit.request_id
+        self.log_entry.refuse(problem)
+        request_id = self.log_entry.request_id
         headers = [*NO_CACHE, (b"x-request-id", request_id.encode())]
         headers += ((name.lower().encode(), value.encode()) for name, value in problem.headers.items())
         if kind.retry_after_s is not None:

@@ -1,6 +1,6 @@
 """A fetch's request body, looked at before anything is spawned: v0's want/have list, or one protocol v2 command.
 
-Only the shape is judged, so that garbage costs nothing: what is wanted and whether it is there is git's own business, in
+Only the shape is validated, so that garbage costs nothing: what is wanted and whether it is there is git's own business, in
 ``git upload-pack``. ``ls-refs`` is read in full, since it is answered in process (``advertise.py``).
 Reference: gitprotocol-v2(5), gitprotocol-http(5).
 """

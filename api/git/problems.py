@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from types import MappingProxyType
 
-from api.access import refusal
+from api.authorization import refusal
 from api.git.body import BodyMalformed, BodyRefused, BodyTimeout, BodyTooLarge
 from api.git.fetch_request import BadFetchRequest
 from api.git.pkt import BadPktLine, TooManyBytes

@@ -1,7 +1,7 @@
 """The head of a push, before its pack: shallow lines, ref commands with the client's capabilities, push options.
 
 Sans-IO, as ``pkt.py``: feed bytes until a ``PushRequest`` comes out; ``rest()`` is where the pack begins. Only the shape is
-judged here; which refs may be written is for the node to say (``node/service/push.py``).
+validated here; which refs may be written is for the node to say (``node/service/push.py``).
 Reference: gitprotocol-pack(5), "Reference Update Request".
 """
 

@@ -34,7 +34,7 @@ async def look(service: Service, exchange: GitExchange, name: RepositoryName, fr
 
 
 async def to_push(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
-    """What a push is compared with. Without a majority in reach what this node knows will do: the coordinator looks at
+    """What a push is compared with. Without a reachable majority what this node knows will do: the coordinator looks at
     the old values again, and it is the one to say, ref by ref, which nodes a quorum lacks. Only a no is the others' to
     say, however long they take: the repository may be new, and not known here yet."""
     try:

@@ -14,7 +14,7 @@ from api.git.exchange import GitExchange
 from api.git.push_parser import BadPushRequest, PushRequest, PushRequestParser
 from api.git.report_status import LimitExceeded, remark, report
 from api.git.side_band import RESULT, SideBand
-from api.visits import Told, Visit
+from api.request_log import RequestLogEntry, Told
 from node.access.rules import Credential, Ruling
 from node.config import Config
 from node.ports.errors import AccessRefused, DiskRefused, NodeError, PackRefused, PreReceiveBroke, RepositoryAbsent
@@ -46,7 +46,7 @@ async def receive_pack(
         async with aclosing(pieces):
             request, head = await read_commands(pieces, config.push_commands_bytes_max, share)
             if not request.commands:  # git asks so before a large push
-                exchange.visit.route = "refs"
+                exchange.log_entry.route = "refs"
                 await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
                 await exchange.answer(HTTPStatus.OK, RESULT, b"")
                 return
@@ -66,7 +66,7 @@ async def answer_push(
     """From the pack to the report. ``head`` is what has been read of the pack, and ``pieces`` the rest of the body."""
     band = SideBand(exchange, enabled=request.side_band, quiet=request.quiet)
     outcome = await _push(exchange, service, name, by, request, _pack(exchange, request, head, pieces, band), band)
-    _note(exchange.visit, outcome)
+    _note(exchange.log_entry, outcome)
     if not exchange.body.ended:
         await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
         exchange.linger = (config.pack_bytes_max, LINGER_S)
@@ -97,7 +97,7 @@ async def _pack(
     else:
         await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
         yield EMPTY_PACK
-    exchange.visit.began_at = monotonic()
+    exchange.log_entry.began_at = monotonic()
     band.keep_alive()
 
 
@@ -138,17 +138,17 @@ async def _push(
     return outcome
 
 
-def _note(visit: Visit, outcome: Outcome | NodeError) -> None:
+def _note(log_entry: RequestLogEntry, outcome: Outcome | NodeError) -> None:
     """What the report means (W1). A push of which some refs were written is ok."""
-    visit.answered_at = monotonic()
+    log_entry.answered_at = monotonic()
     match outcome:
         case Outcome():
-            visit.transaction = outcome.txn
+            log_entry.transaction = outcome.txn
             if outcome.kind is not OutcomeKind.COMMITTED:
-                visit.tell(_TOLD[outcome.kind], outcome.reason or next((reason for _, reason in outcome.rejections), ""))
+                log_entry.tell(_TOLD[outcome.kind], outcome.reason or next((reason for _, reason in outcome.rejections), ""))
         case AccessRefused():
-            visit.tell("failed" if outcome.decision.answer is Ruling.UNKNOWN else "refused", str(outcome))
+            log_entry.tell("failed" if outcome.decision.answer is Ruling.UNKNOWN else "refused", str(outcome))
         case _:
-            visit.tell(
+            log_entry.tell(
                 "refused" if isinstance(outcome, PackRefused | LimitExceeded | RepositoryAbsent) else "failed", str(outcome)
             )

@@ -10,8 +10,8 @@ from api.addresses import transaction_path
 from api.git.pkt import FLUSH_PKT, pkt
 from node.ports.errors import Busy, NodeError, PreReceiveBroke
 from node.ports.service import Command
-from node.printable import printable
 from node.protocol.outcome import Outcome, OutcomeKind
+from node.text.printable import printable
 
 REASON_LENGTH_MAX = 1000
 

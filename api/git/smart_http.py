@@ -16,8 +16,7 @@ from urllib.parse import parse_qs
 
 from starlette.types import Receive, Scope, Send
 
-from api.access import GIT, admitted, client_of, note, secret_of
-from api.ceiling import Ceiling
+from api.authorization import GIT, admitted, client_of, note, secret_of
 from api.git import advertise, reads
 from api.git.body import ClientGone
 from api.git.budget import Budget
@@ -29,6 +28,7 @@ from api.git.receive_pack import receive_pack
 from api.git.upload_pack import send_pieces, upload_pack
 from api.hosts import check_host
 from api.problems import problem
+from api.rate_limiter import RateLimiter
 from node.access.rules import Credential, warning
 from node.config import Config
 from node.ports.errors import (
@@ -49,9 +49,9 @@ class SmartHttp:
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
-        self.ceiling = Ceiling(config)
+        self.rate_limiter = RateLimiter(config)
         self.budget = Budget(max(config.fetch_request_bytes_max, config.push_commands_bytes_max), config.connections_max)
-        """SSH shares it, and the ceiling."""
+        """SSH shares it, and the rate limit."""
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         exchange = GitExchange(scope, receive, send, self._config)
@@ -60,19 +60,19 @@ class SmartHttp:
                 await self._dispatch(exchange, scope)
             except FAILURES as error:
                 if isinstance(error, ClientGone):
-                    exchange.visit.tell("left", str(error))
+                    exchange.log_entry.tell("left", str(error))
                     return
                 if exchange.started:  # cut short, so that the client knows
-                    exchange.visit.alias = "answer cut short"
-                    exchange.visit.refuse(problem_of(error))
+                    exchange.log_entry.alias = "answer cut short"
+                    exchange.log_entry.refuse(problem_of(error))
                     return
                 if isinstance(error, ReadRefused) and error.position is not None:
                     exchange.position = error.position
                 fetching = scope["path"].endswith(".git/git-upload-pack")
                 await exchange.refuse(problem_of(error), in_band=RESULT if fetching else b"")
         except ClientStalled as stalled:
-            exchange.visit.alias = "client gave up on"
-            exchange.visit.tell("left", str(stalled))
+            exchange.log_entry.alias = "client gave up on"
+            exchange.log_entry.tell("left", str(stalled))
 
     async def _dispatch(self, exchange: GitExchange, scope: Scope) -> None:
         check_host(scope, self._config)
@@ -88,7 +88,7 @@ class SmartHttp:
             await self._admit(exchange, scope, name, service, shows=shows)
             await self._advertise(exchange, name, service)
         elif what in GIT:
-            exchange.visit.route = "push" if what == "git-receive-pack" else "clone"
+            exchange.log_entry.route = "push" if what == "git-receive-pack" else "clone"
             _check_method(exchange, "POST")
             _check_media_type(exchange, what)
             await self._serve(exchange, scope, name, what, await self._admit(exchange, scope, name, what))
@@ -101,10 +101,10 @@ class SmartHttp:
         """Who asks. Raises ``AccessRefused``. ``shows``: the answer has refs or objects, so the log has a line for it. The
         first question of version 2 shows neither."""
         access, by = self._service.access, await self._credential(scope)
-        who = await admitted(access, by, GIT[service], name.key, scope, self.ceiling)
+        who = await admitted(access, by, GIT[service], name.key, scope, self.rate_limiter)
         exchange.client = client_of(access, who, scope)
         exchange.warning = warning(who, access.today)
-        self.ceiling.count(exchange.client)
+        self.rate_limiter.count(exchange.client)
         if shows:
             note(access, who, service, name.key, scope, reads=service == "git-upload-pack")
         return by

@@ -13,7 +13,7 @@ from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
 from api.git.fetch_answer import RESULT, FetchAnswer
 from api.git.fetch_request import FetchRequest, LsRefs, Nothing, Objects, read_request
-from api.visits import Told, Visit
+from api.request_log import RequestLogEntry, Told
 from node.config import Config
 from node.ports.errors import FetchBroke, FetchRefused, NodeError, RepositoryAbsent, TooSlow
 from node.ports.objects import Stored
@@ -46,7 +46,7 @@ async def answer_fetch(
     """``share`` has paid for ``body``."""
     asked = await look_at(body, version)
     if not isinstance(asked, Objects):
-        exchange.visit.route = "refs"
+        exchange.log_entry.route = "refs"
     register = await read()
     if isinstance(asked, Nothing):
         await exchange.answer(HTTPStatus.OK, RESULT, b"")
@@ -85,19 +85,19 @@ async def _stream(exchange: GitExchange, asked: Objects, answer: AsyncIterator[b
     """Send until the answer ends or the client hangs up, whichever is first, be it while it waits for its turn; what is behind
     the answer ends with it."""
     try:
-        await exchange.until_gone(_send_all(FetchAnswer(exchange, asked), exchange.visit, answer))
+        await exchange.until_gone(_send_all(FetchAnswer(exchange, asked), exchange.log_entry, answer))
     finally:
         if (close := getattr(answer, "aclose", None)) is not None:
             await close()
 
 
-async def _send_all(client: FetchAnswer, visit: Visit, answer: AsyncIterator[bytes | Stored | Waiting]) -> None:
+async def _send_all(client: FetchAnswer, log_entry: RequestLogEntry, answer: AsyncIterator[bytes | Stored | Waiting]) -> None:
     try:
         async for piece in answer:
             await (client.wait(piece) if isinstance(piece, Waiting) else client.write(piece))
     except NodeError as error:
-        visit.tell(_told(error), f"the answer was cut short: {error}" if client.begun else str(error))
-        visit.alias = "fetch cut short" if client.begun else ""
+        log_entry.tell(_told(error), f"the answer was cut short: {error}" if client.begun else str(error))
+        log_entry.alias = "fetch cut short" if client.begun else ""
         if client.begun:
             return  # so that the client knows: an answer that ended properly would look whole
         if isinstance(error, FetchBroke) and error.answer:

@@ -7,8 +7,7 @@ from http import HTTPStatus
 import msgspec
 from starlette.types import Receive, Scope, Send
 
-from api.access import secret_of
-from api.ceiling import Ceiling
+from api.authorization import secret_of
 from api.git.body import ClientGone
 from api.git.exchange import NO_CACHE, ClientStalled, GitExchange
 from api.hosts import check_host
@@ -17,10 +16,11 @@ from api.lfs.batch import batch
 from api.lfs.call import MEDIA_TYPE, Call, shown
 from api.lfs.problems import FAILURES, for_batch, problem_of
 from api.problems import Problem, problem
+from api.rate_limiter import RateLimiter
 from node.config import Config
 from node.ports.service import Service
-from node.printable import printable_lines
 from node.protocol.names import RepositoryName
+from node.text.printable import printable_lines
 
 PATH = re.compile(r"/([^/]+)/([^/]+)\.git/info/lfs/(.*)", re.DOTALL)
 
@@ -39,7 +39,7 @@ class Lfs:
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
-        self._ceiling = Ceiling(config)
+        self._rate_limiter = RateLimiter(config)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         exchange = GitExchange(scope, receive, send, self._config)
@@ -47,13 +47,13 @@ class Lfs:
             try:
                 await self._dispatch(exchange, scope)
             except ClientGone as gone:
-                exchange.visit.tell("left", str(gone))
+                exchange.log_entry.tell("left", str(gone))
             except FAILURES as error:
-                exchange.visit.refuse(what := problem_of(error))
+                exchange.log_entry.refuse(what := problem_of(error))
                 if not exchange.started:  # else it is cut short, so that the client knows
                     await _refuse(exchange, for_batch(error) if scope["path"].endswith("/objects/batch") else what)
         except ClientStalled as stalled:
-            exchange.visit.tell("left", str(stalled))
+            exchange.log_entry.tell("left", str(stalled))
 
     async def _dispatch(self, exchange: GitExchange, scope: Scope) -> None:
         check_host(scope, self._config)
@@ -65,7 +65,7 @@ class Lfs:
                 if exchange.method not in handlers:
                     raise problem("method-not-allowed", headers={"Allow": ", ".join(handlers)})
                 by = await self._service.access.credential(secret_of(shown(scope), basic=True), tickets=True)
-                call = Call(self._service, self._config, self._ceiling, scope, exchange, name, by)
+                call = Call(self._service, self._config, self._rate_limiter, scope, exchange, name, by)
                 return await handlers[exchange.method](call, *found.groups())
         raise problem("no-such-path", "Git LFS has no such path")
 
@@ -73,7 +73,7 @@ class Lfs:
 async def _refuse(exchange: GitExchange, what: Problem) -> None:
     headers = {**what.headers, **({"Retry-After": str(what.kind.retry_after_s)} if what.kind.retry_after_s else {})}
     said = msgspec.json.encode(
-        {"message": printable_lines(what.detail or what.kind.advice), "request_id": exchange.visit.request_id}
+        {"message": printable_lines(what.detail or what.kind.advice), "request_id": exchange.log_entry.request_id}
     )
     sent = [*NO_CACHE, *((name.lower().encode(), value.encode()) for name, value in headers.items())]
     await exchange.answer(HTTPStatus(what.kind.status), MEDIA_TYPE, said, sent)

@@ -7,12 +7,12 @@ from typing import TypeVar
 import msgspec
 from starlette.types import Scope
 
-from api.access import admitted, client_of, note
-from api.ceiling import Ceiling
+from api.authorization import admitted, client_of, note
 from api.git import reads
 from api.git.exchange import GitExchange
 from api.lfs.problems import lfs_problem
 from api.problems import problem
+from api.rate_limiter import RateLimiter
 from node.access.rules import Credential, Right, Who
 from node.config import Config
 from node.ports.errors import RepositoryAbsent
@@ -31,7 +31,7 @@ T = TypeVar("T")
 class Call:
     service: Service
     config: Config
-    ceiling: Ceiling
+    rate_limiter: RateLimiter
     scope: Scope
     exchange: GitExchange
     name: RepositoryName
@@ -40,9 +40,9 @@ class Call:
     async def admit(self, right: Right, what: str = "") -> Who:
         """Before a body is read, or the repository is looked up. ``what`` is for the log of reads."""
         access = self.service.access
-        who = await admitted(access, self.by, right, self.name.key, self.scope, self.ceiling)
+        who = await admitted(access, self.by, right, self.name.key, self.scope, self.rate_limiter)
         self.exchange.client = client_of(access, who, self.scope)
-        self.ceiling.count(self.exchange.client)
+        self.rate_limiter.count(self.exchange.client)
         if what:
             note(access, who, f"lfs {what}", self.name.key, self.scope, reads=right < Right.WRITE)
         return who
@@ -67,7 +67,7 @@ class Call:
 
     def committed(self, outcome: Outcome) -> None:
         """Raises unless it is. git-lfs knows no outcome ``unknown``: it hears 503, and asks again."""
-        self.exchange.visit.transaction = outcome.txn
+        self.exchange.log_entry.transaction = outcome.txn
         self.exchange.position = outcome.position or self.exchange.position
         match outcome.kind:
             case OutcomeKind.REJECTED if "does not exist" in outcome.reason:
@@ -77,7 +77,7 @@ class Call:
             case OutcomeKind.ABORTED:
                 raise problem("quorum-not-reached", f"{outcome.reason}; try again")
             case OutcomeKind.UNKNOWN:
-                self.exchange.visit.tell("unknown", outcome.reason)
+                self.exchange.log_entry.tell("unknown", outcome.reason)
                 raise problem("quorum-not-reached", f"outcome unknown: {outcome.reason}; try again")
 
 

@@ -23,7 +23,7 @@ from node.protocol.outcome import OutcomeKind
 PAGE = 1000
 
 
-class _Wish(msgspec.Struct, frozen=True):
+class _LockRequest(msgspec.Struct, frozen=True):
     path: str
 
 
@@ -40,7 +40,7 @@ class _Page(msgspec.Struct, frozen=True):
 
 async def lock(call: Call) -> None:
     await call.admit(Right.WRITE)
-    path = (await call.json(_Wish)).path
+    path = (await call.json(_LockRequest)).path
     await call.register()
     outcome, found = await call.service.locks.lock(call.name, path, by=call.by)
     if outcome.kind is OutcomeKind.REJECTED and found is not None:

@@ -47,5 +47,5 @@ def problem_of(error: Exception) -> Problem:
 def for_batch(error: Exception) -> Problem:
     """git-lfs repeats a batch request after 429, but never after 503. So a failure that is likely to pass becomes 429."""
     what = problem_of(error)
-    lasting = isinstance(error, StorageError) and not isinstance(error, BucketUnavailable)
-    return lfs_problem("retry-later", what.detail) if what.kind.status == 503 and not lasting else what
+    supervisor = isinstance(error, StorageError) and not isinstance(error, BucketUnavailable)
+    return lfs_problem("retry-later", what.detail) if what.kind.status == 503 and not supervisor else what

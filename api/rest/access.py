@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 from fastapi import APIRouter, Depends, Query, Request, Response
 
-from api.access import by, is_admin, visitor
+from api.authorization import by, is_admin, visitor
 from api.problems import problem
 from api.rest.answers import answer, link_next
 from api.rest.bodies import check_media_type, decode_json, read_body
@@ -35,7 +35,7 @@ from node.access.records import Name as RecordName
 from node.access.rules import CLUSTER, Right, Who, right_of, roles_of
 from node.access.snapshot import Snapshot
 from node.config import Config
-from node.ports.service import Consistency, Service, TokenWish
+from node.ports.service import Consistency, Service, TokenRequest
 from node.protocol.names import RepositoryName, check_owner
 from node.protocol.outcome import Outcome, OutcomeKind
 
@@ -242,7 +242,7 @@ class AccessRoutes:
         wish = decode_json(await self._body(request), _TokenBody)
         days = (None if "/" in wish.holder else DAYS) if isinstance(wish.days, msgspec.UnsetType) else wish.days
         may = None if isinstance(wish.may, msgspec.UnsetType) else wish.may
-        made = await self._service.create_token(by(request), TokenWish(wish.holder, wish.name, may, days, wish.rotate))
+        made = await self._service.create_token(by(request), TokenRequest(wish.holder, wish.name, may, days, wish.rotate))
         note(request, made.outcome)
         if refused := not_committed(made.outcome):
             return refused

@@ -1,7 +1,7 @@
 """``/health``, ``/livez``, ``/readyz``: for people, for supervisors, for load balancers.
 
 ``/livez`` says only that the event loop runs. ``/readyz`` says whether this node serves (``role=read``), or whether a quorum
-for writes is in reach (``role=write``). ``/health`` is a report and always 200; its reader draws the conclusions.
+for writes is reachable (``role=write``). ``/health`` is a report and always 200; its reader draws the conclusions.
 Other nodes are asked only for access rights, as for any request.
 """
 
@@ -10,7 +10,7 @@ from typing import Annotated, Literal
 
 from fastapi import APIRouter, Depends, Query, Request, Response
 
-from api.access import by, sees_all
+from api.authorization import by, sees_all
 from api.git.problems import GIT_KINDS
 from api.problems import KINDS, problem
 from api.rest.answers import answer
@@ -18,9 +18,9 @@ from api.rest.openapi import COMMON_PROBLEMS, documented
 from api.rest.parameters import only
 from api.rest.schemas.nodes import Alive, Broker, Health, Peer, Ready
 from api.rest.schemas.problems import ProblemKind
-from node.machine import Sampler
+from node.platform.machine import Sampler
+from node.platform.system import VERSION
 from node.ports.service import NodeState, Service
-from node.system import VERSION
 
 Role = Annotated[Literal["read", "write"], Query(description="read: this node serves; write: a quorum is in reach as well.")]
 
@@ -124,7 +124,7 @@ class HealthRoutes:
         return answer(Alive())
 
     async def readyz(self, request: Request, role: Role = "read") -> Response:
-        """Whether this node serves reads, or (``role=write``) whether a write quorum is in reach as well."""
+        """Whether this node serves reads, or (``role=write``) whether a write quorum is reachable as well."""
         state, access = self._service.state(), self._service.access
         if not state.ready or (role == "write" and not state.write_ready):
             kind, reason = "not-ready", "no write quorum is in reach" if state.ready else "the node is starting"

@@ -5,7 +5,7 @@ from typing import Annotated
 import msgspec
 from fastapi import APIRouter, Depends, Path, Request, Response
 
-from api.access import by
+from api.authorization import by
 from api.rest.access import changed_answer, not_committed
 from api.rest.answers import answer
 from api.rest.bodies import check_media_type, decode_json, read_body

@@ -6,9 +6,9 @@ from fastapi import Request, Response
 
 from api.addresses import transaction_path
 from api.problems import problem
+from api.request_log import log_entry_of
 from api.rest.answers import answer
 from api.rest.schemas.outcomes import NodeVote, Unsettled
-from api.visits import visit_of
 from node.protocol.ids import NodeId
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, VoterReport
@@ -17,7 +17,7 @@ from node.protocol.outcome import Outcome, VoterReport
 def note(request: Request, outcome: Outcome | None) -> None:
     """The request's line in the log, and its ``traceparent``, belong to this transaction."""
     if outcome is not None:
-        visit_of(request.scope).transaction = outcome.txn
+        log_entry_of(request.scope).transaction = outcome.txn
 
 
 def committed(name: RepositoryName, outcome: Outcome, me: NodeId) -> dict[str, Any]:

@@ -16,7 +16,7 @@ from api.problems import problem
 from api.rest.bodies import check_media_type, decode_json, read_body
 from node.config import Config
 from node.ports.errors import RejoinRefused
-from node.ports.upkeep import Rejoins
+from node.ports.maintenance import Rejoins
 from node.protocol.ids import NodeId
 
 

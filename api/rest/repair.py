@@ -11,14 +11,14 @@ from typing import Any
 from fastapi import APIRouter, Depends, Response
 
 from api.rest.parameters import Name, only
-from node.ports.upkeep import Care, RepairReport
+from node.ports.maintenance import IntegrityCheck, RepairReport
 
 
 class RepairRoutes:
     """The routes; ``router`` is what the application includes."""
 
-    def __init__(self, care: Care) -> None:
-        self._care = care
+    def __init__(self, integrity: IntegrityCheck) -> None:
+        self._integrity = integrity
         self.router = APIRouter(dependencies=[Depends(only())], include_in_schema=False)
         add = self.router.add_api_route
         one = "{owner}/{repo}"
@@ -30,25 +30,25 @@ class RepairRoutes:
 
     async def state(self) -> Response:
         """What the scrub is doing and has done."""
-        state = self._care.state()
+        state = self._integrity.state()
         return _json({**asdict(state), "reports": [_report(report) for report in state.reports]})
 
     async def begin_all(self) -> Response:
         """Starts a check of everything: 202, and the number of the pass."""
-        return _json({"run": self._care.begin(None)}, 202)
+        return _json({"run": self._integrity.begin(None)}, 202)
 
     async def begin_one(self, name: Name) -> Response:
         """Starts a check of one repository."""
-        return _json({"run": self._care.begin(name.key)}, 202)
+        return _json({"run": self._integrity.begin(name.key)}, 202)
 
     async def examine(self, name: Name) -> Response:
         """The repository's damage on this node. Changes nothing."""
-        plan = await self._care.examine(name.key)
+        plan = await self._integrity.examine(name.key)
         return _json({"repo_id": str(name), "found": list(plan.found), "would": plan.would})
 
     async def repair(self, name: Name) -> Response:
         """Checks the repository and repairs what is damaged. Answers at the end, which may take long."""
-        return _json(_report(await self._care.repair(name.key)))
+        return _json(_report(await self._integrity.repair(name.key)))
 
 
 def _report(report: RepairReport) -> dict[str, Any]:

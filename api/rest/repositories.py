@@ -9,7 +9,7 @@ import heapq
 
 from fastapi import APIRouter, Depends, Request, Response
 
-from api.access import by, client_of, is_admin, visitor
+from api.authorization import by, client_of, is_admin, visitor
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, Freshness, position_headers
 from api.problems import problem
 from api.rest.answers import answer, link_next, read_headers
@@ -55,10 +55,10 @@ from node.ports.lfs import Forked
 from node.ports.service import Consistency, Service
 from node.protocol.change import ChangeKind
 from node.protocol.ids import RefName
-from node.protocol.joining import size_of
 from node.protocol.names import RepositoryName, check_repo_id, check_writable_ref
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
+from node.protocol.repack import size_of
 
 LISTS_MAX = 4
 """How many lists are built at once. A caller with few rights makes the node scan all repositories."""

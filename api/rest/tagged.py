@@ -1,6 +1,6 @@
 """Gives the reads of a router an ``ETag``, answers 304 to a client that has the body, and says so in the OpenAPI document.
 
-The door and the handler run first, as for any request. So a 304 is as fresh as a 200, and needs the same right.
+The authorizer and the handler run first, as for any request. So a 304 is as fresh as a 200, and needs the same right.
 """
 
 from collections.abc import Callable, Coroutine

@@ -29,11 +29,11 @@ from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState
 
 from api.problems import problem, raw_answer
+from api.request_log import RequestLog, log_entry_of
 from api.server.client_transport import ClientTransport
 from api.server.limits import Limits
-from api.visits import Visits, visit_of
-from node.counts import Load
-from node.system import TCP_NOTSENT_LOWAT
+from node.common.counts import Load
+from node.platform.system import TCP_NOTSENT_LOWAT
 
 PLUG_BYTES = 16 * 1024
 """Of a file that is sent, so much at once is read and written as usual: asyncio tells then when the socket has room again."""
@@ -63,9 +63,9 @@ class ConnectionPhase(Enum):
 class Connections:
     """All connections of one server. Decides which are admitted and which have waited too long."""
 
-    def __init__(self, limits: Limits, visits: Visits | None = None) -> None:
+    def __init__(self, limits: Limits, request_log: RequestLog | None = None) -> None:
         self.limits = limits
-        self.visits = visits or Visits()
+        self.request_log = request_log or RequestLog()
         self.refused = 0
         self.leaving: set[Connection] = set()
         """Connections that are still being sent their refusal. They take up no slot."""
@@ -360,9 +360,9 @@ class Connection(HttpToolsProtocol):
             return
         cycle = self.cycle
         if cycle is None or cycle.response_complete:
-            self._connections.visits.unread(problem(slug, detail))
+            self._connections.request_log.unread(problem(slug, detail))
         else:
-            visit_of(dict(cycle.scope)).refuse(problem(slug, detail))
+            log_entry_of(dict(cycle.scope)).refuse(problem(slug, detail))
             cycle.disconnected = True
             cycle.message_event.set()
             if cycle.response_started:

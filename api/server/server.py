@@ -22,7 +22,7 @@ from api.server.connection import Connection, Connections
 from api.server.limits import Limits
 from api.server.tls import TlsLayer
 from node.config import Config
-from node.tls import ServerCertificate
+from node.crypto.tls import ServerCertificate
 
 BACKLOG = 1024
 TICK_S, CROWDED_TICK_S = 1.0, 0.2

@@ -16,7 +16,7 @@ _ARGUMENT = re.compile(rb"argument (?:--(?:format|prefix)(?:=[^\0]*)?|-[0-9vl]|-
 
 async def archive(call: Call) -> None:
     async with call.request("clone") as exchange:
-        with Share(call.house.budget, SMALL_BYTES) as share:
+        with Share(call.ssh_context.budget, SMALL_BYTES) as share:
             request = await call.channel.section(SMALL_BYTES, "the list of arguments", share)
         for line in packets(request):
             if isinstance(line, bytes) and not _ARGUMENT.fullmatch(line):
@@ -25,7 +25,7 @@ async def archive(call: Call) -> None:
         wanted = RemoteArchive(request, register.position.version)
 
         async def send() -> None:
-            async with aclosing(call.house.service.contents.export(register, wanted, client=exchange.client)) as pieces:
+            async with aclosing(call.ssh_context.service.contents.export(register, wanted, client=exchange.client)) as pieces:
                 async for piece in pieces:
                     if not exchange.started:
                         await exchange.start(HTTPStatus.OK, b"")

@@ -1,4 +1,4 @@
-"""One git command of one client. It is a series of requests; each is judged, counted and logged like one over HTTP."""
+"""One git command of one client. It is a series of requests; each is validated, counted and logged like one over HTTP."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -6,8 +6,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from time import monotonic
 
-from api.access import admitted, client_of, note
-from api.ceiling import Ceiling
+from api.authorization import admitted, client_of, note
 from api.freshness import Freshness, freshness_of
 from api.git import reads
 from api.git.body import ClientGone
@@ -15,8 +14,9 @@ from api.git.budget import Budget
 from api.git.exchange import ClientStalled, GitExchange
 from api.git.problems import FAILURES, problem_of
 from api.problems import new_request_id
+from api.rate_limiter import RateLimiter
+from api.request_log import RequestLog, RequestLogEntry
 from api.ssh.channel import Channel
-from api.visits import Visit, Visits
 from node.access.rules import Credential, Right, warning
 from node.config import Config
 from node.ports.errors import FetchRefused
@@ -30,14 +30,14 @@ class Failed(Exception):
 
 
 @dataclass(slots=True)
-class House:
+class SshContext:
     """What all calls of a node share."""
 
     service: Service
     config: Config
-    visits: Visits
+    request_log: RequestLog
     budget: Budget
-    ceiling: Ceiling
+    rate_limiter: RateLimiter
     requests: int = 0
     """Under way. A client that is only thinking has none."""
 
@@ -49,7 +49,7 @@ class House:
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    house: House
+    ssh_context: SshContext
     channel: Channel
     by: Credential
     program: str
@@ -59,55 +59,55 @@ class Call:
 
     @property
     def fresh(self) -> Freshness:
-        return freshness_of([], [], self.house.config)
+        return freshness_of([], [], self.ssh_context.config)
 
     @asynccontextmanager
     async def request(self, route: str, *, pack: bool = False, shows: bool = True) -> AsyncIterator[GitExchange]:
-        """S2: each one is judged anew. ``shows``: the answer has refs or objects, so the log has a line for it.
+        """S2: each one is validated again. ``shows``: the answer has refs or objects, so the log has a line for it.
 
         Raises:
             Failed: for every refusal.
         """
-        house, visit = self.house, Visit(new_request_id(), route, monotonic(), status=200)
-        access, scope = house.service.access, self.channel.scope(visit)
-        house.requests += 1
+        ssh_context, log_entry = self.ssh_context, RequestLogEntry(new_request_id(), route, monotonic(), status=200)
+        access, scope = ssh_context.service.access, self.channel.scope(log_entry)
+        ssh_context.requests += 1
         try:
-            who = await admitted(access, self.by, self.right, self.name.key, scope, house.ceiling)
+            who = await admitted(access, self.by, self.right, self.name.key, scope, ssh_context.rate_limiter)
             exchange = self.channel.exchange(scope, pack=pack)
             exchange.client, exchange.warning = client_of(access, who, scope), warning(who, access.today)
-            house.ceiling.count(exchange.client)
+            ssh_context.rate_limiter.count(exchange.client)
             if shows:
                 note(access, who, f"ssh {self.program}", self.name.key, scope, reads=self.right is not Right.WRITE)
             yield exchange
         except (ClientGone, ClientStalled) as gone:
-            visit.tell("left", str(gone))
+            log_entry.tell("left", str(gone))
             raise Failed(str(gone)) from gone
         except FetchRefused as refused:
-            visit.tell("refused", str(refused))
+            log_entry.tell("refused", str(refused))
             raise Failed(str(refused)) from refused
         except FAILURES as error:
-            visit.refuse(problem := problem_of(error))
-            visit.status, said = problem.kind.status, problem.detail or problem.kind.advice
+            log_entry.refuse(problem := problem_of(error))
+            log_entry.status, said = problem.kind.status, problem.detail or problem.kind.advice
             raise Failed(not_found(said) if problem.kind.slug == "repository-absent" else said) from error
         except asyncio.CancelledError:
-            visit.tell("left", "the connection was closed")
+            log_entry.tell("left", "the connection was closed")
             raise
         except Failed:
             raise
         except Exception as error:
-            visit.tell("failed", repr(error))
+            log_entry.tell("failed", repr(error))
             raise
         finally:
-            house.requests -= 1
-            house.visits.end(visit, scope)
+            ssh_context.requests -= 1
+            ssh_context.request_log.end(log_entry, scope)
 
     async def read(self, exchange: GitExchange) -> Register:
         """Access is decided again: the client chooses when its request ends, and may have lost the right by then."""
         await self.check()
-        return await reads.read(self.house.service, exchange, self.name, self.fresh)
+        return await reads.read(self.ssh_context.service, exchange, self.name, self.fresh)
 
     async def check(self) -> None:
-        await self.house.service.access.require(self.by, self.right, self.name.key)
+        await self.ssh_context.service.access.require(self.by, self.right, self.name.key)
 
 
 def not_found(reason: str) -> str:

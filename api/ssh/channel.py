@@ -15,10 +15,10 @@ from api.git.body import RequestBody
 from api.git.budget import Share
 from api.git.exchange import ClientStalled, GitExchange
 from api.git.pkt import FLUSH_PKT, PktParser, Special, framed
-from api.visits import Visit, visit_of
+from api.request_log import RequestLogEntry, log_entry_of
 from node.config import Config
-from node.printable import printable_lines
-from node.ssh import words
+from node.ssh import ipc
+from node.text.printable import printable_lines
 
 READ_BYTES = 64 * 1024
 CHECKSUM_BYTES = 20
@@ -45,7 +45,7 @@ class Channel:
         self._loop.add_reader(exits, self._went)
 
     def exit(self, code: int, errors: str = "") -> None:
-        words.say(self._exits, words.Exit(code, printable_lines(errors)[: words.TEXT_MAX]))
+        ipc.say(self._exits, ipc.Exit(code, printable_lines(errors)[: ipc.TEXT_MAX]))
 
     async def delivered(self) -> None:
         """After ``exit``: megabytes may still be on their way to a slow client."""
@@ -168,25 +168,25 @@ class Channel:
                 return parser.rest()
         return b""
 
-    async def _send(self, visit: Visit, message: Message) -> None:
+    async def _send(self, log_entry: RequestLogEntry, message: Message) -> None:
         if message["type"] == "http.response.zerocopysend":
             if message["file"].closed:
                 raise ClientStalled("the client read too slowly while other fetches waited for their turn")
             await self.write([os.pread(message["file"].fileno(), message["count"], message["offset"])])
         elif message["type"] == "http.response.start":
-            visit.answered_at = visit.answered_at or monotonic()
+            log_entry.answered_at = log_entry.answered_at or monotonic()
         elif message.get("body"):
             await self.write([message["body"]])
 
     # ------------------------------------------------------------ as requests
 
-    def scope(self, visit: Visit) -> Scope:
+    def scope(self, log_entry: RequestLogEntry) -> Scope:
         """It counts as stock git's, which hears in its answer what others learn from a status."""
         headers = [(b"user-agent", b"git/ssh")]
-        return {"method": "POST", "headers": headers, "client": (self.address, 0), "state": {"visit": visit}}
+        return {"method": "POST", "headers": headers, "client": (self.address, 0), "state": {"log_entry": log_entry}}
 
     def exchange(self, scope: Scope, *, pack: bool = False) -> GitExchange:
         """Its body is the pack that follows, or empty."""
         if pack:
             scope = {**scope, "headers": [*scope["headers"], *_OPEN_ENDED.items()]}
-        return GitExchange(scope, self._pack() if pack else self._gone, partial(self._send, visit_of(scope)), self._config)
+        return GitExchange(scope, self._pack() if pack else self._gone, partial(self._send, log_entry_of(scope)), self._config)

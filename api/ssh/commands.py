@@ -7,14 +7,14 @@ import msgspec
 from api.git import reads
 from api.lfs.links import RIGHTS, action
 from api.ssh.archive import archive
-from api.ssh.call import Call, Failed, House, not_found
+from api.ssh.call import Call, Failed, SshContext, not_found
 from api.ssh.channel import Channel
 from api.ssh.fetch import fetch_v0, fetch_v2
 from api.ssh.push import push
 from node.access.rules import SELF, Credential, Right
 from node.ports.errors import AccessRefused
 from node.protocol.names import BadRepositoryName, RepositoryName
-from node.ssh.words import Command
+from node.ssh.ipc import Command
 
 NOT_AVAILABLE = 127
 """As a shell says it."""
@@ -23,16 +23,16 @@ _GIT = re.compile(r"""git[- ](upload-pack|receive-pack|upload-archive) (['"]?)/?
 _LFS = re.compile(r"""git-lfs-authenticate (['"]?)/?([^'" ]*?)(?:\.git)?/?\1 (download|upload)(?: [0-9a-f]{64})? ?""")
 
 
-async def run(house: House, command: Command, by: Credential, channel: Channel) -> None:
+async def run(ssh_context: SshContext, command: Command, by: Credential, channel: Channel) -> None:
     try:
         if found := _GIT.fullmatch(command.line):
-            await _git(house, channel, by, f"git-{found[1]}", _name(found[3]), command.protocol)
+            await _git(ssh_context, channel, by, f"git-{found[1]}", _name(found[3]), command.protocol)
             channel.exit(0)
         elif found := _LFS.fullmatch(command.line):
-            await _ticket(Call(house, channel, by, "git-lfs-authenticate", RIGHTS[found[3]], _name(found[2])), found[3])
+            await _ticket(Call(ssh_context, channel, by, "git-lfs-authenticate", RIGHTS[found[3]], _name(found[2])), found[3])
             channel.exit(0)
         elif not command.line:
-            channel.exit(0, await _greeting(house, by))
+            channel.exit(0, await _greeting(ssh_context, by))
         else:
             channel.exit(NOT_AVAILABLE, "ERROR: this command is not available: git can only clone, fetch, push and archive")
     except Failed as failed:
@@ -40,22 +40,24 @@ async def run(house: House, command: Command, by: Credential, channel: Channel) 
     await channel.delivered()
 
 
-async def _git(house: House, channel: Channel, by: Credential, program: str, name: RepositoryName, protocol: str) -> None:
+async def _git(
+    ssh_context: SshContext, channel: Channel, by: Credential, program: str, name: RepositoryName, protocol: str
+) -> None:
     if program == "git-receive-pack":
-        await push(Call(house, channel, by, program, Right.WRITE, name))
+        await push(Call(ssh_context, channel, by, program, Right.WRITE, name))
     elif program == "git-upload-archive":
-        await archive(Call(house, channel, by, program, Right.READ, name))
+        await archive(Call(ssh_context, channel, by, program, Right.READ, name))
     else:
         fetch = fetch_v2 if "version=2" in protocol.split(":") else fetch_v0
-        await fetch(Call(house, channel, by, program, Right.FETCH, name))
+        await fetch(Call(ssh_context, channel, by, program, Right.FETCH, name))
 
 
 async def _ticket(call: Call, direction: str) -> None:
     """Large files travel over HTTP."""
-    house = call.house
+    ssh_context = call.ssh_context
     async with call.request("lfs", shows=False) as exchange:
-        await reads.find(house.service, exchange, call.name)
-        link = action(house.service.access, call.by, call.name, direction, house.config.client_url)
+        await reads.find(ssh_context.service, exchange, call.name)
+        link = action(ssh_context.service.access, call.by, call.name, direction, ssh_context.config.client_url)
         await call.channel.write([msgspec.json.encode(link)])
 
 
@@ -66,12 +68,12 @@ def _name(path: str) -> RepositoryName:
         raise Failed(not_found(str(error))) from error
 
 
-async def _greeting(house: House, by: Credential) -> str:
+async def _greeting(ssh_context: SshContext, by: Credential) -> str:
     try:
-        who = await house.service.access.require(by, Right.FETCH, SELF)
+        who = await ssh_context.service.access.require(by, Right.FETCH, SELF)
     except AccessRefused as refused:
         raise Failed(str(refused)) from refused
     deploys = "/" in who.holder
     name = f"{who.name.rpartition('/')[2]} of {who.holder}" if deploys else who.holder
-    address = f"{house.config.ssh_url}/{who.holder if deploys else 'OWNER/NAME'}.git"
+    address = f"{ssh_context.config.ssh_url}/{who.holder if deploys else 'OWNER/NAME'}.git"
     return f"Hello {name}. There is no shell here. Clone with: git clone {address}"

@@ -33,7 +33,9 @@ _HAVE = re.compile(rb"have [0-9a-f]{40}")
 async def negotiate(call: Call, exchange: GitExchange, register: Register, share: Share) -> bytes:
     """Reads up to ``done``. Returns the request whose answer the client waits for then."""
     dialogue, channel = _Dialogue(call, exchange, register), call.channel
-    async with aclosing(channel.packets(call.house.config.fetch_request_bytes_max, "the fetch request", share)) as packets:
+    async with aclosing(
+        channel.packets(call.ssh_context.config.fetch_request_bytes_max, "the fetch request", share)
+    ) as packets:
         async for packet in packets:
             if packet is Special.FLUSH:
                 await channel.write([await dialogue.flush()])
@@ -96,13 +98,13 @@ class _Dialogue:
 
     async def _ask(self, end: bytes) -> tuple[list[bytes], list[bytes]]:
         """git's lines before its flush packet, and behind it."""
-        house, body = self._call.house, self.request(end)
+        ssh_context, body = self._call.ssh_context, self.request(end)
         asked = await look_at(body, 0)
         assert isinstance(asked, Objects), "it begins with a want"
         await self._call.check()
-        house.ceiling.count(self._exchange.client)
-        parser, before, lines = PktParser(house.config.fetch_request_bytes_max), list[bytes](), list[bytes]()
-        answer = house.service.upload_pack(self._register, Wanted(body, "", asked.same), client=self._exchange.client)
+        ssh_context.rate_limiter.count(self._exchange.client)
+        parser, before, lines = PktParser(ssh_context.config.fetch_request_bytes_max), list[bytes](), list[bytes]()
+        answer = ssh_context.service.upload_pack(self._register, Wanted(body, "", asked.same), client=self._exchange.client)
         async with aclosing(answer):  # type: ignore[type-var]
             async for piece in answer:
                 await asyncio.sleep(0)

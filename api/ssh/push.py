@@ -15,13 +15,13 @@ PACKING_S = 3600.0
 
 async def push(call: Call) -> None:
     """While the client is silent, it holds no turn. Its refusals are in the report, so the exit code is 0, as git's own."""
-    service, config, channel = call.house.service, call.house.config, call.channel
+    service, config, channel = call.ssh_context.service, call.ssh_context.config, call.channel
     async with call.request("refs") as exchange:
         service.check_push(call.name)
         await channel.write(advertise.receive_pack(await reads.to_push(service, exchange, call.name, call.fresh)))
     if not await channel.more(SILENT_S):
         return
-    with Share(call.house.budget, config.push_commands_bytes_max) as share:
+    with Share(call.ssh_context.budget, config.push_commands_bytes_max) as share:
         async with (
             call.request("refs", shows=False),
             aclosing(channel.pieces(config.push_commands_bytes_max, "the refs")) as pieces,

@@ -6,11 +6,11 @@ from starlette.responses import Response
 
 from api.web import forms, keys, sign_in
 from api.web.forms import Fields, NotDone, Typed
-from api.web.look import Look, Page
+from api.web.page_request import Page, PageRequest
 from node.access.edit import TokenExists
 from node.access.records import tokens_of
 from node.access.rules import SELF, Right
-from node.ports.service import TokenWish
+from node.ports.service import TokenRequest
 from node.protocol.names import check_token_name
 
 MAY: dict[Literal["read", "write", "all"], str] = {
@@ -21,15 +21,15 @@ MAY: dict[Literal["read", "write", "all"], str] = {
 DAYS = {"7": "a week", "30": "30 days", "90": "90 days", "365": "a year", "never": "until it is revoked"}
 
 
-async def show(look: Look, typed: Typed | None = None) -> Page:
+async def show(req: PageRequest, typed: Typed | None = None) -> Page:
     """As in REST, only a token that may do all lists the others."""
-    access, typed = look.service.access, typed or Typed()
+    access, typed = req.service.access, typed or Typed()
     await access.ask()  # without a majority, what this node knows is still of use
-    who = look.who = await access.require(look.by, Right.FETCH, SELF)
+    who = req.who = await access.require(req.by, Right.FETCH, SELF)
     snapshot, current = access.snapshot, who.name.rpartition("/")[2]
     user, manages = snapshot.user(who.holder), who.may >= Right.ADMIN
     tokens = sorted(tokens_of(snapshot.records.get(who.holder)).items())
-    return look.page(
+    return req.page(
         "account.html",
         "Account",
         status=typed.status,
@@ -45,46 +45,46 @@ async def show(look: Look, typed: Typed | None = None) -> Page:
     )
 
 
-async def change(look: Look) -> Page | Response:
-    fields = await look.form()
+async def change(req: PageRequest) -> Page | Response:
+    fields = await req.form()
     try:
-        with forms.refusals(look, "name"):
-            if look.service.access.open or not look.service.access.snapshot.user(look.who.holder):
+        with forms.refusals(req, "name"):
+            if req.service.access.open or not req.service.access.snapshot.user(req.who.holder):
                 raise NotDone("Not done: only an account makes and revokes tokens here.", 403)
             if (what := fields.get("do", "")) in keys.CHANGES:
-                asked = await keys.CHANGES[what](look, look.who.holder, fields)
-                return asked or forms.onward(f"{look.root}/-/account?done={what}#{what}")
-            return await (_revoke if fields.get("do") == "revoke" else _make)(look, fields)
+                asked = await keys.CHANGES[what](req, req.who.holder, fields)
+                return asked or forms.onward(f"{req.root}/-/account?done={what}#{what}")
+            return await (_revoke if fields.get("do") == "revoke" else _make)(req, fields)
     except NotDone as why:
-        return await show(look, Typed(fields, why))
+        return await show(req, Typed(fields, why))
 
 
-async def _make(look: Look, fields: Fields) -> Page:
+async def _make(req: PageRequest, fields: Fields) -> Page:
     """No redirect follows: the node would have to keep the secret. Sent again, the form makes no second token."""
     name, days = fields.get("name", "").strip(), fields.get("days", "")
     may = next((each for each in MAY if each == fields.get("may")), None)
     if may is None or days not in DAYS:
         raise NotDone("Not done: choose what the token may do, and for how long.")
-    forms.check_token(look, fields)
-    wish = TokenWish(look.who.holder, check_token_name(name), may, int(days) if days.isdigit() else None, rotate=False)
+    forms.check_token(req, fields)
+    wish = TokenRequest(req.who.holder, check_token_name(name), may, int(days) if days.isdigit() else None, rotate=False)
     try:
-        made = await look.service.create_token(look.by, wish)
+        made = await req.service.create_token(req.by, wish)
     except TokenExists:
         said = f"Not done: you have a token {name} already. Choose another name, or revoke that one if you never saw it."
         raise NotDone(said, 409, "name") from None
-    forms.check(look, made.outcome, then=f"If {name} appears in the list, revoke it: nobody has its secret.")
-    page = look.page("token.html", "Your new token", status=201, tab="account", made=made, MAY=MAY)
+    forms.check(req, made.outcome, then=f"If {name} appears in the list, revoke it: nobody has its secret.")
+    page = req.page("token.html", "Your new token", status=201, tab="account", made=made, MAY=MAY)
     page.secret = True
     return page
 
 
-async def _revoke(look: Look, fields: Fields) -> Page | Response:
+async def _revoke(req: PageRequest, fields: Fields) -> Page | Response:
     """With the one that it has replaced, as the command does."""
     name = check_token_name(fields.get("name", ""))
-    own = look.who.name.rpartition("/")[2] in (name, f"{name}~")
+    own = req.who.name.rpartition("/")[2] in (name, f"{name}~")
     said = "Whatever uses it stops working. That cannot be undone."
     said += " You are signed in with it: you need another token to come back." if own else ""
-    if asked := forms.question(look, fields, f"Revoke {name}", said):
+    if asked := forms.question(req, fields, f"Revoke {name}", said):
         return asked
-    forms.check(look, await look.service.edit_access(look.by, {look.who.holder: {"tokens": {name: None, f"{name}~": None}}}))
-    return await sign_in.end(look) if own else forms.onward(f"{look.root}/-/account?done=revoke#revoke")
+    forms.check(req, await req.service.edit_access(req.by, {req.who.holder: {"tokens": {name: None, f"{name}~": None}}}))
+    return await sign_in.end(req) if own else forms.onward(f"{req.root}/-/account?done=revoke#revoke")

@@ -9,12 +9,12 @@ from dataclasses import dataclass
 
 from starlette.types import ASGIApp
 
-from api.access import ANYBODY, EVERYBODY, Needs, On
+from api.authorization import ANYBODY, EVERYBODY, Needs, On
 from api.web import account, cluster, contents, downloads, new, pushes, repositories, settings, sign_in, undo
-from api.web.look import Look, Page
+from api.web.page_request import Page, PageRequest
 from node.access.rules import Right
 
-Handler = Callable[[Look], Awaitable[Page | ASGIApp]]
+Handler = Callable[[PageRequest], Awaitable[Page | ASGIApp]]
 
 FETCH, READ, ADMIN = (Needs(right, On.REPOSITORY) for right in (Right.FETCH, Right.READ, Right.ADMIN))
 WRITE = Needs(Right.WRITE, On.REPOSITORY)

@@ -1,4 +1,4 @@
-"""The page as an ASGI application, beside REST and git: finds the address, asks the door, frames the answer.
+"""The page as an ASGI application, beside REST and git: finds the address, asks the authorizer, frames the answer.
 
 A request is the page's if a browser asks for HTML outside of REST's paths, or if it is for a download or a file of the page.
 """
@@ -12,13 +12,13 @@ from starlette.responses import RedirectResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from api.addresses import REST_ROOTS
-from api.ceiling import Ceiling
 from api.hosts import check_host
 from api.problems import problem
+from api.rate_limiter import RateLimiter
 from api.rest import ssh
-from api.web import addresses, door, go_import, sign_in, static, trouble
+from api.web import addresses, authorization, error_pages, go_import, sign_in, static
 from api.web.frame import framed
-from api.web.look import Look, Nothing, Page, templates
+from api.web.page_request import NotFound, Page, PageRequest, templates
 from node.config import Config
 from node.pages.workers import Workers
 from node.ports.service import Service
@@ -33,8 +33,8 @@ class Web:
         self._service = service
         self._config = config
         self._workers = workers
-        self._ceiling = Ceiling(config)
-        self._watchers = door.Watchers(64)
+        self._rate_limiter = RateLimiter(config)
+        self._watchers = authorization.Watchers(64)
         self._ready: asyncio.Task[None] | None = None
 
     def takes(self, scope: Scope) -> bool:
@@ -56,45 +56,45 @@ class Web:
         check_host(scope, self._config)
         self._ready = self._ready or asyncio.create_task(asyncio.to_thread(_load))
         await asyncio.shield(self._ready)
-        look = Look(Request(scope, receive), self._service, self._config, self._workers)
+        req = PageRequest(Request(scope, receive), self._service, self._config, self._workers)
         try:
-            answer = await self._answer(look)
+            answer = await self._answer(req)
         except ClientDisconnect:
             raise
         except Exception as error:
-            answer = trouble.page(look, error)
+            answer = error_pages.page(req, error)
         if isinstance(answer, Page):
-            answer = await framed(look, answer)
-            if look.stale_cookie:
+            answer = await framed(req, answer)
+            if req.stale_cookie:
                 answer.set_cookie(
-                    sign_in.COOKIE, max_age=0, path=look.root or "/", httponly=True
+                    sign_in.COOKIE, max_age=0, path=req.root or "/", httponly=True
                 )  # no date: all 404s stay equal
         await answer(scope, receive, send)
 
-    async def _answer(self, look: Look) -> Page | ASGIApp:
-        scope = look.request.scope
+    async def _answer(self, req: PageRequest) -> Page | ASGIApp:
+        scope = req.request.scope
         path, query = scope["path"], scope["query_string"].decode("latin-1")
         if static.has(path):
-            return static.answer(look.request)
+            return static.answer(req.request)
         if name := go_import.repository_of(scope):
-            return go_import.answer(look, name)
+            return go_import.answer(req, name)
         if moved := _WITHOUT_DOT_GIT.fullmatch(path):  # people give git the page's address, and browsers git's
-            return RedirectResponse(look.root + moved[1] + (f".git/info/refs?{query}" if path.endswith("/refs") else ""), 301)
-        address, look.parts = addresses.find(look.request.method, path) or (None, {})
+            return RedirectResponse(req.root + moved[1] + (f".git/info/refs?{query}" if path.endswith("/refs") else ""), 301)
+        address, req.parts = addresses.find(req.request.method, path) or (None, {})
         try:
-            await door.admit(look, address, self._ceiling, self._watchers)
-        except Nothing:
-            if address and address.download and not (look.signed_in or look.from_browser):
+            await authorization.admit(req, address, self._rate_limiter, self._watchers)
+        except NotFound:
+            if address and address.download and not (req.signed_in or req.from_browser):
                 # wget, Maven and urllib send a password only when challenged. Absent repositories get the same answer.
                 raise problem("unauthenticated", "Send a token, as the password or in Authorization: Bearer.") from None
             raise
         assert address is not None
-        if look.found is not None and look.request.method != "POST" and look.found.name != look.parts["repository"]:
-            rest = quote(path.removeprefix(f"/{look.parts['repository']}"), safe="/:")
-            return RedirectResponse(f"{look.links()}{rest}?{query}".removesuffix("?"), 302)
-        answer = await address.answer(look)
-        if look.found is not None and look.request.method != "POST":  # the right may have ended while the page was made
-            await door.may_still_see(look, look.name)
+        if req.found is not None and req.request.method != "POST" and req.found.name != req.parts["repository"]:
+            rest = quote(path.removeprefix(f"/{req.parts['repository']}"), safe="/:")
+            return RedirectResponse(f"{req.links()}{rest}?{query}".removesuffix("?"), 302)
+        answer = await address.answer(req)
+        if req.found is not None and req.request.method != "POST":  # the right may have ended while the page was made
+            await authorization.may_still_see(req, req.name)
         return answer
 
 

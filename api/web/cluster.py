@@ -7,7 +7,7 @@ its own words may name a repository or an address, and is for admins of the clus
 from dataclasses import dataclass, replace
 from typing import Any
 
-from api.web.look import Look, Page
+from api.web.page_request import Page, PageRequest
 from node.access.rules import CLUSTER, Right
 from node.pages.html import counted, number
 from node.ports.errors import NodeError
@@ -29,14 +29,14 @@ class Line:
     silent: bool = False
 
 
-async def show(look: Look) -> Page:
-    if not look.signed_in:
-        return _page(look, look.service.state(), pause_s=STRANGERS_PAUSE_S)
-    activity, trouble = await _activity(look)
-    state, overview = look.service.state(), look.service.overview
+async def show(req: PageRequest) -> Page:
+    if not req.signed_in:
+        return _page(req, req.service.state(), pause_s=STRANGERS_PAUSE_S)
+    activity, trouble = await _activity(req)
+    state, overview = req.service.state(), req.service.overview
     lines = [_own(state), *(_of_peer(peer, peer.node in overview.heard) for peer in state.peers)]
     return _page(
-        look,
+        req,
         state,
         pause_s=overview.pause_s(),
         lines=sorted(lines, key=lambda line: line.node),
@@ -44,24 +44,24 @@ async def show(look: Look) -> Page:
         activity=activity,
         absent=_absent(activity) if activity else (),
         trouble=trouble,
-        admin=look.may(Right.ADMIN, CLUSTER),
+        admin=req.may(Right.ADMIN, CLUSTER),
     )
 
 
-def _page(look: Look, state: NodeState, **values: Any) -> Page:
-    taken = state.write_ready and look.service.access.known
-    return look.page("cluster.html", "Cluster", tab="cluster", state=state, taken=taken, **values)
+def _page(req: PageRequest, state: NodeState, **values: Any) -> Page:
+    taken = state.write_ready and req.service.access.known
+    return req.page("cluster.html", "Cluster", tab="cluster", state=state, taken=taken, **values)
 
 
-async def _activity(look: Look) -> tuple[Activity | None, str]:
+async def _activity(req: PageRequest) -> tuple[Activity | None, str]:
     """Or why there is none. Rights are looked at again afterwards: one may have ended while the journal was read."""
     try:
-        found = await look.service.overview.activity(
-            lambda repository: look.may(Right.READ, repository), SHOWN, earlier=look.may(Right.ADMIN, CLUSTER)
+        found = await req.service.overview.activity(
+            lambda repository: req.may(Right.READ, repository), SHOWN, earlier=req.may(Right.ADMIN, CLUSTER)
         )
     except NodeError as error:
         return None, str(error)
-    return replace(found, pushes=[push for push in found.pushes if look.may(Right.READ, push.repository)]), ""
+    return replace(found, pushes=[push for push in found.pushes if req.may(Right.READ, push.repository)]), ""
 
 
 def _absent(activity: Activity) -> set[str]:

@@ -18,8 +18,8 @@ from api.git.exchange import ClientStalled, GitExchange
 from api.problems import problem
 from api.web.contents import make
 from api.web.frame import GUARDS
-from api.web.look import Look, Page
-from api.web.places import place_of, rev_of
+from api.web.page_request import Page, PageRequest
+from api.web.revisions import place_of, rev_of
 from node.pages.jobs import BEYOND_GIT, IMAGES, Made
 from node.pages.revisions import short_name
 from node.ports.errors import Busy, FetchBroke, NodeError, TooSlow
@@ -34,38 +34,38 @@ BEGIN_S = 30.0
 """For a turn and git's first piece. Until something is written, a client that has hung up looks like one that waits."""
 
 
-async def raw(look: Look) -> Page | ASGIApp:
-    rev, path = place_of(look.register, look.parts["place"])
-    made = await make(look, "blob", rev, path)
+async def raw(req: PageRequest) -> Page | ASGIApp:
+    rev, path = place_of(req.register, req.parts["place"])
+    made = await make(req, "blob", rev, path)
     if not made.oid:
         return _absent(made)
     file = PurePosixPath(path or made.oid)
-    large = look.register.files.get(Digest(made.large_file))  # L3
+    large = req.register.files.get(Digest(made.large_file))  # L3
     if made.large_file and not large:
         said = "This file is stored by Git LFS, and was not uploaded here. Whoever has it can type:"
-        return look.page(
+        return req.page(
             "trouble.html", "Not uploaded", status=404, said=said, sign_in=False, command="git lfs push --all origin"
         )
     media_type = IMAGES.get(file.suffix.lower()) or (
         f"text/plain; charset={made.charset.lower()}" if made.charset and not large else ""
     )
     wanted = large.file if large else Export("blob", made.oid)
-    return await _download(look, wanted, media_type or "application/octet-stream", "" if media_type else file.name)
+    return await _download(req, wanted, media_type or "application/octet-stream", "" if media_type else file.name)
 
 
-async def patch(look: Look) -> Page | ASGIApp:
-    made = await make(look, "patch", rev_of(look.register, look.parts["rev"]))
-    return await _download(look, Export("patch", made.oid), TEXT) if made.oid else _absent(made)
+async def patch(req: PageRequest) -> Page | ASGIApp:
+    made = await make(req, "patch", rev_of(req.register, req.parts["rev"]))
+    return await _download(req, Export("patch", made.oid), TEXT) if made.oid else _absent(made)
 
 
-async def archive(look: Look) -> Page | ASGIApp:
-    rev, form = rev_of(look.register, look.parts["rev"]), look.parts["form"]
-    made = await make(look, "archive", rev)
+async def archive(req: PageRequest) -> Page | ASGIApp:
+    rev, form = rev_of(req.register, req.parts["rev"]), req.parts["form"]
+    made = await make(req, "archive", rev)
     if not made.oid:
         return _absent(made)
-    stem = f"{look.name.name}-{short_name(rev.word).replace('/', '-')}"
+    stem = f"{req.name.name}-{short_name(rev.word).replace('/', '-')}"
     export = Export("zip" if form == "zip" else "tar.gz", made.oid, f"{stem}/")
-    return await _download(look, export, ARCHIVES[form], f"{stem}.{form}")
+    return await _download(req, export, ARCHIVES[form], f"{stem}.{form}")
 
 
 def _attachment(name: str) -> str:
@@ -79,42 +79,42 @@ def _absent(made: Made) -> Page:
     return Page(made.title, made.html, made.status)
 
 
-async def _download(look: Look, wanted: Export | LargeFile, media_type: str, save_as: str = "") -> ASGIApp:
+async def _download(req: PageRequest, wanted: Export | LargeFile, media_type: str, save_as: str = "") -> ASGIApp:
     """An id names its content, so it is the ``ETag``."""
     name = wanted.oid if isinstance(wanted, Export) else wanted.sha256
     headers = {**GUARDS, "content-security-policy": POLICY, "etag": f'W/"{name}"'}
-    if is_kept(look.request, headers["etag"]):
+    if is_kept(req.request, headers["etag"]):
         return Response(None, 304, headers)
     if save_as:
         headers["content-disposition"] = _attachment(save_as)
     sent = [(name.encode(), value.encode()) for name, value in headers.items()]
 
     async def stream(scope: Scope, receive: Receive, send: Send) -> None:
-        exchange = GitExchange(scope, receive, send, look.config)
+        exchange = GitExchange(scope, receive, send, req.config)
         await exchange.until_gone(answer(exchange))
 
     async def answer(exchange: GitExchange) -> None:
         """It begins with git's first piece. Until then the edge can still say why there is none."""
         try:
             if exchange.method != "HEAD":
-                await pour(exchange)
+                await stream_to(exchange)
             if not exchange.started:
                 await exchange.start(HTTPStatus.OK, media_type.encode(), sent)
             await exchange.end()
         except (ClientStalled, TooSlow) as error:
-            exchange.visit.tell("left", str(error))
+            exchange.log_entry.tell("left", str(error))
         except NodeError as error:
             beyond = isinstance(error, FetchBroke) and BEYOND_GIT.search(str(error))
             if beyond and not exchange.started:
                 raise problem("invalid-request", "Git cannot make this download. Clone the repository.") from error
             if not exchange.started:
                 raise
-            exchange.visit.tell("refused" if beyond else "failed", f"the answer was cut short: {error}")
+            exchange.log_entry.tell("refused" if beyond else "failed", f"the answer was cut short: {error}")
 
-    async def pour(exchange: GitExchange) -> None:
-        service = look.service
+    async def stream_to(exchange: GitExchange) -> None:
+        service = req.service
         pieces = (
-            service.contents.export(look.register, wanted, client=look.client)
+            service.contents.export(req.register, wanted, client=req.client)
             if isinstance(wanted, Export)
             else service.files.download(wanted, 0)
         )

@@ -1,5 +1,6 @@
 """What all forms share: a refusal is shown beside what was typed, a question comes before what cannot be undone, and whatever
-can open something asks for the token again. The door has checked where a form came from; the service decides what is done.
+can open something asks for the token again. The authorizer has checked where a form came from; the service decides what is
+done.
 """
 
 from collections.abc import Iterator, Mapping
@@ -12,8 +13,8 @@ from starlette.responses import RedirectResponse, Response
 from api.addresses import transaction_path
 from api.problems import Problem, problem, shortened
 from api.rest.outcomes import note
-from api.server.edge import noted
-from api.web.look import Look, Page
+from api.server.middleware import noted
+from api.web.page_request import Page, PageRequest
 from node.access.records import RecordRefused, RepositoryRecord
 from node.access.rules import Ruling
 from node.ports.errors import AccessRefused, Busy, ReadUnavailable
@@ -56,25 +57,25 @@ class Typed:
 
 
 @contextmanager
-def refusals(look: Look, at: str = "") -> Iterator[None]:
-    """Raises ``NotDone`` for what the person can mend or try again. ``at`` is the field that a wrong value comes from."""
+def refusals(req: PageRequest, at: str = "") -> Iterator[None]:
+    """Raises ``NotDone`` for what the person can repair or try again. ``at`` is the field that a wrong value comes from."""
     try:
         yield
     except (RecordRefused, NameRefused, AccessRefused, Busy, ReadUnavailable, Problem) as error:
         if isinstance(error, AccessRefused) and error.decision.answer is not Ruling.FORBIDDEN:
             raise
-        what = noted(error, look.request.scope)
+        what = noted(error, req.request.scope)
         said = what.detail if isinstance(error, Problem) else f"Not done: {shortened(str(error), SAID_LENGTH_MAX)}."
         raise NotDone(said, what.kind.status, at if what.kind.status in (409, 422) else "") from error
 
 
-def check(look: Look, outcome: Outcome | None, then: str = "") -> None:
+def check(req: PageRequest, outcome: Outcome | None, then: str = "") -> None:
     """Raises unless the change is committed, or everything was so already. ``then``: what to do if nobody knows."""
-    note(look.request, outcome)
+    note(req.request, outcome)
     if outcome is None or outcome.kind is OutcomeKind.COMMITTED:
         return
     if outcome.kind is OutcomeKind.UNKNOWN:
-        push = transaction_path(outcome).replace("/transactions/", f"{look.root}/-/push/", 1)
+        push = transaction_path(outcome).replace("/transactions/", f"{req.root}/-/push/", 1)
         said = "The outcome is unknown: too few nodes answered in time, and it may still be done."
         raise NotDone(f"{said} {then or 'It is safe to send it again.'}", 202, push=push)
     if outcome.kind is OutcomeKind.ABORTED:
@@ -82,30 +83,30 @@ def check(look: Look, outcome: Outcome | None, then: str = "") -> None:
     raise problem("invalid-request", f"Not done: {outcome.reason}.")
 
 
-def check_token(look: Look, fields: Fields) -> None:
+def check_token(req: PageRequest, fields: Fields) -> None:
     """A stolen cookie is not enough to open anything. Only the session's own token counts: a thief may have another one."""
     secret = unquote(fields.get("token", "").rpartition("#")[2].strip())  # an operator may paste the whole address
-    shown = look.service.access.signing_in(secret)
-    if not (shown.operator if look.by.operator else shown == look.by):
-        wanted = "an address of gitquorum open from the last minute" if look.by.operator else f"the token {look.who.name}"
+    shown = req.service.access.signing_in(secret)
+    if not (shown.operator if req.by.operator else shown == req.by):
+        wanted = "an address of gitquorum open from the last minute" if req.by.operator else f"the token {req.who.name}"
         raise NotDone(f"Not done: that is not {wanted}.", 403, "token")
 
 
-def question(look: Look, fields: Fields, title: str, said: str, *, opens: bool = False) -> Page | None:
+def question(req: PageRequest, fields: Fields, title: str, said: str, *, opens: bool = False) -> Page | None:
     """The page that asks, or ``None`` once it is answered. It sends the same fields again, with ``sure``."""
-    if look.service.access.open or ("sure" in fields and not opens):
+    if req.service.access.open or ("sure" in fields and not opens):
         return None
     typed = Typed(fields)
     if "sure" in fields:
         try:
-            check_token(look, fields)
+            check_token(req, fields)
         except NotDone as why:
             typed = Typed(fields, why)
         else:
             return None
     kept = {name: value for name, value in fields.items() if name not in ("account", "token", "sure")}
-    tab = "settings" if look.found else "account"
-    return look.page("question.html", title, status=typed.status, tab=tab, said=said, opens=opens, kept=kept, typed=typed)
+    tab = "settings" if req.found else "account"
+    return req.page("question.html", title, status=typed.status, tab=tab, said=said, opens=opens, kept=kept, typed=typed)
 
 
 def onward(address: str) -> Response:

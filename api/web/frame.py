@@ -12,7 +12,7 @@ from starlette.responses import Response
 from api.etags import ASK_AGAIN, etag_of, is_kept
 from api.web import static
 from api.web.compression import digest, gzipped
-from api.web.look import Look, Page
+from api.web.page_request import Page, PageRequest
 from node.access.rules import Right
 from node.pages.html import with_times
 
@@ -32,14 +32,14 @@ GUARDS = {
 }
 
 
-async def framed(look: Look, page: Page) -> Response:
-    record = look.service.access.snapshot.repository(look.found.repository) if look.found else None
-    frame = look.render("frame.html", page=page, record=record, address=static.address, Right=Right)
+async def framed(req: PageRequest, page: Page) -> Response:
+    record = req.service.access.snapshot.repository(req.found.repository) if req.found else None
+    frame = req.render("frame.html", page=page, record=record, address=static.address, Right=Right)
     before, _, after = frame.rpartition(b"<!-- middle -->")
     parts = before, page.html, after
     if len(page.html) > THREAD_ABOVE_BYTES:
-        return await asyncio.to_thread(_answer, look.request, page, parts)
-    return _answer(look.request, page, parts)
+        return await asyncio.to_thread(_answer, req.request, page, parts)
+    return _answer(req.request, page, parts)
 
 
 def _answer(request: Request, page: Page, parts: tuple[bytes, ...]) -> Response:

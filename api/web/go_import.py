@@ -9,7 +9,7 @@ from starlette.responses import HTMLResponse, Response
 from starlette.types import Scope
 
 from api.web.frame import GUARDS, POLICY
-from api.web.look import Look
+from api.web.page_request import PageRequest
 from node.protocol.names import BadRepositoryName, RepositoryName
 
 _PAGE = Markup('<!doctype html>\n<meta name="go-import" content="{module} git {url}.git">\n<title>go get {module}</title>\n')
@@ -25,8 +25,8 @@ def repository_of(scope: Scope) -> RepositoryName | None:
         return None
 
 
-def answer(look: Look, name: RepositoryName) -> Response:
-    url = f"{look.config.public_url or str(look.request.base_url).rstrip('/')}/{name}"
+def answer(req: PageRequest, name: RepositoryName) -> Response:
+    url = f"{req.config.public_url or str(req.request.base_url).rstrip('/')}/{name}"
     return HTMLResponse(
         _PAGE.format(module=url.partition("://")[2], url=url), 200, GUARDS | {"content-security-policy": POLICY}
     )

@@ -2,33 +2,33 @@
 
 from api.web import forms
 from api.web.forms import Fields, NotDone
-from api.web.look import Look, Page
+from api.web.page_request import Page, PageRequest
 from node.access.records import keys_of
 from node.access.ssh_keys import public_key
 from node.protocol.names import check_token_name
 
 
-async def add(look: Look, holder: str, fields: Fields) -> Page | None:
+async def add(req: PageRequest, holder: str, fields: Fields) -> Page | None:
     name, may = check_token_name(fields.get("name", "").strip()), "write" if fields.get("may") == "write" else "read"
     try:
         key = public_key(fields.get("key", ""))
     except ValueError as error:
         raise NotDone(f"Not done: {error}.", at="key") from error
-    await look.service.access.ask()
-    if (old := keys_of(look.service.access.snapshot.records.get(holder)).get(name)) and old.key.split()[:2] != key.split():
+    await req.service.access.ask()
+    if (old := keys_of(req.service.access.snapshot.records.get(holder)).get(name)) and old.key.split()[:2] != key.split():
         raise NotDone(f"Not done: there is a key {name} already. Choose another name, or remove that one.", 409)
     said = f"Whoever has its private key may {'read and push' if may == 'write' else 'read'} as {holder}."
-    if asked := forms.question(look, fields, f"Add the key {name}", said, opens=True):
+    if asked := forms.question(req, fields, f"Add the key {name}", said, opens=True):
         return asked
-    forms.check(look, await look.service.edit_access(look.by, {holder: {"keys": {name: {"key": key, "may": may}}}}))
+    forms.check(req, await req.service.edit_access(req.by, {holder: {"keys": {name: {"key": key, "may": may}}}}))
     return None
 
 
-async def remove(look: Look, holder: str, fields: Fields) -> Page | None:
+async def remove(req: PageRequest, holder: str, fields: Fields) -> Page | None:
     name = check_token_name(fields.get("name", ""))
-    if asked := forms.question(look, fields, f"Remove the key {name}", "Whatever uses it stops working."):
+    if asked := forms.question(req, fields, f"Remove the key {name}", "Whatever uses it stops working."):
         return asked
-    forms.check(look, await look.service.edit_access(look.by, {holder: {"keys": {name: None}}}))
+    forms.check(req, await req.service.edit_access(req.by, {holder: {"keys": {name: None}}}))
     return None
 
 

@@ -8,7 +8,7 @@ from starlette.responses import Response
 
 from api.web import forms
 from api.web.forms import NotDone, Typed
-from api.web.look import Look, Page
+from api.web.page_request import Page, PageRequest
 from node.access.records import Group, User
 from node.access.rules import CLUSTER, Right
 from node.ports.errors import RepositoryAbsent
@@ -20,65 +20,65 @@ from node.protocol.outcome import OutcomeKind
 _KEY = re.compile(r"[0-9a-f]{32}")
 
 
-async def ask(look: Look) -> Page:
-    return _form(look, Typed())
+async def ask(req: PageRequest) -> Page:
+    return _form(req, Typed())
 
 
-async def create(look: Look) -> Page | Response:
-    fields = dict(await look.form())
+async def create(req: PageRequest) -> Page | Response:
+    fields = dict(await req.form())
     try:
-        name = await _create(look, fields)
+        name = await _create(req, fields)
     except NotDone as why:
-        return _form(look, Typed(fields, why))
-    return forms.onward(f"{look.root}/{name}")
+        return _form(req, Typed(fields, why))
+    return forms.onward(f"{req.root}/{name}")
 
 
-def owners(look: Look) -> list[str]:
+def owners(req: PageRequest) -> list[str]:
     """The viewer's account and groups, where the viewer may create. An admin of the cluster may take any other name too."""
-    snapshot, me = look.service.access.snapshot, look.who.holder
+    snapshot, me = req.service.access.snapshot, req.who.holder
     own = (me, *snapshot.groups.get(me, ())) if snapshot.user(me) else ()
-    return [name for name in own if look.may(Right.ADMIN, OwnerId(name))]
+    return [name for name in own if req.may(Right.ADMIN, OwnerId(name))]
 
 
-def may_create(look: Look) -> bool:
-    return look.may(Right.ADMIN, CLUSTER) or bool(owners(look))
+def may_create(req: PageRequest) -> bool:
+    return req.may(Right.ADMIN, CLUSTER) or bool(owners(req))
 
 
-def _form(look: Look, typed: Typed) -> Page:
-    if not may_create(look):
-        return look.page("new_refused.html", "New repository", status=403)
-    own, anywhere, key = owners(look), look.may(Right.ADMIN, CLUSTER), typed.fields.get("key", "")
-    records = islice(look.service.access.snapshot.records.items(), 10 * forms.ROWS_MAX) if anywhere else ()
+def _form(req: PageRequest, typed: Typed) -> Page:
+    if not may_create(req):
+        return req.page("new_refused.html", "New repository", status=403)
+    own, anywhere, key = owners(req), req.may(Right.ADMIN, CLUSTER), typed.fields.get("key", "")
+    records = islice(req.service.access.snapshot.records.items(), 10 * forms.ROWS_MAX) if anywhere else ()
     others = sorted(name for name, record in records if isinstance(record, User | Group) and name not in own)
-    return look.page(
+    return req.page(
         "new.html",
         "New repository",
         status=typed.status,
         typed=typed,
         owners=[*own, *others][: forms.ROWS_MAX],
-        owner=look.query("owner") or next(iter(own), ""),
+        owner=req.query("owner") or next(iter(own), ""),
         anywhere=anywhere,
         key=key if _KEY.fullmatch(key) else secrets.token_hex(16),
     )
 
 
-async def _create(look: Look, fields: dict[str, str]) -> RepositoryName:
+async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
     """Raises ``NotDone``. Then ``fields`` has the key only if sending it again can help."""
     key, about = fields.get("key", ""), forms.about_in(fields)
     if not _KEY.fullmatch(key):
         raise NotDone("Not done: the form was not complete. Send it again.")
-    with forms.refusals(look, "branch"):
+    with forms.refusals(req, "branch"):
         head = forms.branch_in(fields)
-    with forms.refusals(look, "name"):
+    with forms.refusals(req, "name"):
         name = RepositoryName.new(f"{fields.get('owner', '').strip()}/{fields.get('name', '').strip()}")
-        outcome = await look.service.create(name, by=look.by, head=head, key=key)
+        outcome = await req.service.create(name, by=req.by, head=head, key=key)
         if outcome.kind is OutcomeKind.REJECTED or (outcome.change and outcome.change.requests[0].head != head):
             del fields["key"]
             raise NotDone(f"Not done: {name} exists already, perhaps with other capitals. Choose another name.", 409, "name")
-        forms.check(look, outcome)
+        forms.check(req, outcome)
     try:
-        with forms.refusals(look):
-            await _describe(look, name, about)
+        with forms.refusals(req):
+            await _describe(req, name, about)
     except RepositoryAbsent:
         del fields["key"]
         raise NotDone(f"This form has created {name} before, and it was deleted. Send it again for a new one.", 409) from None
@@ -87,10 +87,10 @@ async def _create(look: Look, fields: dict[str, str]) -> RepositoryName:
     return name
 
 
-async def _describe(look: Look, name: RepositoryName, about: str) -> None:
+async def _describe(req: PageRequest, name: RepositoryName, about: str) -> None:
     """A form that is sent again much later replaces no description."""
-    access = look.service.access
-    await look.service.look(name, Consistency.LINEARIZABLE, client=look.client)
+    access = req.service.access
+    await req.service.look(name, Consistency.LINEARIZABLE, client=req.client)
     if about and not access.open and not access.snapshot.repository(name.key).about:
-        forms.check(look, await look.service.edit_access(look.by, {name.key: {"about": about}}))
+        forms.check(req, await req.service.edit_access(req.by, {name.key: {"about": about}}))
         await access.ask()  # the next page shows it

@@ -7,10 +7,10 @@ from urllib.parse import urlencode
 
 from api.freshness import VERSION_MAX
 from api.rest.transactions import base_of, find, state_of
-from api.web.look import Look, Nothing, Page
-from node import story
+from api.web.page_request import NotFound, Page, PageRequest
 from node.access.records import REGISTER
 from node.access.rules import CLUSTER, Right
+from node.common import timeline
 from node.pages.links import Links
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.ports.journal import TransactionRecord
@@ -28,105 +28,105 @@ ROWS_MAX = 136
 REFS_SHOWN = 100
 
 
-async def of_repository(look: Look) -> Page:
+async def of_repository(req: PageRequest) -> Page:
     """``until`` is the newest version that is shown."""
-    register, admin = look.register, look.may(Right.ADMIN, CLUSTER)
+    register, admin = req.register, req.may(Right.ADMIN, CLUSTER)
     newest, floor = register.position.version, 0 if admin else register.deleted_at_version
-    until = look.number("until", 0, newest) or newest
+    until = req.number("until", 0, newest) or newest
     pushes: list[Push] = []
     older = 0
-    for entry in reversed(await _entries(look, until, admin)):
+    for entry in reversed(await _entries(req, until, admin)):
         if len(pushes) < ROWS_MAX:
             change, older = entry.change, entry.change.base.version
             if change.kind is not ChangeKind.UPLOAD:
                 pushes += (Push.of(register.name, change, request) for request in reversed(change.requests))
             elif not pushes or pushes[-1].kind is not ChangeKind.UPLOAD:  # one line for all that a push has uploaded
                 pushes.append(Push.of(register.name, change, change.requests[-1]))
-    copies = await look.service.replicas(look.name)
+    copies = await req.service.replicas(req.name)
     values: dict[str, Any] = {
         "pushes": pushes,
         "copies": copies,
-        "restore_link": partial(_restore_link, look),
+        "restore_link": partial(_restore_link, req),
         "newer": until < newest,
         "older": older if older > floor else 0,
     }
-    return look.page("pushes.html", "Pushes", tab="pushes", **values)
+    return req.page("pushes.html", "Pushes", tab="pushes", **values)
 
 
-def _restore_link(look: Look, push: Push, update: RefUpdate) -> str:
+def _restore_link(req: PageRequest, push: Push, update: RefUpdate) -> str:
     """Empty unless the visitor may push, and the update replaced a value that the ref no longer has."""
-    register = look.register
+    register = req.register
     current = register.refs.get(update.ref)
     if update.old in (ZERO_OID, current and current.oid) or (push.version or 0) <= register.deleted_at_version:
         return ""
-    archived = look.service.access.snapshot.repository(register.repository).archived
-    if archived or register.repository == REGISTER.key or not look.may(Right.WRITE, register.repository):
+    archived = req.service.access.snapshot.repository(register.repository).archived
+    if archived or register.repository == REGISTER.key or not req.may(Right.WRITE, register.repository):
         return ""
-    return f"{look.links('restore')}?{urlencode({'ref': update.ref, 'to': update.old})}"
+    return f"{req.links('restore')}?{urlencode({'ref': update.ref, 'to': update.old})}"
 
 
-async def _entries(look: Look, until: int, admin: bool) -> Sequence[HistoryEntry]:
+async def _entries(req: PageRequest, until: int, admin: bool) -> Sequence[HistoryEntry]:
     """The last ones up to this version. Of large changes the journal gives fewer at once, and so does the page."""
     since = max(0, until - CHANGES_SHOWN)
     entries: Sequence[HistoryEntry] = ()
-    while since < until and (found := await look.service.history(look.name, since, until - since, earlier=admin)):
+    while since < until and (found := await req.service.history(req.name, since, until - since, earlier=admin)):
         entries, since = [each for each in found if each.change.base.version < until], found[-1].change.base.version + 1
     return entries
 
 
-async def one(look: Look) -> Page:
+async def one(req: PageRequest) -> Page:
     """With ``repo`` and ``base``, as in the address of an unknown outcome, it tells the outcome even if no record is left."""
     try:
-        txn = check_txn_id(look.parts["txn"])
+        txn = check_txn_id(req.parts["txn"])
     except BadIdentifier:
-        raise Nothing from None
-    base, admin = _base(look), look.may(Right.ADMIN, CLUSTER)
-    record = await find(look.service, look.by, txn, base, admin=admin)
+        raise NotFound from None
+    base, admin = _base(req), req.may(Right.ADMIN, CLUSTER)
+    record = await find(req.service, req.by, txn, base, admin=admin)
     if record is None:
-        raise Nothing
+        raise NotFound
     body = state_of(record).model_dump()
-    steps = list(story.steps(body))
-    return look.page(
+    steps = list(timeline.steps(body))
+    return req.page(
         "push.html",
         f"Push {txn}",
         record=record,
         steps=steps,
         width_ms=max((step.at_ms + step.ms for step in steps), default=0.0) or 1.0,
-        causes=story.causes(body),
+        causes=timeline.causes(body),
         base=base,
         of_access=record.repository == REGISTER.key,
-        **await _for_readers(look, record, admin),
+        **await _for_readers(req, record, admin),
     )
 
 
-def _base(look: Look) -> Base | None:
+def _base(req: PageRequest) -> Base | None:
     """Raises ``Problem``, ``NameRefused``."""
-    text = look.query("base")
+    text = req.query("base")
     version = int(text) if text.isascii() and text.isdigit() and len(text) < 20 else None
-    return base_of(look.query("repo") or None, version if version is not None and version <= VERSION_MAX else None)
+    return base_of(req.query("repo") or None, version if version is not None and version <= VERSION_MAX else None)
 
 
-async def _for_readers(look: Look, record: TransactionRecord, admin: bool) -> dict[str, Any]:
+async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool) -> dict[str, Any]:
     """Refs and signatures are in history. A sender who may no longer read the repository sees only the record, as in REST."""
     found: dict[str, Any] = {"links": None, "push": None, "flaw": None}
-    if record.repository == REGISTER.key or not look.may(Right.READ, record.repository):
+    if record.repository == REGISTER.key or not req.may(Right.READ, record.repository):
         return found
     name = RepositoryName.parse(record.repository)
-    found["links"] = await _links(look, name)
+    found["links"] = await _links(req, name)
     if record.position is not None:
-        for entry in await look.service.history(name, record.position.version - 1, 1, earlier=admin):
+        for entry in await req.service.history(name, record.position.version - 1, 1, earlier=admin):
             for request in entry.change.requests:
                 if request.txn == record.txn:
                     found["push"] = Push.of(record.repository, entry.change, request, REFS_SHOWN)
-                    found["flaw"] = await look.service.overview.flaw(entry)
-    if not look.may(Right.READ, record.repository):  # the right has ended meanwhile
-        raise Nothing
+                    found["flaw"] = await req.service.overview.flaw(entry)
+    if not req.may(Right.READ, record.repository):  # the right has ended meanwhile
+        raise NotFound
     return found
 
 
-async def _links(look: Look, name: RepositoryName) -> Links | None:
+async def _links(req: PageRequest, name: RepositoryName) -> Links | None:
     """A record has the name in lower case. ``None``: there is nothing to link to now."""
     try:
-        return Links((await look.service.read(name, Consistency.LOCAL)).name, root=look.root)
+        return Links((await req.service.read(name, Consistency.LOCAL)).name, root=req.root)
     except (RepositoryAbsent, ReadUnavailable):
         return None

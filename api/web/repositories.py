@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 from starlette.responses import RedirectResponse, Response
 
-from api.web.look import Look, Nothing, Page
 from api.web.new import may_create
+from api.web.page_request import NotFound, Page, PageRequest
 from node.access.records import SYSTEM
 from node.access.rules import Right
 from node.ports.journal import Changed
@@ -16,24 +16,24 @@ PAGES_MAX = 1000
 READ_AT_ONCE = 500
 
 
-async def index(look: Look) -> Page | Response:
+async def index(req: PageRequest) -> Page | Response:
     """Of all owners, or of one. ``q`` narrows the list, or is the id of a push."""
-    owner, wanted, page = look.parts.get("owner", "").lower(), look.query("q").strip(), look.number("page", 1, PAGES_MAX)
+    owner, wanted, page = req.parts.get("owner", "").lower(), req.query("q").strip(), req.number("page", 1, PAGES_MAX)
     if looks_like_txn(wanted):
-        return RedirectResponse(f"{look.root}/-/push/{wanted}", 303)
+        return RedirectResponse(f"{req.root}/-/push/{wanted}", 303)
     words = set(wanted.lower().split())
 
     def fits(key: str) -> bool:
         theirs = key.startswith(f"{owner}/") if owner else not key.startswith(f"{SYSTEM}/")
         return theirs and all(word in key for word in words)
 
-    found = await _readable(look, fits, page * SHOWN + 1)
-    if owner and not found and not wanted and not look.may(Right.READ, owner):  # type: ignore[arg-type]
-        raise Nothing
-    snapshot = look.service.access.snapshot
+    found = await _readable(req, fits, page * SHOWN + 1)
+    if owner and not found and not wanted and not req.may(Right.READ, owner):  # type: ignore[arg-type]
+        raise NotFound
+    snapshot = req.service.access.snapshot
     rows = [(each, snapshot.repository(each.repository)) for each in found[(page - 1) * SHOWN : page * SHOWN]]
     more = len(found) > page * SHOWN
-    return look.page(
+    return req.page(
         "repositories.html",
         owner or "Repositories",
         tab="repositories",
@@ -41,18 +41,18 @@ async def index(look: Look) -> Page | Response:
         wanted=wanted,
         page=page,
         more=more,
-        creates=may_create(look),
+        creates=may_create(req),
     )
 
 
-async def _readable(look: Look, fits: Callable[[str], bool], count: int) -> list[Changed]:
+async def _readable(req: PageRequest, fits: Callable[[str], bool], count: int) -> list[Changed]:
     """Pages have numbers: a cursor would tell how much has happened in the repositories that are left out.
 
     The right is asked first: the time that ``fits`` takes would tell what their names contain."""
     found: list[Changed] = []
     before, size = None, SHOWN + 3
-    while len(found) < count and (rows := await look.service.contents.latest(before, size)):
-        found += (each for each in rows if look.may(Right.FETCH, each.repository) and fits(each.repository))
+    while len(found) < count and (rows := await req.service.contents.latest(before, size)):
+        found += (each for each in rows if req.may(Right.FETCH, each.repository) and fits(each.repository))
         if len(rows) < size:
             break
         before, size = rows[-1].sequence, READ_AT_ONCE

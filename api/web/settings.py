@@ -12,7 +12,7 @@ from starlette.responses import Response
 from api.problems import problem, shortened
 from api.web import forms, keys
 from api.web.forms import ROWS_MAX, Fields, NotDone, Typed
-from api.web.look import Look, Page
+from api.web.page_request import Page, PageRequest
 from node.access.edit import HookAbsent
 from node.access.hooks import hook_name, patterns_of
 from node.access.protect import ALWAYS, full_pattern
@@ -23,63 +23,63 @@ from node.ports.errors import AccessRefused
 HEADS = "refs/heads/"
 
 
-async def show(look: Look, typed: Typed | None = None) -> Page:
+async def show(req: PageRequest, typed: Typed | None = None) -> Page:
     """It lists the hooks that REST lists: the viewer's own, or all for an admin of the cluster."""
-    access, key, typed = look.service.access, look.name.key, typed or Typed()
-    hooks = await look.service.hooks.states(look.by)  # this asks a majority for the newest records
-    await access.require(look.by, Right.ADMIN, key)
-    snapshot, today, refs = access.snapshot, access.today, look.register.refs
+    access, key, typed = req.service.access, req.name.key, typed or Typed()
+    hooks = await req.service.hooks.states(req.by)  # this asks a majority for the newest records
+    await access.require(req.by, Right.ADMIN, key)
+    snapshot, today, refs = access.snapshot, access.today, req.register.refs
     roles = await asyncio.to_thread(lambda: list(islice(roles_of(snapshot, key, today), ROWS_MAX + 1)))
     branches = sorted(islice((ref.removeprefix(HEADS) for ref in refs if ref.startswith(HEADS)), ROWS_MAX + 1))
-    return look.page(
+    return req.page(
         "settings.html",
         "Settings",
         status=typed.status,
         tab="settings",
         typed=typed,
         record=snapshot.repository(key),
-        head=look.register.head.removeprefix(HEADS),
+        head=req.register.head.removeprefix(HEADS),
         branches=branches,
         always=ALWAYS,
         rules={**ALWAYS, **snapshot.repository(key).protect},
         roles=roles,
         hooks=[each for each in hooks if set(each.hook.repos) & set(patterns_of(key))][:ROWS_MAX],
-        all_hooks=look.may(Right.ADMIN, CLUSTER),
+        all_hooks=req.may(Right.ADMIN, CLUSTER),
         ROWS_MAX=ROWS_MAX,
     )
 
 
-async def change(look: Look) -> Page | Response:
-    fields = await look.form()
+async def change(req: PageRequest) -> Page | Response:
+    fields = await req.form()
     if (what := fields.get("do", "")) not in _CHANGES:
         raise problem("invalid-request", "The form cannot be read. Load its page again.")
     try:
-        if look.service.access.open and what != "branch":
+        if req.service.access.open and what != "branch":
             raise NotDone("Not done: an open cluster keeps no such setting.")
-        with forms.refusals(look):
-            asked = await _CHANGES[what](look, fields)
+        with forms.refusals(req):
+            asked = await _CHANGES[what](req, fields)
     except NotDone as why:
-        return await show(look, Typed(fields, why))
-    return asked or forms.onward(f"{look.links('settings')}?done={what}#{what}")
+        return await show(req, Typed(fields, why))
+    return asked or forms.onward(f"{req.links('settings')}?done={what}#{what}")
 
 
-async def _describe(look: Look, fields: Fields) -> Page | None:
-    await _patch(look, {"about": forms.about_in(fields)})
+async def _describe(req: PageRequest, fields: Fields) -> Page | None:
+    await _patch(req, {"about": forms.about_in(fields)})
     return None
 
 
-async def _set_head(look: Look, fields: Fields) -> Page | None:
-    head, old = forms.branch_in(fields), look.register.head
-    if head == old and not look.old:
+async def _set_head(req: PageRequest, fields: Fields) -> Page | None:
+    head, old = forms.branch_in(fields), req.register.head
+    if head == old and not req.old:
         return None
     said = f"The rule for the default branch then no longer protects {old.removeprefix(HEADS)}."
-    if asked := forms.question(look, fields, f"Make {head.removeprefix(HEADS)} the default branch", said, opens=True):
+    if asked := forms.question(req, fields, f"Make {head.removeprefix(HEADS)} the default branch", said, opens=True):
         return asked
-    forms.check(look, await look.service.set_head(look.name, head, by=look.by))
+    forms.check(req, await req.service.set_head(req.name, head, by=req.by))
     return None
 
 
-async def _protect(look: Look, fields: Fields) -> Page | None:
+async def _protect(req: PageRequest, fields: Fields) -> Page | None:
     """An empty list stays as it is, so such a patch opens nothing. Names may replace a rule, even one of a moment ago."""
     typed = fields.get("pattern", "").strip()
     lists = {how: names for how in ("push", "force") if (names := fields.get(how, "").lower().replace(",", " ").split())}
@@ -88,29 +88,29 @@ async def _protect(look: Look, fields: Fields) -> Page | None:
     except ValueError as error:
         raise NotDone(f"Not done: {shortened(str(error), forms.SAID_LENGTH_MAX)}.") from error
     said = " ".join(f"Who may {how}: {', '.join(names)}." for how, names in lists.items())
-    if lists and (asked := forms.question(look, fields, f"Set the rule for {typed}", said, opens=True)):
+    if lists and (asked := forms.question(req, fields, f"Set the rule for {typed}", said, opens=True)):
         return asked
-    await _patch(look, {"protect": {full_pattern(typed): lists}})
+    await _patch(req, {"protect": {full_pattern(typed): lists}})
     return None
 
 
-async def _unprotect(look: Look, fields: Fields) -> Page | None:
+async def _unprotect(req: PageRequest, fields: Fields) -> Page | None:
     pattern = fields.get("pattern", "")
     said = "The rule that every repository has counts again." if pattern in ALWAYS else "Other rules still count."
-    if asked := forms.question(look, fields, f"Remove the rule for {pattern.removeprefix(HEADS)}", said, opens=True):
+    if asked := forms.question(req, fields, f"Remove the rule for {pattern.removeprefix(HEADS)}", said, opens=True):
         return asked
-    await _patch(look, {"protect": {pattern: None}})
+    await _patch(req, {"protect": {pattern: None}})
     return None
 
 
-async def _end_hook(look: Look, fields: Fields) -> Page | None:
+async def _end_hook(req: PageRequest, fields: Fields) -> Page | None:
     name = fields.get("name", "")
     hook_name(name)
     said = "It ends for every repository that it hears of. Events that wait are not sent."
-    if asked := forms.question(look, fields, f"End the webhook {name}", said):
+    if asked := forms.question(req, fields, f"End the webhook {name}", said):
         return asked
     try:
-        forms.check(look, await look.service.hooks.remove(look.by, name))
+        forms.check(req, await req.service.hooks.remove(req.by, name))
     except AccessRefused as refused:
         if refused.decision.answer is Ruling.HIDDEN:  # somebody else was faster
             raise HookAbsent(name) from refused
@@ -118,12 +118,12 @@ async def _end_hook(look: Look, fields: Fields) -> Page | None:
     return None
 
 
-async def _change_keys(look: Look, fields: Fields) -> Page | None:
-    return await keys.CHANGES[fields["do"]](look, look.name.key, fields)
+async def _change_keys(req: PageRequest, fields: Fields) -> Page | None:
+    return await keys.CHANGES[fields["do"]](req, req.name.key, fields)
 
 
-async def _patch(look: Look, patch: Mapping[str, object]) -> None:
-    forms.check(look, await look.service.edit_access(look.by, {look.name.key: patch}))
+async def _patch(req: PageRequest, patch: Mapping[str, object]) -> None:
+    forms.check(req, await req.service.edit_access(req.by, {req.name.key: patch}))
 
 
 _CHANGES = {

@@ -5,8 +5,8 @@ from urllib.parse import urlsplit
 
 from starlette.responses import RedirectResponse, Response
 
-from api.access import refusal
-from api.web.look import Look, Page
+from api.authorization import refusal
+from api.web.page_request import Page, PageRequest
 from node.access import sessions
 from node.access.rules import SELF, Right, Ruling
 from node.ports.errors import AccessRefused
@@ -17,51 +17,51 @@ _OWN = re.compile(r"/(?![/\\])[!-~]{0,2000}")
 """An address of this server. Browsers take ``//host`` and ``/\\host`` for another one, and drop tabs and line ends."""
 
 
-async def ask(look: Look) -> Page | Response:
+async def ask(req: PageRequest) -> Page | Response:
     """Without ``next`` it returns to the page that linked here. So that page need not name itself, and all 404s are equal."""
-    back = _own(look.query("next") or _referrer(look))
-    return RedirectResponse(look.root + back, 303) if look.service.access.open else _form(look, back)
+    back = _own(req.query("next") or _referrer(req))
+    return RedirectResponse(req.root + back, 303) if req.service.access.open else _form(req, back)
 
 
-async def begin(look: Look) -> Page | Response:
-    access, form = look.service.access, await look.form()
+async def begin(req: PageRequest) -> Page | Response:
+    access, form = req.service.access, await req.form()
     back, secret = _own(form.get("next", "")), form.get("token", "").strip()
     if not secret:
-        return _form(look, back, "Paste your token.")
+        return _form(req, back, "Paste your token.")
     by = access.signing_in(secret)
     decision = await access.decide(by, Right.FETCH, SELF)
     if decision.answer is Ruling.UNKNOWN:
         raise AccessRefused(decision)
     if decision.answer is not Ruling.ALLOWED:
-        return _form(look, back, refusal(decision).detail)
-    return _with_cookie(look, back, access.begin_session(by), sessions.lifetime_s(by))
+        return _form(req, back, refusal(decision).detail)
+    return _with_cookie(req, back, access.begin_session(by), sessions.lifetime_s(by))
 
 
-async def end(look: Look) -> Response:
-    return _with_cookie(look, "/", "", 0)
+async def end(req: PageRequest) -> Response:
+    return _with_cookie(req, "/", "", 0)
 
 
-def _form(look: Look, back: str, problem: str = "") -> Page:
-    return look.page("sign_in.html", "Sign in", status=422 if problem else 200, tab="sign-in", back=back, problem=problem)
+def _form(req: PageRequest, back: str, problem: str = "") -> Page:
+    return req.page("sign_in.html", "Sign in", status=422 if problem else 200, tab="sign-in", back=back, problem=problem)
 
 
-def _with_cookie(look: Look, to: str, value: str, for_s: int) -> Response:
-    answer = RedirectResponse(look.root + to, 303, {"cache-control": "no-store"})
-    secure = look.request.headers["origin"].lower().startswith("https:")
-    if look.root:  # a session from before public_url had a path would outlast this one
+def _with_cookie(req: PageRequest, to: str, value: str, for_s: int) -> Response:
+    answer = RedirectResponse(req.root + to, 303, {"cache-control": "no-store"})
+    secure = req.request.headers["origin"].lower().startswith("https:")
+    if req.root:  # a session from before public_url had a path would outlast this one
         answer.delete_cookie(COOKIE)
-    answer.set_cookie(COOKIE, value, max_age=for_s, path=look.root or "/", httponly=True, samesite="lax", secure=secure)
+    answer.set_cookie(COOKIE, value, max_age=for_s, path=req.root or "/", httponly=True, samesite="lax", secure=secure)
     return answer
 
 
-def _referrer(look: Look) -> str:
+def _referrer(req: PageRequest) -> str:
     try:
-        parts = urlsplit(look.request.headers.get("referer", ""))
+        parts = urlsplit(req.request.headers.get("referer", ""))
     except ValueError:
         return ""
-    hosts = look.request.headers.get("host"), urlsplit(look.config.client_url).netloc
-    here = parts.netloc in hosts and parts.path.startswith(f"{look.root}/")
-    return f"{parts.path.removeprefix(look.root)}?{parts.query}".rstrip("?") if here else ""
+    hosts = req.request.headers.get("host"), urlsplit(req.config.client_url).netloc
+    here = parts.netloc in hosts and parts.path.startswith(f"{req.root}/")
+    return f"{parts.path.removeprefix(req.root)}?{parts.query}".rstrip("?") if here else ""
 
 
 def _own(address: str) -> str:

@@ -5,35 +5,35 @@ from starlette.responses import Response
 from api.problems import problem
 from api.web import forms
 from api.web.forms import Fields, NotDone, Typed
-from api.web.look import Look, Page
+from api.web.page_request import Page, PageRequest
 from node.protocol.change import RefUpdate
 from node.protocol.ids import ZERO_OID, Oid, RefName
 from node.service.undo import NotRestored, restore_ref
 
 
-async def ask(look: Look) -> Page:
-    return _page(look, Typed(look.request.query_params))
+async def ask(req: PageRequest) -> Page:
+    return _page(req, Typed(req.request.query_params))
 
 
-async def restore(look: Look) -> Page | Response:
+async def restore(req: PageRequest) -> Page | Response:
     """The form carries the value that the user saw, so a push that came since is not overwritten."""
-    fields = await look.form()
+    fields = await req.form()
     update = _update(fields, fields.get("expected", ""))
     try:
-        with forms.refusals(look):
+        with forms.refusals(req):
             try:
-                forms.check(look, await restore_ref(look.service, look.name, update, look.by))
+                forms.check(req, await restore_ref(req.service, req.name, update, req.by))
             except NotRestored as error:
                 raise problem("ref-not-restored", f"Not restored: {error}.") from error
     except NotDone as why:
-        return _page(look, Typed(fields, why))
-    return forms.onward(look.links("pushes"))
+        return _page(req, Typed(fields, why))
+    return forms.onward(req.links("pushes"))
 
 
-def _page(look: Look, typed: Typed) -> Page:
-    current = look.register.refs.get(RefName(typed.fields.get("ref", "")))
+def _page(req: PageRequest, typed: Typed) -> Page:
+    current = req.register.refs.get(RefName(typed.fields.get("ref", "")))
     update = _update(typed.fields, current.oid if current else ZERO_OID)
-    return look.page("restore.html", "Restore", status=typed.status, tab="pushes", typed=typed, update=update, current=current)
+    return req.page("restore.html", "Restore", status=typed.status, tab="pushes", typed=typed, update=update, current=current)
 
 
 def _update(fields: Fields, old: str) -> RefUpdate:

@@ -27,7 +27,7 @@ class RefusedUpdates(NamedTuple):
 
 
 def refused(access: Snapshot, who: Who, repository: RepoId, head: RefName, updates: Iterable[RefUpdate]) -> RefusedUpdates:
-    """Judges the updates of a client that has the right to push. ``head`` is the default branch."""
+    """Validates the updates of a client that has the right to push. ``head`` is the default branch."""
     rules, has = {**ALWAYS, **access.repository(repository).protect}, right_of(access, who, repository)
 
     def barred(how: str, allowed: Mapping[str, Sequence[str]]) -> Callable[[RefName], str]:

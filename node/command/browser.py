@@ -7,9 +7,9 @@ from html import escape
 from urllib.parse import quote
 
 from node.command.client import get
+from node.command.credential_store import CredentialStore
 from node.command.local.home import Home, write_private_text
 from node.command.output import CommandError, Exit, Output
-from node.command.wallet import Wallet
 from node.protocol.names import NameRefused, RepositoryName
 
 
@@ -20,7 +20,7 @@ def open_page(home: Home, url: str, repository: str, output: Output) -> None:
     except NameRefused as error:
         raise CommandError(str(error), Exit.USAGE) from error
     get(url, "/livez", timeout_s=5.0)
-    word = Wallet(home).page_word(url)
+    word = CredentialStore(home).page_word(url)
     address = f"{url}/-/sign-in?next={quote(path)}#{word}" if word else url + path
     if word:
         output.progress("this address signs you in as operator; it works for a minute")

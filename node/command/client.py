@@ -3,8 +3,8 @@
 It uses only the standard library, because importing urllib3 would slow down every short command; ``transfers`` uses that
 for long ones. Proxy settings in the environment do not apply.
 
-All requests of a command have the same caller: its wallet (``wallet.py``) knows the secret for each address. Without a
-wallet, as in tests of an open cluster, nothing is sent.
+All requests of a command have the same caller: its wallet (``credential_store.py``) knows the secret for each address. Without
+a wallet, as in tests of an open cluster, nothing is sent.
 """
 
 import json

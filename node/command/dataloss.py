@@ -27,11 +27,11 @@ from node.command.local.home import Home, NodePlace
 from node.command.output import CommandError, Output, table
 from node.command.repos import list_repos
 from node.ports.errors import StorageError
-from node.protocol.change import LFS, UPKEEP, Change, ChangeKind
+from node.protocol.change import LFS, MAINTENANCE, Change, ChangeKind
+from node.protocol.epochs import MemberState
 from node.protocol.ids import NodeId, RepoId
-from node.protocol.lives import MemberState
 from node.protocol.quorum import VoterSet, blocking
-from node.storage.journal.lives import read_member_record
+from node.storage.journal.epochs import read_member_record
 from node.storage.journal.reads import load
 from node.storage.journal.verify import keys
 
@@ -165,7 +165,7 @@ def _read(node: NodePlace) -> tuple[dict[str, Holding], str]:
 
 
 def _moved(change: Change) -> tuple[tuple[str, str | None], ...]:
-    if change.kind in UPKEEP | LFS:
+    if change.kind in MAINTENANCE | LFS:
         return ()
     if change.kind is not ChangeKind.UPDATE:
         return (("repository", change.name or None),)

@@ -8,7 +8,7 @@ from contextlib import closing, contextmanager, redirect_stdout
 from io import StringIO
 from pathlib import Path
 
-from node.storage.journal import whole
+from node.storage.journal import startup_check
 from node.storage.journal.migration import OLD_FORMAT, stored_format
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, connect_reader, open_database
 
@@ -26,7 +26,7 @@ def copied(data: Path, kept_in: Path | None = None) -> Iterator[sqlite3.Connecti
         OSError, StorageError, sqlite3.Error: the journal is missing, incomplete or damaged.
     """
     database = (kept_in or data / FOLDER_NAME) / FILE_NAME
-    whole.check(data, database)
+    startup_check.check(data, database)
     with tempfile.TemporaryDirectory(prefix="gitquorum-journal-") as folder:
         copy = Path(folder, FOLDER_NAME, FILE_NAME)
         copy.parent.mkdir()

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from node.command.client import LOCAL, authorization, get, refuse
-from node.command.local.stored import environment
+from node.command.local.git_credentials import environment
 from node.command.output import CommandError, Output
 from node.command.remote import trust
 from node.command.repos import clone_url, path_of, repository_name

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Any
 
 from node.command.client import NodeSilent, authorization, get, refuse, request
+from node.command.local.git_credentials import environment
 from node.command.local.home import Home, NodePlace
-from node.command.local.stored import environment
 from node.command.local.up import why_not_ready
 from node.command.output import CommandError, Exit, Output
 from node.command.remote import trust

@@ -13,8 +13,8 @@ from node.command.client import NodeSilent, at_once, get
 from node.command.local.home import Home, write_private_text
 from node.command.output import CommandError, Exit, Output
 from node.config import Config
-from node.host_keys import PAIR, HostKey, new_pair, read_host_keys
-from node.keys import KeyRefused
+from node.crypto.host_keys import PAIR, HostKey, new_pair, read_host_keys
+from node.crypto.keys import KeyRefused
 
 
 def known_hosts(urls: Sequence[str], output: Output) -> list[str]:

@@ -10,8 +10,8 @@ from node.command.output import CommandError, Exit, Output
 from node.command.repos import path_of, repository_name
 from node.command.writes import settled, write
 
-LOOK_S, LOOK_S_MAX = 0.5, 15.0
-"""The node logs each look of an operator, so looks get rarer."""
+POLL_S, POLL_S_MAX = 0.5, 15.0
+"""The node logs each check of an operator, so looks get rarer."""
 LARGE_BYTES = 20 * 10**6
 
 AFTER_NOW = (
@@ -47,7 +47,7 @@ def sweep(url: str, name: str, output: Output, confirm: Callable[[str], bool], *
 def _ended(url: str, path: str, name: str, wait_s: float) -> dict[str, Any] | None:
     began_at = time.monotonic()
     while (spent_s := time.monotonic() - began_at) < wait_s:
-        time.sleep(min(max(LOOK_S, spent_s / 10), LOOK_S_MAX, wait_s - spent_s))
+        time.sleep(min(max(POLL_S, spent_s / 10), POLL_S_MAX, wait_s - spent_s))
         with suppress(NodeSilent):  # it may be restarting
             state = get(url, path)
             if state.ok and not state.body["running"]:

@@ -8,9 +8,9 @@ from rich.console import Group
 from rich.table import Table
 from rich.text import Text
 
-from node import story
 from node.command.client import get, refuse
 from node.command.output import CommandError, Exit, Output, facts, table
+from node.common import timeline
 from node.protocol.names import BadIdentifier, check_txn_id
 
 _TABLES = ("votes", "phases_ms", "rejections")
@@ -60,7 +60,7 @@ def _human(body: dict[str, Any]) -> Group:
         parts += ["", table(("ref", "reason"), [(each.get("ref"), each.get("reason")) for each in rejections])]
     if body.get("phases_ms"):
         parts += ["", _picture(body)]
-        if sentences := story.causes(body):
+        if sentences := timeline.causes(body):
             parts += ["", *map(Text, sentences)]
     return Group(*parts)
 
@@ -69,8 +69,8 @@ def _picture(body: dict[str, Any]) -> Table:
     made = Table(box=None, pad_edge=False, header_style="bold")
     made.add_column("phase", no_wrap=True)
     made.add_column("time", justify="right", no_wrap=True)
-    made.add_column(no_wrap=True, min_width=story.BAR_WIDTH)
+    made.add_column(no_wrap=True, min_width=timeline.BAR_WIDTH)
     made.add_column(overflow="fold")
-    for row in story.picture(body):
+    for row in timeline.picture(body):
         made.add_row(*row)
     return made

@@ -18,6 +18,7 @@ import structlog
 
 from node.access.hooks import Hook, patterns_of
 from node.access.records import SYSTEM
+from node.common.tasks import Tasks
 from node.hooks.backlog import Backlog, id_of
 from node.hooks.delivery import Delivery, Overtaken
 from node.hooks.exchange import Exchange
@@ -30,7 +31,6 @@ from node.protocol.messages import HookMark, HookMarkPage, HookMarks, HookPause
 from node.protocol.register import preferred
 from node.replica.context import Context
 from node.replica.registry import Registry
-from node.tasks import Tasks
 
 ROUND_S = 0.5
 AT_ONCE, FAILING_AT_ONCE = 16, 8

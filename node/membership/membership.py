@@ -1,4 +1,4 @@
-"""Whether this node may speak for repositories at all (R4): it is a member, new, rejoining, or stopped for good.
+"""Whether this node may serve repositories at all (R4): it is a member, new, rejoining, or stopped for good.
 
 All other parts ask ``refusal``: empty, or why the node answers nothing. It depends on
 
@@ -22,15 +22,15 @@ from typing import Literal
 
 import structlog
 
+from node.common.tasks import Tasks
 from node.membership.rejoin import Rejoining
 from node.membership.upgrade import Upgrade
 from node.ports.errors import RejoinRefused, StorageError, TransportError
+from node.protocol.epochs import Found, JournalEpoch, Lost, MemberRecord, MemberState, founding
 from node.protocol.ids import NodeId
-from node.protocol.lives import Found, Life, Lost, MemberRecord, MemberState, founding
 from node.protocol.messages import Ping, Pong
 from node.replica.context import Context
 from node.replica.registry import Registry
-from node.tasks import Tasks
 
 log = structlog.get_logger()
 
@@ -53,16 +53,16 @@ class View:
 
 
 class Membership:
-    """The membership of one node. Decides whether the node has a voice (``peers/voice.py``)."""
+    """The membership of one node. Decides whether the node has a voice (``peers/fencing.py``)."""
 
     def __init__(self, context: Context, registry: Registry, tasks: Tasks) -> None:
-        context.voice.decider = self
+        context.fence.decider = self
         self._context = context
         self.upgrade = Upgrade(context)
-        self._seen = context.peers.lives
+        self._seen = context.peers.epochs
         self._registry = registry
         self._tasks = tasks
-        self._lives = context.journal.lives
+        self._epochs = context.journal.epochs
         self._others = context.config.voters.others(context.config.me)
         self._heard: dict[NodeId, tuple[str, MemberRecord]] = {}
         self._other_lists: dict[NodeId, tuple[NodeId, ...]] = {}
@@ -88,7 +88,7 @@ class Membership:
     def refusal(self) -> str:
         """Empty, or why this node answers nothing for any repository."""
         unsaid = self._losing or self._context.journal.gone or self._stopped
-        if self._asked and not unsaid and self._lives.member_record.state is MemberState.MEMBER:
+        if self._asked and not unsaid and self._epochs.member_record.state is MemberState.MEMBER:
             return ""
         view = self.view()
         reason = f": {view.reason}" if view.reason else ""
@@ -96,7 +96,7 @@ class Membership:
         return f"this node is {view.standing}{since}{reason}" + (f"; it waits for {view.waits_for}" if view.waits_for else "")
 
     def view(self) -> View:
-        record = self._lives.member_record
+        record = self._epochs.member_record
         if self._stopped:
             return View("stopped", self._stopped)
         if gone := self._context.journal.gone:
@@ -121,18 +121,18 @@ class Membership:
             return View("new", "its cluster is not founded yet", waits_for=waits_for or "its own disk")
         return View("member", since_ms=record.since_ms)
 
-    def seen_but(self, peer: NodeId) -> tuple[tuple[NodeId, Life], ...]:
+    def seen_but(self, peer: NodeId) -> tuple[tuple[NodeId, JournalEpoch], ...]:
         """What this node has seen of the others, for ``peer``, which rejoins and may have lost what it had seen."""
-        return tuple((node, life) for node, life in self._seen.all if node != peer)
+        return tuple((node, epoch) for node, epoch in self._seen.all if node != peer)
 
     def met(self, peer: NodeId, message: Ping | Pong) -> None:
         """A peer said where it stands, and what it has seen of this node."""
         self.upgrade.observe(peer, message.levels)
         if message.seen is not None:
-            self._told(peer, self._lives.life.behind(message.seen))
-        if message.granted > self._lives.life.incarnation:
+            self._told(peer, self._epochs.epoch.behind(message.seen))
+        if message.granted > self._epochs.epoch.incarnation:
             # Perhaps no process ever used that number. Still, nothing that this node says counts until it rejoins.
-            mine = self._lives.life.incarnation
+            mine = self._epochs.epoch.incarnation
             self._told(peer, f"incarnation {message.granted} of it was granted, this one is {mine}")
         if message.life is None or message.member_record is None:
             return
@@ -152,7 +152,7 @@ class Membership:
 
     async def start(self) -> None:
         """Ask every peer once. Returns when each has answered or timed out."""
-        if self._lives.member_record.state is MemberState.REJOINING:
+        if self._epochs.member_record.state is MemberState.REJOINING:
             self._begin(None)
         await asyncio.gather(*(self._hello(peer) for peer in self._others))
         self._asked = True
@@ -170,11 +170,11 @@ class Membership:
 
     def _consider(self) -> None:
         """Found the cluster, or find out that it was founded without this journal."""
-        if self._lives.member_record.state is not MemberState.NEW or self._deciding or self._losing or not self._asked:
+        if self._epochs.member_record.state is not MemberState.NEW or self._deciding or self._losing or not self._asked:
             return
         if self._other_lists:
             return
-        verdict = founding(self._lives.life.journal, self._others, self._heard)
+        verdict = founding(self._epochs.epoch.journal, self._others, self._heard)
         if isinstance(verdict, Found):
             self._deciding = True
             self._tasks.spawn(self._found(verdict.founders))
@@ -184,7 +184,7 @@ class Membership:
     async def _found(self, founders: tuple[str, ...]) -> None:
         try:
             await self.upgrade.found(first=all(record.state is MemberState.NEW for _, record in self._heard.values()))
-            await self._lives.found(founders, self._context.clock.wall_ms())
+            await self._epochs.found(founders, self._context.clock.wall_ms())
         except StorageError as error:
             log.error("founding of the cluster not recorded", error=str(error))
             return
@@ -195,14 +195,14 @@ class Membership:
 
     def _open(self) -> None:
         if not self.refusal:
-            self._context.voice.give()
+            self._context.fence.lift()
             for peer in self._others:
                 self._context.peers.doubt(peer)  # so that it learns at once that this node is a member
 
     # ------------------------------------------------------------ loss
 
     def _told(self, peer: NodeId, reason: str) -> None:
-        if not reason or self._losing or self._stopped or self._lives.member_record.state is MemberState.REJOINING:
+        if not reason or self._losing or self._stopped or self._epochs.member_record.state is MemberState.REJOINING:
             return
         if self._rejoined:
             self._stop(peer, reason)
@@ -220,12 +220,12 @@ class Membership:
         self._tasks.spawn(self._end())
 
     async def _end(self) -> None:
-        await self._context.voice.silence(self._stopped)
+        await self._context.fence.engage(self._stopped)
 
     def lose(self, reason: str, first: Callable[[], Awaitable[None]] | None = None) -> None:
         """What this node has said may be lost: from now on it answers nothing, and it rejoins. ``first`` runs once the mark is
         written, before anything is learned; not at all if the node is already rejoining."""
-        rejoins = self._lives.member_record.state is MemberState.REJOINING
+        rejoins = self._epochs.member_record.state is MemberState.REJOINING
         if rejoins or self._losing or self._stopped or self._context.journal.gone:
             return
         self._losing, self._before_learning = reason, first is not None
@@ -235,8 +235,8 @@ class Membership:
     async def _mark(self, reason: str, first: Callable[[], Awaitable[None]] | None) -> None:
         while True:
             try:
-                await self._context.voice.silence(f"this node is rejoining: {reason}")
-                await self._lives.mark_rejoining(reason, self._context.clock.wall_ms())
+                await self._context.fence.engage(f"this node is rejoining: {reason}")
+                await self._epochs.mark_rejoining(reason, self._context.clock.wall_ms())
             except Exception as error:
                 if self._context.journal.gone:
                     return
@@ -251,15 +251,15 @@ class Membership:
             self._begin(None)
 
     async def part(self) -> bool:
-        """The journal is gone: end everything that speaks for it. False if this node has stopped for good, and must stay so."""
+        """The journal is gone: end everything that serves it. False if this node has stopped for good, and must stay so."""
         log.error("journal gone", reason=self._context.journal.gone)
         await self.close()
-        await self._context.voice.silence(f"this node is rejoining: {self._context.journal.gone}")
+        await self._context.fence.engage(f"this node is rejoining: {self._context.journal.gone}")
         return not self._stopped
 
     def plan(self, sources: frozenset[NodeId], *, accept_loss: bool) -> str:
         """``ports.Rejoins``: what ``take`` would do, in words."""
-        me, state = self._context.config.me, self._lives.member_record.state
+        me, state = self._context.config.me, self._epochs.member_record.state
         if self._stopped:
             raise RejoinRefused(self._stopped)
         if gone := self._context.journal.gone:
@@ -290,8 +290,8 @@ class Membership:
         async with self._taking:
             self.plan(sources, accept_loss=True)
             log.warning("operator chose what to rejoin from", sources=sorted(sources))
-            if self._lives.member_record.state is not MemberState.REJOINING:
-                await self._lives.mark_rejoining("an operator decided", self._context.clock.wall_ms())
+            if self._epochs.member_record.state is not MemberState.REJOINING:
+                await self._epochs.mark_rejoining("an operator decided", self._context.clock.wall_ms())
             if self._task is not None:
                 self._task.cancel()
                 await asyncio.gather(self._task, return_exceptions=True)
@@ -301,7 +301,7 @@ class Membership:
     async def _mark_again(self) -> None:
         """The cancelled attempt may have been clearing the mark, and that write is still executed: mark again."""
         try:
-            await self._lives.mark_rejoining("an operator decided", self._context.clock.wall_ms())
+            await self._epochs.mark_rejoining("an operator decided", self._context.clock.wall_ms())
         except BaseException:
             self._begin(None)
             raise
@@ -324,7 +324,7 @@ class Membership:
                 break
         self._rejoined = True
         self._rejoining = self._task = None
-        log.warning("rejoined", incarnation=self._lives.life.incarnation)
+        log.warning("rejoined", incarnation=self._epochs.epoch.incarnation)
         self._open()
 
     async def close(self) -> None:

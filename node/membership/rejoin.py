@@ -10,13 +10,13 @@ from typing import Any
 
 import structlog
 
+from node.membership.pack_check import check_packs
 from node.membership.restore import Restoring
-from node.membership.roll_call import call_roll
 from node.ports.errors import DamagedPart, MembersChanged, StorageError, TransportError
 from node.protocol.effects import Note, Wake
+from node.protocol.epochs import MemberRecord
 from node.protocol.events import Tick
 from node.protocol.ids import NodeId
-from node.protocol.lives import MemberRecord
 from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrol, Enrolment
 from node.protocol.rejoin import (
     ANSWER_S,
@@ -58,16 +58,16 @@ class Rejoining:
     ) -> None:
         """``heard``: the journal and the record of each peer, which membership keeps up to date."""
         self._context = context
-        self._seen = context.peers.lives
+        self._seen = context.peers.epochs
         self._registry = registry
         self._heard = heard
         self._sources = sources
-        lives = context.journal.lives
+        epochs = context.journal.epochs
         self._machine = Rejoin(
             context.config.me,
             context.config.voters,
-            incarnation=lives.life.incarnation,
-            tried=lives.member_record.tried,
+            incarnation=epochs.epoch.incarnation,
+            tried=epochs.member_record.tried,
             spread=context.entropy.uniform(1.0),
             sources=sources,
         )
@@ -148,26 +148,26 @@ class Rejoining:
 
     def _counts(self, sender: NodeId, answer: Enrolment | AcceptorPage) -> bool:
         """Whether the answer counts. What its sender has seen of the others is learned first: this node may have been the only
-        other one to know. A member that answers from an older life is no source, unless an operator accepted a loss."""
+        other one to know. A member that answers from an older epoch is no source, unless an operator accepted a loss."""
         if isinstance(answer, AcceptorPage):
             members = self._context.config.voters.others(self._context.config.me)
-            self._seen.learn((node, life) for node, life in answer.seen if node in members)
+            self._seen.learn((node, epoch) for node, epoch in answer.seen if node in members)
         if self._seen.accept(sender, answer.life) or self._sources is not None:
             return True
         log.warning("outdated source skipped", peer=sender, kind=type(answer).__name__)
         return False
 
     async def _keep(self, incarnation: int) -> None:
-        life, problem = "", BROKE_OFF
+        epoch, problem = "", BROKE_OFF
         try:
             await self._end_restores()
-            life = str(self._context.entropy.txn_id())
-            await self._context.journal.lives.keep_attempt(incarnation)
+            epoch = str(self._context.entropy.txn_id())
+            await self._context.journal.epochs.keep_attempt(incarnation)
             problem = ""
         except StorageError as error:
             problem = str(error)
         finally:
-            self._events.put_nowait(Kept(incarnation, life, problem))
+            self._events.put_nowait(Kept(incarnation, epoch, problem))
 
     async def _end_restores(self) -> None:
         """End the restores of an abandoned attempt: one that ended later could drop what the next attempt has learned."""
@@ -194,14 +194,14 @@ class Rejoining:
         try:
             for damage in list(context.journal.damages):
                 if damage.repository is not None and damage.part is DamagedPart.RECORD:  # no other node remembers it
-                    await context.journal.lives.forget(damage.repository)
+                    await context.journal.epochs.forget(damage.repository)
                     context.journal.repaired(damage)
             await self._registry.place_all()
-            await context.journal.care.erase_deleted()  # K3: history has brought small packs that are swept
-            await call_roll(context)
+            await context.journal.integrity.erase_deleted()  # K3: history has brought small packs that are swept
+            await check_packs(context)
             await self._seen.keep_all()
             founders = tuple({journal for _, record in self._heard.values() for journal in record.founders})
-            await context.journal.lives.clear_rejoining(
+            await context.journal.epochs.clear_rejoining(
                 effect.incarnation, effect.incarnations, founders, context.clock.wall_ms()
             )
             problem = ""

@@ -49,7 +49,7 @@ class Restoring:
             if self._lossy:
                 await self._keep_copy()
             await self._learn_history(loaded.synced)
-            self._tell_upkeep()
+            self._notify_maintenance()
             return await self._take_over()
         except HistoryRefused as error:
             if not error.divergent:
@@ -70,14 +70,15 @@ class Restoring:
             return await journal.load(self._repository, members)
         except JournalDamaged as error:
             log.warning("relearning damaged rows", repository=self._repository, error=str(error))
-            await journal.lives.forget(self._repository)
+            await journal.epochs.forget(self._repository)
             for damage in journal.damages:
                 if damage.repository == self._repository:
                     journal.repaired(damage)
             return await journal.load(self._repository, members)
 
     async def _keep_copy(self) -> None:
-        """The folder may have the last copy of pushes that are given up. Their packs would be removed as strays (K4)."""
+        """The folder may have the last copy of pushes that are given up. Their packs would be removed as obsolete packs
+        (K4)."""
         store, label = self._context.store, f"before-loss-{self._context.journal.identity.incarnation}"
         for name in await store.cleanup.namesakes(self._repository):
             if kept := await store.cleanup.keep_copy(name, self._register.packs, label):
@@ -106,7 +107,7 @@ class Restoring:
         if synced < self._register.position.version:
             await self._apply(synced)
 
-    def _tell_upkeep(self) -> None:
+    def _notify_maintenance(self) -> None:
         """K3, K4: an old copy of the disk, or an early page of history, may have brought packs that are replaced by now."""
         if self._register.marked:
             self._context.moves.changed(self._register, None, mine=False)
@@ -191,7 +192,7 @@ class Restoring:
         except DiskFailed as error:  # a repeated fsync would succeed and prove nothing
             context.journal.fail(f"{self._repository} could not be kept aside durably: {error}")
             raise
-        await context.journal.lives.forget(self._repository)
+        await context.journal.epochs.forget(self._repository)
         log.error("divergent history kept aside", repository=self._repository, reason=reason, kept=kept)
         return f"{reason}; what was here is kept in {kept}, and it is learned from nothing"
 

@@ -5,13 +5,13 @@ from dataclasses import replace
 
 import structlog
 
+from node.platform.system import VERSION
 from node.ports.errors import StorageError, TransportError
 from node.ports.levels import MemberLevels, UpgradeRefused, UpgradeState
+from node.protocol.epochs import MemberState
 from node.protocol.ids import NodeId
 from node.protocol.levels import HIGHEST, UNAWARE, Levels, advance, common
-from node.protocol.lives import MemberState
 from node.replica.context import Context
-from node.system import VERSION
 
 log = structlog.get_logger()
 
@@ -60,7 +60,7 @@ class Upgrade:
     async def survey(self) -> UpgradeState:
         peers = await asyncio.gather(*map(self._ask, self._reports))
         context, own = self._context, self._store.current
-        me = MemberLevels(context.config.me, VERSION, own, context.voice.refusal)
+        me = MemberLevels(context.config.me, VERSION, own, context.fence.refusal)
         return UpgradeState(own, tuple(sorted((me, *peers), key=lambda member: member.node)))
 
     async def finalize(self, level: int) -> UpgradeState:

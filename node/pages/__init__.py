@@ -1,1 +1,1 @@
-"""Shows the content of repositories as HTML, in processes apart: a hostile file must not stop the node that votes."""
+"""Shows the content of repositories as HTML, in worker processes: a hostile file must not stop the node that votes."""

@@ -7,9 +7,9 @@ from typing import NamedTuple
 from markupsafe import Markup
 
 from node.pages.charsets import decode, is_binary, wide_charset
-from node.pages.colours import file_lines
 from node.pages.files import TEXT_BYTES_MAX, facts_of, is_too_long
 from node.pages.git import Absent, Commit, Git, TooMuch, seconds
+from node.pages.highlighting import file_lines
 from node.pages.html import visible
 from node.pages.jobs import Job, Made
 from node.pages.rendering import render

@@ -13,7 +13,7 @@ from node.pages.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binar
 from node.pages.git import SUBMODULE, Absent, Git, TooMuch
 from node.pages.html import text_of
 from node.pages.jobs import IMAGES, Job
-from node.pages.within_lines import marked
+from node.pages.word_diff import marked
 
 FOLDED_ABOVE = 400
 """Lines of one file."""

@@ -8,8 +8,8 @@ from markupsafe import Markup
 
 from node.pages import folders
 from node.pages.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary
-from node.pages.colours import file_lines
 from node.pages.git import LINK, Entry, Git
+from node.pages.highlighting import file_lines
 from node.pages.html import counted, size, text_of, visible
 from node.pages.jobs import IMAGES, Job, Made
 from node.pages.markup import formats

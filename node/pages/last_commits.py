@@ -11,7 +11,7 @@ import time
 from collections.abc import Collection
 from functools import lru_cache
 
-from node.latest import Latest
+from node.common.bounded_dict import BoundedDict
 from node.pages.git import Commit, Git, ObjectReader, Unreadable
 from node.pages.html import text_of
 from node.pages.jobs import Job
@@ -27,7 +27,7 @@ _TIME = re.compile(rb"\ncommitter [^>\n]*> (\d{1,19})")
 _FOLDER = b""
 """Stands for the folder itself among its entries, which are in the raw form of a tree object."""
 
-_progress = Latest[tuple[object, ...], dict[bytes, str]](128)
+_progress = BoundedDict[tuple[object, ...], dict[bytes, str]](128)
 """By folder and starting commit: the oldest commit that each entry was traced to."""
 
 

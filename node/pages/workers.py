@@ -16,11 +16,11 @@ from math import inf
 
 import msgspec
 
+from node.common.tasks import Tasks
 from node.pages.jobs import GIT_S, HEAD_BYTES, Job, Made, framed
 from node.ports.errors import Busy
 from node.protocol.ids import RepoId
-from node.service.gates import Gate
-from node.tasks import Tasks
+from node.service.concurrency_limiter import ConcurrencyLimiter
 
 AT_ONCE = 2
 """Each client has one at most, and all who are not signed in are one client."""
@@ -45,7 +45,7 @@ class Workers:
 
     def __init__(self, environment: Mapping[str, str], nice: int = NICE) -> None:
         self._nice = nice
-        self.gate = Gate("pages", at_once=AT_ONCE, at_once_each=1, waiting=WAITING, wait_s=WAIT_S)
+        self.limiter = ConcurrencyLimiter("pages", at_once=AT_ONCE, at_once_each=1, waiting=WAITING, wait_s=WAIT_S)
         self._environment = environment
         self._idle: dict[Process, asyncio.TimerHandle] = {}
         self._ending = Tasks()
@@ -61,7 +61,7 @@ class Workers:
         if (made := self._recall(job)) is not None:
             return made
         who = "strangers" if client is None else f"account {client}"
-        async with self.gate.turn(RepoId(who), who):
+        async with self.limiter.turn(RepoId(who), who):
             begins()
             made = self._recall(job) or await self._by_a_process(job)
         if made.fault:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from node.peers.peers import Peers
 from node.ports.errors import ReadUnavailable, TransportError
-from node.ports.surroundings import Clock
+from node.ports.system import Clock
 from node.protocol.ids import NodeId
 from node.protocol.messages import DirectReply, DirectRequest, History, HistoryEntry, HistoryPage, Pong
 

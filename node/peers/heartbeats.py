@@ -3,7 +3,7 @@
 Each peer is asked over direct HTTP at every heartbeat. It is suspected if it does not answer, refuses the connection, has lost
 a broker that it needs, or is not a member (new, rejoining). Its next good answer clears it. The quorum never shrinks.
 
-A cluster that is well and idle has a slow pulse. A change, a failed request or a look at ``/health`` ends that at once.
+A cluster that is well and idle has a slow pulse. A change, a failed request or a check of ``/health`` ends that at once.
 """
 
 import asyncio
@@ -13,17 +13,17 @@ from functools import partial
 
 import structlog
 
-from node.peers.lives import SeenLives
+from node.common.tasks import Supervisor
+from node.peers.epochs import SeenEpochs
 from node.ports.errors import PeerUnreachable, TransportError
 from node.ports.journal import Journal
 from node.ports.service import PeerState
-from node.ports.surroundings import Clock
+from node.ports.system import Clock
 from node.ports.transport import Direct
+from node.protocol.epochs import MemberState
 from node.protocol.ids import NodeId
 from node.protocol.incarnations import newest
-from node.protocol.lives import MemberState
 from node.protocol.messages import Ping, Pong
-from node.tasks import Lasting
 
 IDLE_BEATS = 20
 """After so many heartbeats in which nothing happened, the node is idle."""
@@ -64,23 +64,23 @@ class Heartbeats:
         peers: Direct,
         clock: Clock,
         journal: Journal,
-        seen: SeenLives,
+        seen: SeenEpochs,
         urls: Iterable[tuple[NodeId, str]],
         *,
         heartbeat_s: float,
         suspect_after_s: float,
         on_change: Callable[[], None],
         on_pong: Callable[[NodeId, Pong], None],
-        lasting: Lasting | None = None,
+        supervisor: Supervisor | None = None,
         well: Callable[[], bool] = lambda: True,
     ) -> None:
         """``well``: whether nothing else waits for heartbeats."""
         self._well = well
-        self._stirred_at: float | None = None
+        self._active_at: float | None = None
         self._sequence = journal.sequence
         self._idle: set[NodeId] = set()
         """Peers whose next heartbeat is far away."""
-        self._lasting = lasting or Lasting(clock)
+        self._supervisor = supervisor or Supervisor(clock)
         self._journal = journal
         self._seen = seen
         self._peers = peers
@@ -128,7 +128,7 @@ class Heartbeats:
 
     def states(self) -> tuple[PeerState, ...]:
         """For /health and ``status``."""
-        self.stir()
+        self.mark_active()
         now = self._clock.now()
         return tuple(
             PeerState(
@@ -143,34 +143,34 @@ class Heartbeats:
 
     def ping(self, peer: NodeId) -> Ping:
         """The heartbeat for a peer: where this node stands, and what it has seen of that peer (R4)."""
-        lives, gone = self._journal.lives, self._journal.gone
-        record = replace(lives.member_record, state=MemberState.REJOINING, reason=gone) if gone else lives.member_record
+        epochs, gone = self._journal.epochs, self._journal.gone
+        record = replace(epochs.member_record, state=MemberState.REJOINING, reason=gone) if gone else epochs.member_record
         return Ping(
-            lives.life,
+            epochs.epoch,
             self._seen.of(peer),
             record,
-            newest(lives.incarnations, peer),
+            newest(epochs.incarnations, peer),
             levels=self._journal.levels.current,
             members=self._members,
         )
 
     def doubt(self, node: NodeId) -> None:
         """A request to ``node`` failed: ask it at once instead of at the next heartbeat."""
-        self.stir()
+        self.mark_active()
         if node in self._hurry:
             self._hurry[node].set()
 
-    def stir(self) -> None:
+    def mark_active(self) -> None:
         """Something happens: the node is not idle."""
-        self._stirred_at = self._clock.now()
+        self._active_at = self._clock.now()
         while self._idle:
             self._hurry[self._idle.pop()].set()
 
     def _pause_s(self, node: NodeId) -> float:
-        if self._stirred_at is None or self._journal.sequence != self._sequence or self.suspected or not self._well():
+        if self._active_at is None or self._journal.sequence != self._sequence or self.suspected or not self._well():
             self._sequence = self._journal.sequence
-            self.stir()
-        elif self._clock.now() - self._stirred_at >= IDLE_BEATS * self._heartbeat_s:
+            self.mark_active()
+        elif self._clock.now() - self._active_at >= IDLE_BEATS * self._heartbeat_s:
             self._idle.add(node)
             return IDLE_SLOWER * self._heartbeat_s
         return self._heartbeat_s
@@ -179,7 +179,7 @@ class Heartbeats:
         """Runs until cancelled."""
         async with asyncio.TaskGroup() as group:
             for node in self._table:
-                group.create_task(self._lasting.run(f"the heartbeats to {node}", partial(self._watch, node)))
+                group.create_task(self._supervisor.run(f"the heartbeats to {node}", partial(self._watch, node)))
 
     async def _watch(self, node: NodeId) -> None:
         while True:

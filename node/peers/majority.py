@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from node.peers.peers import Peers
 from node.peers.shared_queries import SharedQueries
 from node.ports.errors import ReadUnavailable, TransportError
-from node.ports.surroundings import Clock
+from node.ports.system import Clock
 from node.protocol.barrier import fresh
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.messages import Query, Status
@@ -67,7 +67,7 @@ class Majority:
         """This node's answer and the first ones of others, until they are a majority; fewer if all have answered or failed. An
         answer does not count if a newer incarnation of its sender is known (R4)."""
         heard = {self._me: own} if self._counts(voters, own) else {}
-        answers = fresh(heard, self._peers.lives.incarnations)
+        answers = fresh(heard, self._peers.epochs.incarnations)
         asked: dict[asyncio.Task[Status | None], NodeId] = {}
         waiting: set[asyncio.Task[Status | None]] = set()
         left, hedge_at = self._in_turn(self._in_reach(voters)) + self._slow(voters), self._clock.now() + HEDGE_S
@@ -85,7 +85,7 @@ class Majority:
                     status = task.result()
                     if status is not None and status.voters == voters.digest:
                         heard[asked[task]] = status
-                answers = fresh(heard, self._peers.lives.incarnations)
+                answers = fresh(heard, self._peers.epochs.incarnations)
         finally:
             self._let_come(waiting)
         return answers

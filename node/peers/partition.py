@@ -1,6 +1,6 @@
 """A partition for drills: for a while this node exchanges nothing with its peers, but stays up and serves clients.
 
-For staging only, and only if the setting ``drills`` allows it (``api/rest/drills.py`` is the switch). Mail is lost at a
+For staging only, and only if the setting ``drills`` allows it (``api/rest/drills.py`` is the switch). Messages are lost at a
 gate in both directions. Questions wait there, like packets on a cut line: one that is not over within its own time limit gets
 no answer, and what still waits when the gate opens continues, late. The gate opens by itself after ``ISOLATION_S_MAX`` at most,
 even if the client that closed it is gone.
@@ -16,7 +16,7 @@ from typing import TypeVar
 import structlog
 
 from node.ports.errors import NoAnswer
-from node.ports.transport import Answers, Direct, DirectAnswer, DirectEndpoint, Letter, Mailbox, Transport
+from node.ports.transport import Answers, Direct, DirectAnswer, DirectEndpoint, Mailbox, TaggedMessage, Transport
 from node.protocol.ids import NodeId
 from node.protocol.messages import AnyDownload, DirectReply, DirectRequest, Query
 
@@ -100,9 +100,9 @@ class GatedTransport:
     async def renew_copies(self, *, empty: bool) -> None:
         await self._inner.renew_copies(empty=empty)
 
-    def post(self, to: NodeId, letters: Sequence[Letter]) -> None:
+    def post(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
         if self._gate.open:
-            self._inner.post(to, letters)
+            self._inner.post(to, messages)
 
 
 class _GatedMailbox:
@@ -112,9 +112,9 @@ class _GatedMailbox:
         self._inner = inner
         self._gate = gate
 
-    def deliver(self, sender: NodeId, letters: Sequence[Letter]) -> None:
+    def deliver(self, sender: NodeId, messages: Sequence[TaggedMessage]) -> None:
         if self._gate.open:
-            self._inner.deliver(sender, letters)
+            self._inner.deliver(sender, messages)
 
     def undeliverable(self, to: NodeId, reason: str, after_s: float = 0.0) -> None:
         self._inner.undeliverable(to, reason, after_s)

@@ -17,17 +17,18 @@ from typing import overload
 
 import structlog
 
+from node.common.tasks import Supervisor
 from node.config import Config
 from node.peers.breaker import SLOW_S, Breakers
+from node.peers.epochs import SeenEpochs
 from node.peers.heartbeats import Heartbeats
-from node.peers.lives import SeenLives
-from node.peers.mail import Mail
+from node.peers.outbox import Outbox
 from node.peers.retry_budget import RetryBudget
 from node.peers.router import Router
 from node.ports.errors import PeerUnreachable, TransportError
 from node.ports.journal import Journal
 from node.ports.service import PeerState
-from node.ports.surroundings import Clock
+from node.ports.system import Clock
 from node.ports.transport import Answers, Direct, Transport
 from node.protocol.ids import NodeId
 from node.protocol.messages import (
@@ -61,7 +62,6 @@ from node.protocol.messages import (
     UploadPage,
     Uploads,
 )
-from node.tasks import Lasting
 
 GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, Download)
 QUICK = (Ping, Query, Transaction)
@@ -80,16 +80,16 @@ class Peers:
         direct: Direct,
         transport: Transport,
         journal: Journal,
-        lives: SeenLives,
+        epochs: SeenEpochs,
         budget: RetryBudget,
-        lasting: Lasting,
+        supervisor: Supervisor,
         fallback: Transport | None = None,
     ) -> None:
         others = [(node, url) for node, url in config.urls.items() if node != config.me]
         self.others = frozenset(node for node, _ in others)
         self.transport = transport
         self.router = Router(clock, sorted(self.others), transport, fallback)
-        self.lives = lives
+        self.epochs = epochs
         self.on_change: Callable[[], None] = lambda: None
         """Called when ``suspected`` has changed."""
         self.on_pong: Callable[[NodeId, Pong], None] = lambda peer, pong: None
@@ -107,16 +107,16 @@ class Peers:
             self,
             clock,
             journal,
-            lives,
+            epochs,
             others,
             heartbeat_s=config.heartbeat_s,
             suspect_after_s=config.suspect_after_s,
             on_change=self._changed,
             on_pong=self._on_pong,
-            lasting=lasting,
+            supervisor=supervisor,
             well=lambda: self._breakers.closed and not self.router.without_broker,
         )
-        self.mail = Mail(clock, self.router, lives, self._breakers, budget, self.heartbeats)
+        self.outbox = Outbox(clock, self.router, epochs, self._breakers, budget, self.heartbeats)
 
     # ------------------------------------------------------------ which to wait for
 
@@ -179,14 +179,14 @@ class Peers:
 
     def _changed(self) -> None:
         log.info("suspected peers changed", suspected=sorted(self.suspected))
-        self.heartbeats.stir()
+        self.heartbeats.mark_active()
         self.on_change()
 
     async def watch_transport(self) -> None:
         """Report when the transport goes up or down, which changes the peers that a vote can reach. Runs until cancelled."""
         was_up = False
         while True:
-            if (up := self.transport.up) != was_up and not self.mail.stopping:  # a node that stops does not blame its peers
+            if (up := self.transport.up) != was_up and not self.outbox.stopping:  # a node that stops does not blame its peers
                 log.info("transport changed", up=up, detail=self.transport.detail)
                 self._changed()
                 was_up = up
@@ -260,7 +260,7 @@ class Peers:
             yield
         except TransportError as error:
             breakers.failed(to, str(error), began_at, self._clock.now())
-            self.heartbeats.stir()
+            self.heartbeats.mark_active()
             raise
         else:
             now = self._clock.now()

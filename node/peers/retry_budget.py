@@ -6,7 +6,7 @@ still retry what it must. A refused retry loses nothing: to the protocol it is o
 next occasion.
 """
 
-from node.ports.surroundings import Clock
+from node.ports.system import Clock
 
 RATIO = 0.1
 FLOOR_PER_S = 10.0

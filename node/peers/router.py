@@ -17,10 +17,10 @@ import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 
-from node.latest import Latest
+from node.common.bounded_dict import BoundedDict
 from node.ports.errors import PeerUnreachable
-from node.ports.surroundings import Clock
-from node.ports.transport import Letter, Mailbox, Transport
+from node.ports.system import Clock
+from node.ports.transport import Mailbox, TaggedMessage, Transport
 from node.protocol.ids import NodeId
 from node.protocol.messages import Commit, Pong, TransportReply
 
@@ -46,9 +46,9 @@ class _Route:
     """When its last reply came through the broker."""
     silent_since: float | None = None
     copied_at: float = float("-inf")
-    in_flight: dict[str, tuple[float, Letter]] = field(default_factory=dict)
+    in_flight: dict[str, tuple[float, TaggedMessage]] = field(default_factory=dict)
     """Unanswered requests that went through the broker only, and when; oldest first. ``Router.forget`` bounds it."""
-    arrived_by: Latest[str, int] = field(default_factory=lambda: Latest(TRACKED_MAX))
+    arrived_by: BoundedDict[str, int] = field(default_factory=lambda: BoundedDict(TRACKED_MAX))
 
 
 class Router:
@@ -102,55 +102,55 @@ class Router:
 
     # ------------------------------------------------------------ sending
 
-    def post(self, to: NodeId, letters: Sequence[Letter]) -> None:
+    def post(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
         """As ``Transport.post``: either requests or replies."""
         if self._fallback is None or to not in self._routes:
-            self._transport.post(to, letters)
-        elif isinstance(letters[0].message, TransportReply):
-            self._post_replies(to, self._routes[to], letters)
+            self._transport.post(to, messages)
+        elif isinstance(messages[0].message, TransportReply):
+            self._post_replies(to, self._routes[to], messages)
         else:
-            self._post_requests(to, self._routes[to], letters)
+            self._post_requests(to, self._routes[to], messages)
 
-    def _post_requests(self, to: NodeId, route: _Route, letters: Sequence[Letter]) -> None:
+    def _post_requests(self, to: NodeId, route: _Route, messages: Sequence[TaggedMessage]) -> None:
         if not route.accepts_http:
-            self._transport.post(to, letters)
+            self._transport.post(to, messages)
             return
         now = self._clock.now()
-        requests = {letter.id: (now, letter) for letter in letters if type(letter.message) is not Commit}
+        requests = {tagged.id: (now, tagged) for tagged in messages if type(tagged.message) is not Commit}
         if route.silent_since is None:
-            if route.has_broker and self._try_broker(to, letters):
+            if route.has_broker and self._try_broker(to, messages):
                 route.in_flight |= requests
                 return
         elif now - route.silent_since < COPY_S or (requests and now - route.copied_at >= COPY_S):
             route.copied_at = now
-            self._try_broker(to, letters)
-        self._post_http(to, letters)
+            self._try_broker(to, messages)
+        self._post_http(to, messages)
 
-    def _post_replies(self, to: NodeId, route: _Route, letters: Sequence[Letter]) -> None:
-        by_broker: list[Letter] = []
-        by_http: list[Letter] = []
-        for letter in letters:
-            paths = route.arrived_by.pop(letter.id, _BROKER)
+    def _post_replies(self, to: NodeId, route: _Route, messages: Sequence[TaggedMessage]) -> None:
+        by_broker: list[TaggedMessage] = []
+        by_http: list[TaggedMessage] = []
+        for tagged in messages:
+            paths = route.arrived_by.pop(tagged.id, _BROKER)
             if paths & _BROKER:
-                by_broker.append(letter)
+                by_broker.append(tagged)
             if paths & _HTTP:
-                by_http.append(letter)
+                by_http.append(tagged)
         if by_broker and not self._try_broker(to, by_broker) and route.accepts_http:
-            self._post_http(to, letters)
+            self._post_http(to, messages)
         elif by_http:
             self._post_http(to, by_http)
 
-    def _try_broker(self, to: NodeId, letters: Sequence[Letter]) -> bool:
+    def _try_broker(self, to: NodeId, messages: Sequence[TaggedMessage]) -> bool:
         try:
-            self._transport.post(to, letters)
+            self._transport.post(to, messages)
         except PeerUnreachable:
             return False
         return True
 
-    def _post_http(self, to: NodeId, letters: Sequence[Letter]) -> None:
+    def _post_http(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
         assert self._fallback is not None
-        self._fallback.post(to, letters)
-        self.fallback_messages += len(letters)
+        self._fallback.post(to, messages)
+        self.fallback_messages += len(messages)
 
     # ------------------------------------------------------------ requests in flight
 
@@ -172,7 +172,7 @@ class Router:
             route.silent_since = self._clock.now()
         in_flight, route.in_flight = route.in_flight, {}
         try:
-            self._post_http(peer, [letter for _, letter in in_flight.values()])
+            self._post_http(peer, [tagged for _, tagged in in_flight.values()])
         except PeerUnreachable as error:
             self._mailbox.undeliverable(peer, str(error))
 
@@ -185,22 +185,22 @@ class Router:
 
     # ------------------------------------------------------------ receiving
 
-    def receive(self, path: int, sender: NodeId, letters: Sequence[Letter]) -> None:
+    def receive(self, path: int, sender: NodeId, messages: Sequence[TaggedMessage]) -> None:
         """Delivers messages, except the second copy of a request that is still being handled."""
         if sender not in self._routes:
             return
         route, fresh = self._routes[sender], []
-        for letter in letters:
-            if isinstance(letter.message, TransportReply):
-                route.in_flight.pop(letter.id, None)
+        for tagged in messages:
+            if isinstance(tagged.message, TransportReply):
+                route.in_flight.pop(tagged.id, None)
                 if path == _BROKER:
                     route.replied_at, route.silent_since = self._clock.now(), None
-            elif type(letter.message) is not Commit:
-                known = route.arrived_by.get(letter.id, 0)
-                route.arrived_by[letter.id] = known | path
+            elif type(tagged.message) is not Commit:
+                known = route.arrived_by.get(tagged.id, 0)
+                route.arrived_by[tagged.id] = known | path
                 if known:
                     continue
-            fresh.append(letter)
+            fresh.append(tagged)
         self._mailbox.deliver(sender, fresh)
 
 
@@ -212,8 +212,8 @@ class _Inbox:
     path: int
     on_failure: Callable[[NodeId, str, float], None]
 
-    def deliver(self, sender: NodeId, letters: Sequence[Letter]) -> None:
-        self.router.receive(self.path, sender, letters)
+    def deliver(self, sender: NodeId, messages: Sequence[TaggedMessage]) -> None:
+        self.router.receive(self.path, sender, messages)
 
     def undeliverable(self, to: NodeId, reason: str, after_s: float = 0.0) -> None:
         self.on_failure(to, reason, after_s)

@@ -1,7 +1,7 @@
 """M7: reads that want to ask one peer at the same time share a request.
 
 A query goes out at once if none is under way. Otherwise it waits for company until one ends, for ``GATHER_S`` at most. Queries
-about the same repository become one letter. Nobody joins a group that is on its way: its answer may be older than the read.
+about the same repository become one message. Nobody joins a group that is on its way: its answer may be older than the read.
 The circuit breakers count a group as one request.
 """
 

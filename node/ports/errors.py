@@ -21,7 +21,7 @@ NodeError
 ├── PackRefused                 the client's objects, in git's own words
 ├── FileRefused                 bytes that are not the large file that they are said to be
 │   └── FileTooLarge            or a limit of large files is reached
-├── PreReceiveBroke             the operator's program did not judge a push
+├── PreReceiveBroke             the operator's program did not validate a push
 ├── FetchBroke                  git could not answer a fetch
 │   └── FetchRefused            because of what the client asked for
 ├── Busy                        a stated bound is reached
@@ -32,7 +32,7 @@ NodeError
     ├── RepositoryAbsent        never existed, or was deleted
     └── ReadUnavailable         no majority answered in time, or this replica is set aside
         ├── VersionNotReached   the version that the reader has already seen is not applied in time
-        └── NotAMember          this node may not speak for any repository now
+        └── NotAMember          this node may not serve any repository now
 """
 
 from collections.abc import Sequence

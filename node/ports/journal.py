@@ -5,11 +5,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
-from node.ports.care import JournalCare
-from node.ports.comparing import Followed, Tree
+from node.ports.anti_entropy import Followed, Tree
+from node.ports.epochs import Epochs
 from node.ports.errors import JournalDamaged
+from node.ports.integrity import JournalIntegrity
 from node.ports.levels import LevelStore
-from node.ports.lives import Lives
 from node.protocol.acceptor import AcceptorRecord, Op, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import PackRef
@@ -102,7 +102,7 @@ class Journal(Protocol):
     def identity(self) -> Identity: ...
 
     @property
-    def lives(self) -> Lives: ...
+    def epochs(self) -> Epochs: ...
 
     @property
     def levels(self) -> LevelStore: ...
@@ -132,7 +132,7 @@ class Journal(Protocol):
         ...
 
     @property
-    def care(self) -> JournalCare: ...
+    def integrity(self) -> JournalIntegrity: ...
 
     @property
     def followed(self) -> Followed: ...

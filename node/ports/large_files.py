@@ -11,7 +11,7 @@ SYNC_BYTES = 64 * 1024**2
 """L2: a node syncs a file after so many bytes, and a client is never further ahead of a quorum."""
 
 
-class Arriving(Protocol):
+class IncomingFile(Protocol):
     """A file that is being written. It gets its name when it is whole, right and durable."""
 
     @property
@@ -45,7 +45,7 @@ class FileStore(Protocol):
         """Those that ``lacking`` finds within the context stay, until the journal has had the chance to name them."""
         ...
 
-    async def begin(self, file: LargeFile) -> Arriving: ...
+    async def begin(self, file: LargeFile) -> IncomingFile: ...
 
     def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
         """From offset 0 it raises ``FileRefused`` instead of giving the last piece of a damaged file, which is gone then."""

@@ -23,7 +23,7 @@ class Repairer(Protocol):
         """Replace these packs on disk with the given copies, whose checksums are correct. ``sync`` makes them durable."""
         ...
 
-    async def stage_anew(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
+    async def restage(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
         """``stage_downloaded`` for a damaged or missing pack, ignoring what is staged of it."""
         ...
 

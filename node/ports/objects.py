@@ -11,7 +11,7 @@ from node.ports.object_checker import IntegrityChecker
 from node.ports.object_cleanup import Cleanup
 from node.ports.object_reader import ObjectReader
 from node.ports.object_repairer import Repairer
-from node.ports.packing import Joinery, Strays
+from node.ports.packing import ObsoletePacks, Repacker
 from node.protocol.change import Change, Needs, PackRef, RefUpdate
 from node.protocol.ids import Digest, Oid, RefName, TxnId
 from node.protocol.messages import InlinePack
@@ -27,7 +27,7 @@ async def _placed() -> None:
     """Nothing waits."""
 
 
-class Ground(NamedTuple):
+class PushBase(NamedTuple):
     """What a push stands on."""
 
     recent: Sequence[Digest] = ()
@@ -36,7 +36,7 @@ class Ground(NamedTuple):
     """F2: awaited before the repository's objects are read from its files."""
 
 
-NEW_GROUND = Ground()
+EMPTY_BASE = PushBase()
 
 
 class Quarantine(Protocol):
@@ -59,10 +59,10 @@ class Quarantine(Protocol):
         """
         ...
 
-    async def judge(
+    async def run_pre_receive(
         self, program: Path, updates: Sequence[RefUpdate], environment: Mapping[str, str], say: Callable[[str], None]
     ) -> str:
-        """Have a program of the operator's judge the push, as git's hook ``pre-receive`` does. Returns why it refuses, or an
+        """Have a program of the operator's validate the push, as git's hook ``pre-receive`` does. Returns why it refuses, or an
         empty string. ``say`` gets what it prints. The repository must be here. Not after ``promote``.
 
         Raises:
@@ -107,13 +107,13 @@ class ObjectStore(Protocol):
     """Bare Git repositories, quarantines, and the stage: packs of changes not yet applied, by checksum."""
 
     @property
-    def joinery(self) -> Joinery | None:
+    def repacker(self) -> Repacker | None:
         """``None``: this store has no git."""
         ...
 
     @property
-    def strays(self) -> Strays | None:
-        """``None``: this store cannot remove packs, so its node joins none."""
+    def obsolete_packs(self) -> ObsoletePacks | None:
+        """``None``: this store cannot remove packs, so its node repacks none."""
         ...
 
     @property
@@ -140,7 +140,7 @@ class ObjectStore(Protocol):
         shallow: Sequence[Oid] = (),
         *,
         urgent: bool = False,
-        ground: Ground = NEW_GROUND,
+        push_base: PushBase = EMPTY_BASE,
     ) -> Quarantine:
         """Have git index and check the pack of a push. ``head`` is all of a small pack; ``rest`` is what follows it of a large
         one, and streams in with bounded memory. An exception of ``rest`` is passed on. ``urgent``: what is left of the disk may
@@ -204,7 +204,7 @@ class ObjectStore(Protocol):
         """F2: write small packs of decided changes into the repository, ahead of ``apply``. Raises ``RepositoryAbsent``."""
         ...
 
-    async def mend_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+    async def rewrite_torn(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         """F4: write again those of ``packs`` that are in the repository, but not whole. Absent ones stay absent (F1)."""
         ...
 

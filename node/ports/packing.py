@@ -1,4 +1,4 @@
-"""Joining (K2) and sweeping (K3) packs on this node's disk, and removing those that were replaced (K4)."""
+"""Repacking (K2) and sweeping (K3) packs on this node's disk, and removing those that were replaced (K4)."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from collections.abc import Set as AbstractSet
@@ -13,7 +13,7 @@ GIT_VERSION_MIN = (2, 34)
 """Older versions cannot write the index over some packs only."""
 
 
-class Joinery(Protocol):
+class Repacker(Protocol):
     """One job and one bitmap at a time, at the lowest priority (K8). Methods raise ``PackRefused`` and ``StorageError``."""
 
     async def join(self, name: str, packs: Sequence[PackRef]) -> PackRef:
@@ -60,12 +60,12 @@ class PackFiles:
     """The others, and for how long they have been hidden."""
 
 
-class Strays(Protocol):
+class ObsoletePacks(Protocol):
     """The steps of K4, in their order. A kill between any two is harmless. Methods raise ``StorageError``."""
 
     async def survey(self, name: str) -> PackFiles: ...
 
-    async def leave_out(self, name: str, strays: AbstractSet[str]) -> None:
+    async def leave_out(self, name: str, obsolete_packs: AbstractSet[str]) -> None:
         """From now on the index over all packs does not name them, durably."""
         ...
 

@@ -91,7 +91,7 @@ class NodeState:
     last_repair: str = ""
     """The latest damage that was repaired, and when, in one line."""
     maintenance: str = ""
-    """What joining packs has done and saved since the start, in one line."""
+    """What repacking has done and saved since the start, in one line."""
     hook_key: str = ""
     """Its fingerprint; empty without ``hook_targets``."""
     hook_targets: tuple[str, ...] = ()
@@ -119,7 +119,7 @@ class SshState:
 
     word: Literal["off", "open", "closed"] = "off"
     problem: str = ""
-    """What an operator has to mend."""
+    """What an operator has to repair."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,7 +156,7 @@ class Command:
 
 
 @dataclass(frozen=True, slots=True)
-class TokenWish:
+class TokenRequest:
     """A request for a new token."""
 
     holder: str
@@ -280,7 +280,7 @@ class Service(Protocol):
         """
         ...
 
-    async def create_token(self, by: Credential, wish: TokenWish) -> NewToken:
+    async def create_token(self, by: Credential, wish: TokenRequest) -> NewToken:
         """Raises as ``edit_access``, and ``TokenExists``."""
         ...
 

@@ -1,4 +1,4 @@
-"""Messages between nodes: mail over a transport, and questions over direct HTTP."""
+"""Messages between nodes: those of the protocol over a transport, and questions over direct HTTP."""
 
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ from node.protocol.messages import AnyDownload, DirectReply, DirectRequest, Mess
 
 
 @dataclass(frozen=True, slots=True)
-class Letter:
+class TaggedMessage:
     """One message. An envelope holds one or several."""
 
     id: str
@@ -18,26 +18,26 @@ class Letter:
 
 
 class Mailbox(Protocol):
-    """Where a transport delivers mail. Both methods return at once and do not raise."""
+    """Where a transport delivers messages. Both methods return at once and do not raise."""
 
-    def deliver(self, sender: NodeId, letters: Sequence[Letter]) -> None:
-        """Verified mail. It may arrive late, more than once, and in another order than it was sent."""
+    def deliver(self, sender: NodeId, messages: Sequence[TaggedMessage]) -> None:
+        """Verified messages. They may arrive late, more than once, and out of order."""
         ...
 
     def undeliverable(self, to: NodeId, reason: str, after_s: float = 0.0) -> None:
-        """Mail to this peer did not arrive. It was sent ``after_s`` ago."""
+        """Messages to this peer did not arrive. They were sent ``after_s`` ago."""
         ...
 
 
 class Transport(Protocol):
-    """Claim, prepare, abort, commit and their replies: through RabbitMQ or direct HTTP. Any mail may be lost."""
+    """Claim, prepare, abort, commit and their replies: through RabbitMQ or direct HTTP. Any envelope may be lost."""
 
     name: str
     """``rabbitmq`` or ``direct``, for people."""
 
     @property
     def up(self) -> bool:
-        """Whether mail that is sent now has a chance to arrive."""
+        """Whether messages that are sent now have a chance to arrive."""
         ...
 
     async def turned(self) -> None:
@@ -66,8 +66,8 @@ class Transport(Protocol):
         """
         ...
 
-    def post(self, to: NodeId, letters: Sequence[Letter]) -> None:
-        """Send these requests, or these replies, in as few envelopes as possible. Returns at once. A letter that is too large
+    def post(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
+        """Send these requests, or these replies, in as few envelopes as possible. Returns at once. A message that is too large
         to be sent is logged and left out.
 
         Raises:

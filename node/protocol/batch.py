@@ -8,7 +8,7 @@ one of its own.
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
-from node.protocol.change import REQUESTS_PER_CHANGE_MAX, UPKEEP, Change, ChangeKind, RefUpdate, Request
+from node.protocol.change import MAINTENANCE, REQUESTS_PER_CHANGE_MAX, Change, ChangeKind, RefUpdate, Request
 from node.protocol.events import Submitted
 from node.protocol.ids import RefName, TxnId
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
@@ -119,7 +119,7 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
     if request is None:
         return
     change = _change(register, asked.kind, (request,), asked.name)
-    if (asked.kind in UPKEEP or asked.kind is ChangeKind.LOCK) and (reason := register.refuses(change)):
+    if (asked.kind in MAINTENANCE or asked.kind is ChangeKind.LOCK) and (reason := register.refuses(change)):
         batch.rejected.append((pending, reason))
     else:
         batch.change = change

@@ -52,7 +52,7 @@ class ChangeKind(Enum):
     """A path is locked, or unlocked."""
 
 
-UPKEEP = frozenset({ChangeKind.PACK, ChangeKind.MARK, ChangeKind.SWEEP, ChangeKind.DROP})
+MAINTENANCE = frozenset({ChangeKind.PACK, ChangeKind.MARK, ChangeKind.SWEEP, ChangeKind.DROP})
 """Changes that nodes make for themselves. They move no ref."""
 LFS = frozenset({ChangeKind.UPLOAD, ChangeKind.DROP, ChangeKind.LOCK})
 REPLACING = frozenset({ChangeKind.PACK, ChangeKind.SWEEP})
@@ -118,7 +118,7 @@ class Request:
     key: str | None = None
     """The client's ``Idempotency-Key``. It is part of history, so every node can recognise a repeated request."""
     replaces: tuple[str, ...] = ()
-    """In a join or a sweep: the names of the packs that go."""
+    """In a repack or a sweep: the names of the packs that go."""
     marked: int = 0
     """K3: ``Register.marked`` when its objects were examined."""
     keeps_from: int = 0

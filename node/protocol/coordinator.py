@@ -472,7 +472,7 @@ class Coordinator:
 
     def _resend(self, proposal: Proposal, now: float) -> None:
         """Send the identical message to peers that have not voted. A found change or an abort is never given up while this node
-        owns the round, so peers that said no (because objects were out of reach, for example) are asked again. For a new
+        owns the round, so peers that said no (because objects were unreachable, for example) are asked again. For a new
         change, a no is final."""
         if now >= proposal.resend_at:
             if now >= proposal.deadline_at:

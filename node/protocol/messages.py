@@ -1,6 +1,6 @@
 """The messages between nodes. The codec verifies them before a machine sees them; each one is safe to repeat.
 
-The envelope says who speaks, from which life, and which incarnations it knows (R4).
+The envelope says who speaks, from which epoch, and which incarnations it knows (R4).
 
 Over the transport (AMQP, or direct HTTP): claim, prepare, abort, commit and their replies promise, refused, vote,
 acknowledged. Always by direct HTTP: stage and the questions ping, query, history, snapshot, summaries, transaction,
@@ -14,12 +14,12 @@ from enum import Enum
 from node.protocol.acceptor import Accepted
 from node.protocol.certificate import Certificate, Statement, StatementKind
 from node.protocol.change import Change, PackRef
+from node.protocol.epochs import JournalEpoch, MemberRecord
 from node.protocol.hash_tree import PREFIXES_MAX, Subtree, check_prefix
 from node.protocol.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.incarnations import Incarnations
 from node.protocol.levels import UNAWARE, Levels
 from node.protocol.lfs import LargeFile, ListedFile, Lock
-from node.protocol.lives import Life, MemberRecord
 from node.protocol.names import check_repo_id, check_txn_id
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Listed
@@ -180,11 +180,11 @@ class Stage:
     packs: tuple[PackRef, ...]
     holders: tuple[NodeId, ...]
     replaces: tuple[str, ...] = ()
-    """K2: the one pack is joined from these, and the receiver checks that too."""
+    """K2: the one pack is repacked from these, and the receiver checks that too."""
     version: int = 0
     """A version that lists them."""
     marked: int = 0
-    """K3: the pack is not joined from them, but has what stays after this mark."""
+    """K3: the pack is not repacked from them, but has what stays after this mark."""
     parent: str = ""
     """For a fork: the register whose packs these are. The receiver links those that it has there."""
 
@@ -223,8 +223,8 @@ class Ping:
     """Heartbeat: asks whether the receiver is alive and whether its history has grown. For R4 it also says where the sender's
     journal stands, and what the sender has seen of the receiver's."""
 
-    life: Life | None = None
-    seen: Life | None = None
+    life: JournalEpoch | None = None
+    seen: JournalEpoch | None = None
     member_record: MemberRecord | None = None
     granted: int = 1
     """The newest incarnation of the receiver that the sender knows. Answers from an older one no longer count."""
@@ -242,12 +242,12 @@ class Pong:
     sequence: int
     transport_up: bool
     """Whether the answering node is connected to its broker, or needs none."""
-    life: Life | None = None
+    life: JournalEpoch | None = None
     """Where the answering node's journal stands."""
-    seen: Life | None = None
-    """The newest life of the asking node that the answering one has seen."""
+    seen: JournalEpoch | None = None
+    """The newest epoch of the asking node that the answering one has seen."""
     member_record: MemberRecord | None = None
-    """Whether the answering node's journal counts (``lives.py``)."""
+    """Whether the answering node's journal counts (``epochs.py``)."""
     root: str = ""
     """Root of the hash tree over all committed positions (R3); empty if not given."""
     granted: int = 1
@@ -257,7 +257,7 @@ class Pong:
     version: str = ""
     """Of the answering node's program. Empty: it is older than webhooks."""
     free_bytes: int | None = None
-    """On the answering node's disk, at its last look. For people."""
+    """On the answering node's disk, at its last check. For people."""
     host_keys: tuple[str, ...] = ()
     """The fingerprints of its SSH host keys (S8)."""
     http_fallback: bool = False
@@ -286,7 +286,7 @@ class Enrolment:
 
     granted: bool
     newest: int
-    life: Life | None = None
+    life: JournalEpoch | None = None
     """Where the answering node's journal stood."""
 
 
@@ -323,11 +323,11 @@ class AcceptorPage:
     incarnation: int
     incarnations: Incarnations = ()
     """Of other nodes, as stored by the answering one."""
-    life: Life | None = None
+    life: JournalEpoch | None = None
     """Where its journal stood."""
-    seen: tuple[tuple[NodeId, Life], ...] = ()
-    """The newest life that it has seen of each other node. A node that answers from an older life is no source, and the asking
-    node must know that from now on."""
+    seen: tuple[tuple[NodeId, JournalEpoch], ...] = ()
+    """The newest epoch that it has seen of each other node. A node that answers from an older epoch is no source, and the
+    asking node must know that from now on."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,5 +30,5 @@ class Reach:
 
     @property
     def alive(self) -> int:
-        """This node and the peers in reach."""
+        """This node and the reachable peers."""
         return 1 + len(self.peers)

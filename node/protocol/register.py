@@ -7,7 +7,7 @@ voters at one base give the same answer: no voter can refuse a found change for 
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
-from node.protocol.change import LFS, REPLACED_MAX, UPKEEP, Change, ChangeKind, Needs, PackRef, Request
+from node.protocol.change import LFS, MAINTENANCE, REPLACED_MAX, Change, ChangeKind, Needs, PackRef, Request
 from node.protocol.ids import ORIGIN, Digest, NodeId, Position, RefName, RepoId, digest_of
 from node.protocol.lfs import LOCKS_MAX, NO_FILES, NO_LOCKS, FileTable, LfsUpdate, Lock
 from node.protocol.quorum import VoterSet
@@ -134,8 +134,8 @@ class Register:
             return "repository does not exist"
         if lfs := change.requests[0].lfs:
             return self._refuses_lfs(lfs)
-        if change.kind in UPKEEP:
-            return self._refuses_upkeep(change.kind, change.requests[0])
+        if change.kind in MAINTENANCE:
+            return self._refuses_maintenance(change.kind, change.requests[0])
         draft = Draft(self.refs, self.head)
         for request in change.requests:
             if (request.marked != self.marked or request.dropped != self.dropped) and (request.updates or request.packs):
@@ -163,7 +163,7 @@ class Register:
             return "a file has come or gone since the search for pointers"
         return None
 
-    def _refuses_upkeep(self, kind: ChangeKind, request: Request) -> str | None:
+    def _refuses_maintenance(self, kind: ChangeKind, request: Request) -> str | None:
         if request.marked != self.marked:
             return MARKED_MEANWHILE
         if kind is ChangeKind.MARK:

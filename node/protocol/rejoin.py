@@ -11,7 +11,7 @@ The contract with its host (``node/membership/rejoin.py``, or a simulated node):
                Restored         the result of a Restore: ``problem`` is empty if the record is durable on this node
                Cleared          the result of a Clear
     effects    Ask              one question to one member; the answer is Answered, or never comes
-               Keep             make the number durable (``ports.Lives.keep_attempt``), and choose ``life``
+               Keep             make the number durable (``ports.Epochs.keep_attempt``), and choose ``life``
                Restore          catch up to ``committed``, stage the accepted change's objects, write ``RejoinOp``. Restores may
                                 run in any order and be repeated. Nothing is ever lowered, and no vote is sent
                Clear            remove the mark and take the incarnation, in one write
@@ -21,7 +21,7 @@ After a crash at any point the mark still stands: create a new machine with the 
 but the members remember it.
 
 Only members that stored this attempt's incarnation *before* they answered are asked for records. Their answers count only while
-none of them knows a newer incarnation of another (``incarnations.py``), or has seen a newer life of it (``lives.py``). In
+none of them knows a newer incarnation of another (``incarnations.py``), or has seen a newer epoch of it (``epochs.py``). In
 the latter case that member's disk was rolled back, and it does not know that yet.
 """
 
@@ -30,10 +30,10 @@ from dataclasses import dataclass
 
 from node.protocol.acceptor import Accepted
 from node.protocol.effects import Note, Wake
+from node.protocol.epochs import JournalEpoch, merge_epochs, together
 from node.protocol.events import Tick
 from node.protocol.ids import NO_BALLOT, Ballot, NodeId, Position, RepoId
 from node.protocol.incarnations import FIRST, Incarnations, merged, older
-from node.protocol.lives import Life, together, weighed
 from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrol, Enrolment, HeldRecord
 from node.protocol.quorum import VoterSet
 from node.protocol.rejoin_states import TRANSITIONS, RejoinStep, RejoinTrigger
@@ -66,7 +66,7 @@ class Kept:
     """``problem`` says why the journal refused."""
 
     incarnation: int
-    life: str
+    epoch: str
     problem: str = ""
 
 
@@ -143,7 +143,7 @@ class Rejoin:
         self._highest = max(incarnation, tried)
         self._spread = spread
         self._sources = sources
-        self._life = ""
+        self._epoch = ""
         self._wanted: frozenset[NodeId] = frozenset()
         """Voters without which some repository has no majority: the next attempt waits for them."""
         self._answered: set[NodeId] = set()
@@ -259,10 +259,10 @@ class Rejoin:
             self._again(kept.problem, now)
             return
         self._move(RejoinTrigger.KEPT)
-        self._life = kept.life
+        self._epoch = kept.epoch
         self._answered = set()
         self._patience(now)
-        self._out += (Ask(node, Enrol(self.incarnation, self._life)) for node in self._others)
+        self._out += (Ask(node, Enrol(self.incarnation, self._epoch)) for node in self._others)
         self._go_on(now)
 
     # ------------------------------------------------------------ 2: what they hold
@@ -277,7 +277,7 @@ class Rejoin:
         self._listed(now)
 
     def _page_after(self, node: NodeId) -> Ask:
-        return Ask(node, AcceptorRecords(self.incarnation, self._life, self._cursor[node]))
+        return Ask(node, AcceptorRecords(self.incarnation, self._epoch, self._cursor[node]))
 
     def _on_page(self, sender: NodeId, page: AcceptorPage, now: float) -> None:
         if not page.granted:
@@ -321,12 +321,12 @@ class Rejoin:
 
     def _behind(self) -> frozenset[NodeId]:
         """Sources whose disk was rolled back, by what the other sources have seen of them."""
-        told: dict[NodeId, list[Life]] = {}
+        told: dict[NodeId, list[JournalEpoch]] = {}
         for node, page in self._pages.items():
-            for seen, life in (*page.seen, *([(node, page.life)] if page.life is not None else ())):
-                told.setdefault(seen, []).append(life)
-        lives = ((node, page.life) for node, page in self._pages.items() if page.life is not None)
-        return frozenset(node for node, life in lives if not weighed(together(*told[node]), life)[0])
+            for seen, epoch in (*page.seen, *([(node, page.life)] if page.life is not None else ())):
+                told.setdefault(seen, []).append(epoch)
+        epochs = ((node, page.life) for node, page in self._pages.items() if page.life is not None)
+        return frozenset(node for node, epoch in epochs if not merge_epochs(together(*told[node]), epoch)[0])
 
     def _repositories(self) -> list[RepoId]:
         return sorted({repository for records in self._held.values() for repository in records})
@@ -414,7 +414,7 @@ class Rejoin:
         """The current step's questions, to members that have not answered."""
         if self.step is RejoinStep.LISTING:
             return [self._page_after(node) for node in self._cursor]
-        message = Enrol(0, "") if self.step is RejoinStep.ASKING else Enrol(self.incarnation, self._life)
+        message = Enrol(0, "") if self.step is RejoinStep.ASKING else Enrol(self.incarnation, self._epoch)
         return [Ask(node, message) for node in self._others if node not in self._answered]
 
     def _patience(self, now: float) -> None:

@@ -123,13 +123,13 @@ class Voter:
     def _look(self, session: VoterSession, now: float) -> None:
         match session.message:
             case Claim():
-                self._look_at_claim(session, session.message, now)
+                self._check_claim(session, session.message, now)
             case Prepare() | Abort():
-                self._look_at_prepare(session, session.message)
+                self._check_prepare(session, session.message)
             case Commit():
-                self._look_at_commit(session, session.message)
+                self._check_commit(session, session.message)
 
-    def _look_at_claim(self, session: VoterSession, claim: Claim, now: float) -> None:
+    def _check_claim(self, session: VoterSession, claim: Claim, now: float) -> None:
         """V1, and C7's delay."""
         if claim.ballot < self.record.promised:
             self._refuse(session)
@@ -168,7 +168,7 @@ class Voter:
         dead = accepted is not None and accepted.ballot.node in self._suspected
         return self.record.in_doubt is None or dead or now >= session.held_until
 
-    def _look_at_prepare(self, session: VoterSession, message: Prepare | Abort) -> None:
+    def _check_prepare(self, session: VoterSession, message: Prepare | Abort) -> None:
         """V2 and V4: all checks before the write. The write repeats them."""
         record, ballot = self.record, message.ballot
         change = message.change if isinstance(message, Prepare) else None
@@ -224,7 +224,7 @@ class Voter:
         else:
             self._lag(session, base)
 
-    def _look_at_commit(self, session: VoterSession, commit: Commit) -> None:
+    def _check_commit(self, session: VoterSession, commit: Commit) -> None:
         """V3. The ballots of the certificate and of this node's accepted record are not compared."""
         position = self.register.position
         own = self.record.in_doubt

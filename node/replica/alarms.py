@@ -1,6 +1,6 @@
 """The latest alarm of each repository, for /health."""
 
-from node.latest import Latest
+from node.common.bounded_dict import BoundedDict
 from node.protocol.ids import RepoId
 
 ALARMS_MAX = 1000
@@ -8,7 +8,7 @@ ALARMS_MAX = 1000
 
 class Alarms:
     def __init__(self) -> None:
-        self._reasons = Latest[RepoId, str](ALARMS_MAX)
+        self._reasons = BoundedDict[RepoId, str](ALARMS_MAX)
 
     def __len__(self) -> int:
         return len(self._reasons)

@@ -22,6 +22,7 @@ from typing import Protocol
 
 import structlog
 
+from node.common.tasks import Tasks
 from node.ports.errors import DiskFailed, DiskFull, NodeError, OutOfResources, PermissionDenied, StorageError
 from node.ports.journal import Loaded
 from node.protocol.acceptor import AcceptorRecord, WriteVerdict
@@ -33,7 +34,6 @@ from node.protocol.table import SMALL_MAX
 from node.replica.context import Context
 from node.replica.materialise import ObjectsMissing, place
 from node.replica.packs import Packs
-from node.tasks import Tasks
 
 log = structlog.get_logger()
 
@@ -48,7 +48,7 @@ SYNC_DELAY_S, SYNC_PAUSE_S_MAX = 1.0, 60.0
 APPLY_TRIES = 5
 APPLY_PAUSE_S, APPLY_PAUSE_S_MAX = 0.2, 5.0
 """A change that the disk refuses is tried again after this pause, which doubles each time. If the disk fails, the replica is
-set aside after ``APPLY_TRIES``. If it is full, or if no node in reach has a pack that this one lost, there is no limit."""
+set aside after ``APPLY_TRIES``. If it is full, or if no reachable node has a pack that this one lost, there is no limit."""
 
 
 Writing = asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]
@@ -349,12 +349,12 @@ class Applier:
         Raises:
             NotHere: no reachable node has them; the caller tries again.
         """
-        self._look_for_deletion()
+        self._deletion_pending()
         change, after = self._waiting[0]
         if not self._gone(after) and (problem := await self._packs.stage_change(change, ())):
             raise NotHere(problem)
 
-    def _look_for_deletion(self) -> bool:
+    def _deletion_pending(self) -> bool:
         """Whether a deletion waits to be applied. It makes the objects of all changes before it unnecessary."""
         deletions = [after.position.version for change, after in self._waiting if change.kind is ChangeKind.DELETE]
         self.deleted_at_version = max(self.deleted_at_version, *deletions[-1:], 0)
@@ -376,7 +376,7 @@ class Applier:
         context, loaded = self._context, self._loaded
         while self._waiting and self._waiting[0][1].position.version <= loaded.position.version:
             self._skipped.append(self._waiting.popleft()[0])
-        if not (self._look_for_deletion() or (loaded.exists and self._gone(loaded))):
+        if not (self._deletion_pending() or (loaded.exists and self._gone(loaded))):
             try:
                 await place(context.journal, context.store, loaded, self._placed)
             except ObjectsMissing as error:
@@ -391,8 +391,8 @@ class Applier:
     async def _some(self, run: list[tuple[Change, Register]]) -> None:
         context = self._context
         changes, after = [change for change, _ in run], run[-1][1]
-        lasting = (ChangeKind.CREATE, ChangeKind.DELETE)
-        wanted = [change for change in changes if change.kind in lasting or not self._gone(after)]
+        supervisor = (ChangeKind.CREATE, ChangeKind.DELETE)
+        wanted = [change for change in changes if change.kind in supervisor or not self._gone(after)]
         if wanted:
             packs = [pack for change in wanted for pack in (await self._packs.small(change)).values()]
             await context.store.apply(wanted, after, packs)
@@ -422,7 +422,7 @@ class Applier:
             if self._placed == self._synced and not self._place_first:
                 return  # this begins again when something is placed
             try:
-                if self._place_first and not await self._place_anew():
+                if self._place_first and not await self._place_again():
                     continue
                 version, register = self._placed, self.placed_register
                 if register.name and (said := await self._context.store.sync(register.name)):
@@ -450,7 +450,7 @@ class Applier:
             if self._placed == version and not self._waiting:
                 return
 
-    async def _place_anew(self) -> bool:
+    async def _place_again(self) -> bool:
         """Write what was placed since the last sync again, into new files. False if changes are being placed now."""
         if self._placing:
             return False

@@ -14,6 +14,7 @@ from typing import Protocol
 
 import structlog
 
+from node.common.tasks import Tasks
 from node.ports.errors import Busy, NodeError, PackRefused, StorageError, TransportError
 from node.protocol.catch_up import HistoryRefused, Step, steps
 from node.protocol.change import Change
@@ -26,7 +27,6 @@ from node.replica.context import Context
 from node.replica.journal_writer import JournalWriter
 from node.replica.packs import Packs
 from node.replica.snapshots import NoSnapshot, staged_snapshot
-from node.tasks import Tasks
 
 log = structlog.get_logger()
 
@@ -95,7 +95,7 @@ class Learner(Protocol):
 
 
 class CatchingUp:
-    """One repository's catch-up. At most one is under way; further calls join it."""
+    """One repository's catch-up. At most one is under way; further calls are merged it."""
 
     def __init__(
         self, context: Context, replica: Learner, writer: JournalWriter, packs: Packs, applier: Applier, tasks: Tasks

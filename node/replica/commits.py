@@ -3,7 +3,8 @@
 from contextlib import suppress
 from typing import Protocol
 
-from node.faults import FaultPoint
+from node.common.fault_points import FaultPoint
+from node.common.tasks import Tasks
 from node.ports.errors import HistorySkipped, NodeError
 from node.protocol.certificate import Certificate
 from node.protocol.change import REPLACING, Change, ChangeKind
@@ -16,7 +17,6 @@ from node.protocol.outcome import OutcomeKind
 from node.replica.applier import Applier
 from node.replica.context import Context
 from node.replica.waiting_clients import WaitingClients
-from node.tasks import Tasks
 
 
 class Host(Protocol):
@@ -83,13 +83,13 @@ class Commits:
         if effect.change.kind is ChangeKind.UPLOAD and not effect.snapshot:
             self._context.files.committed(effect.change)
         elif before.sum != after.sum:
-            self._tasks.spawn(self._stir_files())
+            self._tasks.spawn(self._wake_reconciler())
 
-    async def _stir_files(self) -> None:
+    async def _wake_reconciler(self) -> None:
         """The keeper reads the journal, which may not have the commit yet (J1)."""
         with suppress(NodeError):
             await self._context.journal.flush()
-        self._context.files.stirred.set()
+        self._context.files.activity.set()
 
     async def _settle_records(self, change: Change, certificate: Certificate | None) -> None:
         entry = HistoryEntry(change, certificate, self._context.clock.wall_ms())

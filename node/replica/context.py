@@ -3,18 +3,18 @@
 import asyncio
 from dataclasses import dataclass, field
 
+from node.common.fault_points import Faults
 from node.config import Config
-from node.faults import Faults
+from node.peers.fencing import Fence
 from node.peers.majority import Majority
 from node.peers.peers import Peers
-from node.peers.voice import Voice
 from node.ports.journal import Journal
 from node.ports.objects import ObjectStore
-from node.ports.surroundings import Clock, Entropy, Signer
+from node.ports.system import Clock, Entropy, Signer
 from node.replica.alarms import Alarms
 from node.replica.damage_signs import DamageSigns
+from node.replica.dirty_set import DirtySet
 from node.replica.file_copies import FileCopies
-from node.replica.moves import Moves
 from node.replica.report import Report
 from node.replica.transactions import Transactions
 
@@ -31,13 +31,13 @@ class Context:
     store: ObjectStore
     peers: Peers
     majority: Majority
-    voice: Voice
+    fence: Fence
     transactions: Transactions
     alarms: Alarms
     faults: Faults
     damage_signs: DamageSigns
     report: Report
-    moves: Moves
+    moves: DirtySet
     files: FileCopies
     skipped: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when a snapshot has skipped history, for ``upkeep/backfill.py``."""
+    """Set when a snapshot has skipped history, for ``maintenance/backfill.py``."""

@@ -1,8 +1,9 @@
-"""Signs of damage. A part that cannot read or write a repository on disk leaves one here; ``upkeep/healing.py`` takes them."""
+"""Signs of damage. A part that cannot read or write a repository on disk leaves one here; ``maintenance/read_repair.py`` takes
+them."""
 
 import asyncio
 
-from node.latest import Latest
+from node.common.bounded_dict import BoundedDict
 from node.protocol.ids import RepoId
 from node.protocol.register import Register
 
@@ -12,7 +13,7 @@ SIGNS_MAX = 1024
 
 class DamageSigns:
     def __init__(self) -> None:
-        self._signs = Latest[tuple[RepoId, str], Register](SIGNS_MAX)
+        self._signs = BoundedDict[tuple[RepoId, str], Register](SIGNS_MAX)
         self._came = asyncio.Event()
 
     def tell(self, register: Register, sign: str) -> None:

@@ -1,7 +1,7 @@
 """O3: copies large packs to a quorum before their change exists, so that a slow transfer delays its own push only.
 
 The peers download from this node, so this node sees the progress of every transfer. A transfer that moves never times out.
-The check of a joined pack (K2) shows no progress, so a peer that answers heartbeats gets much longer for it.
+The check of a replacement pack (K2) shows no progress, so a peer that answers heartbeats gets much longer for it.
 """
 
 import asyncio
@@ -19,8 +19,9 @@ TRANSFER_TIMEOUT_S = 3600.0
 STRAGGLERS_S = 0.25
 CHECKED_BYTES_PER_S = 25e6
 """How fast a peer with a slow disk checks and syncs a pack after its last byte. The stall time allows for that."""
-JOINED_S, JOINED_BYTES_PER_S = 300.0, 1e5
-"""The same for a joined pack (K2). Its git gets only what others leave of the processor, and giving up throws all work away."""
+REPACK_S, REPACK_BYTES_PER_S = 300.0, 1e5
+"""The same for a replacement pack (K2). Its git gets only what others leave of the processor, and giving up throws all work
+away."""
 
 
 @dataclass(slots=True, eq=False)
@@ -95,7 +96,7 @@ class Distributor:
         """Returns empty, or why ``peer`` could not stage the packs. Gives up if the transfer stalls, or the peer is silent."""
         packs, size = message.packs, sum(pack.size_bytes for pack in message.packs)
         stall_s = self._config.stage_stall_timeout_s + size / CHECKED_BYTES_PER_S
-        patience_s = stall_s + (JOINED_S + size / JOINED_BYTES_PER_S if message.replaces else 0)
+        patience_s = stall_s + (REPACK_S + size / REPACK_BYTES_PER_S if message.replaces else 0)
         transfer = _Transfer(heard_at := self._clock.now())
         keys = [(peer, pack.sha256) for pack in packs]
         for key in keys:

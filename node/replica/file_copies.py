@@ -1,6 +1,6 @@
 """This node's copies of large files: it reads along with uploads, fetches what it lacks, and serves what it has (L1).
 
-A copy counts when it is whole, right and durable. ``upkeep/file_keeper.py`` decides which are needed in the long run.
+A copy counts when it is whole, right and durable. ``maintenance/lfs_reconciler.py`` decides which are needed in the long run.
 """
 
 import asyncio
@@ -10,15 +10,15 @@ from itertools import islice
 
 import structlog
 
+from node.common.tasks import Tasks
 from node.config import Config
 from node.peers.peers import Peers
 from node.ports.errors import FileRefused, NoAnswer, ReadUnavailable, StorageError, TransportError
-from node.ports.large_files import Arriving, FileStore
+from node.ports.large_files import FileStore, IncomingFile
 from node.protocol.change import Change, Request
 from node.protocol.ids import NodeId
 from node.protocol.lfs import LargeFile
 from node.protocol.messages import DownloadFile, StageFile
-from node.tasks import Tasks
 
 VOTE_S = 0.5
 """How long a vote waits for a file. A voter that lacks one says no, and is asked again if the change needs it (C3)."""
@@ -40,7 +40,7 @@ class FileCopies:
         """Listed files that may be lacking here, in their order."""
         self.lost: set[LargeFile] = set()
         """Those of them that no node gave at the last try."""
-        self.came, self.stirred = asyncio.Event(), asyncio.Event()
+        self.came, self.activity = asyncio.Event(), asyncio.Event()
         """For the keeper: a file is wanted, or has arrived; any file may have come or gone."""
         self._config = config
         self._peers = peers
@@ -110,7 +110,7 @@ class FileCopies:
         room = max(0, WANTED_MAX - len(self.wanted))
         self.wanted |= dict.fromkeys(new[:room])
         if new:
-            (self.came if room else self.stirred).set()
+            (self.came if room else self.activity).set()
         return len(new[room:])
 
     # ------------------------------------------------------------ fetching
@@ -130,7 +130,7 @@ class FileCopies:
     async def _from_anybody(self, file: LargeFile, uploader: NodeId | None = None, upload: str = "") -> str:
         """A broken transfer goes on from the next peer. If the result is wrong, that peer may still have the right bytes."""
         holders, failures = list(dict.fromkeys(filter(None, (uploader, *self._holders)))), dict[NodeId, str]()
-        arriving: Arriving | None = None
+        arriving: IncomingFile | None = None
         try:
             for holder in islice(holders, 2 * len(holders)):
                 arriving = arriving or await self._store.begin(file)
@@ -157,7 +157,7 @@ class FileCopies:
     def _holders(self) -> list[NodeId]:
         return sorted(self._peers.others - self._peers.silent)
 
-    async def _take(self, arriving: Arriving, holder: NodeId, question: DownloadFile) -> None:
+    async def _take(self, arriving: IncomingFile, holder: NodeId, question: DownloadFile) -> None:
         """An upload is silent as long as its client is. So heartbeats say whether its node is still there."""
         stall_s = self._config.stage_stall_timeout_s
         stall_s += self._config.body_timeout_s + stall_s if question.upload else 0

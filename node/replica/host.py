@@ -3,7 +3,7 @@
 Everything runs on the event loop. The results of writes, staging and catch-up are events again; a small push needs no task. A
 caller that needs a version waits until it is applied, git until it is placed (``applier.py``).
 
-    letters.py         requests and replies of voters     journal_writer.py   writes to the journal
+    messaging.py         requests and replies of voters     journal_writer.py   writes to the journal
     staging.py         objects for a vote                 commits.py          what follows a commit
     catch_up.py        missed changes                     waiting_clients.py  clients that wait for an outcomepy`` the clients.
 """
@@ -17,7 +17,8 @@ from contextlib import AbstractAsyncContextManager
 import structlog
 
 from node.access.records import REGISTER
-from node.faults import FaultPoint
+from node.common.fault_points import FaultPoint
+from node.common.tasks import Tasks
 from node.ports.errors import NodeError, NotAMember, ReadUnavailable
 from node.ports.journal import Loaded
 from node.protocol.effects import (
@@ -63,12 +64,11 @@ from node.replica.catch_up import CatchingUp
 from node.replica.commits import Commits
 from node.replica.context import Context
 from node.replica.journal_writer import JournalWriter
-from node.replica.letters import Letters
+from node.replica.messaging import Messaging
 from node.replica.packs import Packs
 from node.replica.staging import Staging
 from node.replica.times import Stopwatch
 from node.replica.waiting_clients import WaitingClients
-from node.tasks import Tasks
 
 REASON_SHOWN_MAX = 500
 
@@ -99,7 +99,7 @@ class ReplicaHost:
             spread=context.entropy.uniform(1.0),
             aside=loaded.aside,
             incarnation=context.journal.identity.incarnation,
-            incarnations=context.journal.lives.incarnations,
+            incarnations=context.journal.epochs.incarnations,
         )
         self._machine = Replica(self.voter, self.coordinator, loaded.register, loaded.aside)
         self._timer: asyncio.TimerHandle | None = None
@@ -112,10 +112,10 @@ class ReplicaHost:
         self._closed: SetAside | None = None
         self._settling = False
         self.packs = Packs(context, repository)
-        self._letters = Letters(context, repository, self.packs, self._tasks)
+        self._messages = Messaging(context, repository, self.packs, self._tasks)
         self._applier = Applier(context, self, loaded, self.packs, self._tasks)
         self._answers = WaitingClients(context, self._applier, self._tasks)
-        self._writer = JournalWriter(context, self, self._letters, self._applier, self._tasks)
+        self._writer = JournalWriter(context, self, self._messages, self._applier, self._tasks)
         self._commits = Commits(context, self, self._applier, self._answers, self._tasks)
         self._staging = Staging(context, self.packs, self.feed, self._tasks)
         self._catching_up = CatchingUp(context, self, self._writer, self.packs, self._applier, self._tasks)
@@ -137,7 +137,7 @@ class ReplicaHost:
     @property
     def busy(self) -> bool:
         """Whether this object must stay in memory. An alarm, for example, may not be in the journal yet."""
-        waiting = self._letters.owed or self._answers or self._writer.pending or self._tasks or self.readers or self.aside
+        waiting = self._messages.owed or self._answers or self._writer.pending or self._tasks or self.readers or self.aside
         return bool(waiting) or self._applier.busy or self.coordinator.busy or self.voter.record.in_doubt is not None
 
     @property
@@ -171,27 +171,27 @@ class ReplicaHost:
     def request(self, sender: NodeId, number: str, message: TransportRequest, obstacle: str = "") -> None:
         """Handle a peer's verified claim, prepare, abort or commit. The reply is sent once its effects are durable."""
         if self._closed:
-            self._context.peers.mail.refuse(sender, number, message, str(self.aside))
+            self._context.peers.outbox.refuse(sender, number, message, str(self.aside))
             return
         verify = self._context.signer.verify_history
         if isinstance(message, Commit) and (flaw := message.certificate.flaw(self.register.voters, verify)):
             self.alarm(f"a commit of {sender} carries a worthless certificate: {flaw}", set_aside=False)
             return
-        request = self._letters.receive(sender, number, message)
+        request = self._messages.receive(sender, number, message)
         try:
             self.feed(Requested(request, sender, message, obstacle))
         except NodeError as error:
             if not isinstance(message, Commit):
-                self._letters.reply(request, refused(message, str(error)))
+                self._messages.reply(request, refused(message, str(error)))
 
     def reply(self, sender: NodeId, message: TransportReply) -> None:
         """Handle a peer's verified reply."""
-        if not self._letters.genuine(sender, message):
+        if not self._messages.genuine(sender, message):
             log.warning("reply refused", peer=sender, repository=self.repository, kind=type(message).__name__)
             return
         if not isinstance(message, Promise):
             self._context.transactions.heard(sender, message)
-        self.feed(Received(sender, message, self._context.peers.lives.incarnations))
+        self.feed(Received(sender, message, self._context.peers.epochs.incarnations))
 
     async def submit(self, submitted: Submitted, watch: Stopwatch | None = None) -> Outcome:
         """Submit a client's request. Returns its outcome, at the latest at its deadline plus the time for an abort.
@@ -256,7 +256,7 @@ class ReplicaHost:
         self.feed(SettleNow(version))
 
     def catch_up(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None) -> None:
-        """Learn history up to ``version`` in the background; calls join. See ``effects.CatchUp``."""
+        """Learn history up to ``version`` in the background; calls are merged. See ``effects.CatchUp``."""
         if not self._closed:
             self._catching_up.to(version, holders, known_committed)
 
@@ -307,7 +307,7 @@ class ReplicaHost:
         )
 
     async def place_objects(self) -> bool:
-        """``Applier.place_objects``, for the git that judges a push (F2). False: git may miss committed objects."""
+        """``Applier.place_objects``, for the git that validates a push (F2). False: git may miss committed objects."""
         return self.register.position.version <= await self._applier.place_objects(PLACE_S)
 
     async def read_blobs(self, register: Register, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
@@ -327,7 +327,7 @@ class ReplicaHost:
         self._closed = SetAside(Cause.CLOSED, reason)  # a read that still holds this object must not be answered from it
         if self._timer is not None:
             self._timer.cancel()
-        self._letters.refuse_all(reason)
+        self._messages.refuse_all(reason)
         await self._tasks.end()
         await self._alarms.finished()
         self._answers.close(reason, self.register.voters)
@@ -350,7 +350,7 @@ class ReplicaHost:
             raise NodeError(f"this replica is set aside: {self.aside}")
         for effect in self._machine.handle(event, self._context.clock.now()):
             self._perform(effect)
-        self._letters.sent()
+        self._messages.sent()
         while self._next:
             self.feed(self._next.popleft())
 
@@ -359,7 +359,7 @@ class ReplicaHost:
         is set aside. Clients get what the machine still answers within their time, or ``unknown``."""
         log.error("machine failed", repository=self.repository, exc_info=error)
         reason = str(self.aside)
-        self._letters.refuse_all(reason)
+        self._messages.refuse_all(reason)
         self._tasks.spawn(self._answers.give_up(reason, self.register.voters))
 
     def _perform(self, effect: Effect) -> None:
@@ -371,9 +371,9 @@ class ReplicaHost:
             case Decide():
                 self._decide(effect)
             case Send(to, message):
-                self._letters.send(to, message)
+                self._messages.send(to, message)
             case Reply(number, message):
-                self._letters.reply(number, message)
+                self._messages.reply(number, message)
             case StageObjects(change, holders, packs):
                 if staged := self._staging.stage(change, holders, packs):
                     self._next.append(staged)
@@ -419,7 +419,7 @@ class ReplicaHost:
         context = self._context
         context.transactions.decided(self.repository, decision.ballot)
         context.faults.hit(FaultPoint.BEFORE_DECISION)
-        self._next.append(Decided(decision.change, self._letters.certificate(decision, self.register.voters.digest)))
+        self._next.append(Decided(decision.change, self._messages.certificate(decision, self.register.voters.digest)))
 
     def _settle(self) -> None:
         if not self._settling:

@@ -8,7 +8,8 @@ from typing import Protocol
 
 import structlog
 
-from node.faults import FaultPoint
+from node.common.fault_points import FaultPoint
+from node.common.tasks import Tasks
 from node.ports.errors import DiskRefused, StorageError
 from node.protocol.acceptor import AcceptOp, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.catch_up import Step
@@ -26,8 +27,7 @@ from node.protocol.snapshot import Snapshot
 from node.protocol.voter import Voter
 from node.replica.applier import Applier, Writing, unwritten
 from node.replica.context import Context
-from node.replica.letters import Letters
-from node.tasks import Tasks
+from node.replica.messaging import Messaging
 
 log = structlog.get_logger()
 
@@ -54,10 +54,10 @@ class Host(Protocol):
 class JournalWriter:
     """One repository's writes. Nothing is accepted or committed before its objects are on this node."""
 
-    def __init__(self, context: Context, host: Host, letters: Letters, applier: Applier, tasks: Tasks) -> None:
+    def __init__(self, context: Context, host: Host, messages: Messaging, applier: Applier, tasks: Tasks) -> None:
         self._context = context
         self._host = host
-        self._letters = letters
+        self._messages = messages
         self._applier = applier
         self._tasks = tasks
         self.pending = 0
@@ -130,7 +130,7 @@ class JournalWriter:
             self._write_with(op, None, store.inline(change.packs))
 
     async def _accept_files(self, op: Op, change: Change) -> None:
-        """L1: the files stay from the look at them until the journal names them."""
+        """L1: the files stay from the check of them until the journal names them."""
         files = self._context.store.files
         with ExitStack() as stack:
             stack.enter_context(files.kept(change.files))
@@ -168,7 +168,7 @@ class JournalWriter:
         if op.ballot.node == self._host.voter.me:
             self._context.transactions.accepted(op, now - began_at)
         else:
-            self._letters.accepted(op.ballot, now - began_at)
+            self._messages.accepted(op.ballot, now - began_at)
 
     def _not_written(self, op: Op, error: BaseException) -> None:
         """This node will never say that it promised anything here: for the machine this is a refusal."""

@@ -29,9 +29,9 @@ class Packs:
 
     async def is_swept(self, placed: Register, committed: Callable[[], Register]) -> bool:
         """K3: whether git, if it starts now, finds no object that a sweep takes away. Raises ``StorageError``."""
-        marked, strays = placed.marked, self._context.store.strays
-        if marked not in (0, self._swept) and strays is not None and not placed.marked_packs:
-            shown = (await strays.survey(placed.name)).shown
+        marked, obsolete_packs = placed.marked, self._context.store.obsolete_packs
+        if marked not in (0, self._swept) and obsolete_packs is not None and not placed.marked_packs:
+            shown = (await obsolete_packs.survey(placed.name)).shown
             if committed().marked == marked and all(name in committed().packs for name in shown):
                 self._swept = marked
         return committed().marked == marked and marked in (0, self._swept)

@@ -112,7 +112,7 @@ class _Read:
             "check where that number comes from, or try again"
         )
 
-    def _hasten(self, wall: Barrier, answers: Mapping[NodeId, Status]) -> None:
+    def _prefetch(self, wall: Barrier, answers: Mapping[NodeId, Status]) -> None:
         """Download what is committed elsewhere, from those who just said that they have it: others may have frozen. The read
         can only wait for what is just accepted."""
         committed = wall.applied - 1 if wall.doubtful else wall.applied
@@ -134,7 +134,7 @@ class _Linearizable(_Read):
                 raise self._unknown(wall)
             if replica.applied >= wall.applied:
                 return replica.applied_register
-            self._hasten(wall, answers)
+            self._prefetch(wall, answers)
             if wall.doubtful and self._waited_s > reader._doubt_s:
                 replica.settle(wall.applied - 1)
             if await self._applied(wall.applied, ask_again=wall.doubtful):
@@ -163,7 +163,7 @@ class _LocalRead(_Read):
                 if len(answers) >= replica.register.voters.majority and wall.applied < self._at_least:
                     raise self._unknown(wall)
                 known = wall.applied - wall.doubtful
-                self._hasten(wall, answers)
+                self._prefetch(wall, answers)
             if await self._applied(self._at_least, ask_again=known < self._at_least):
                 refuse_if_set_aside(replica)
                 return replica.applied_register

@@ -8,6 +8,7 @@ from itertools import islice
 
 import structlog
 
+from node.common.tasks import Tasks
 from node.ports.errors import NodeError, StorageError
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.names import check_name_level
@@ -15,7 +16,6 @@ from node.protocol.set_aside import Cause, SetAside
 from node.replica.context import Context
 from node.replica.host import ReplicaHost
 from node.replica.replay import replay
-from node.tasks import Tasks
 
 REPLICAS_MAX = 1024
 """Kept in memory at once, 10 KB each without their refs. Beyond that, idle ones are dropped; the journal has them all."""
@@ -27,7 +27,7 @@ class Registry:
     """The replicas in memory, by their register's key."""
 
     def __init__(self, context: Context) -> None:
-        context.voice.speakers.append(self)
+        context.fence.components.append(self)
         self._context = context
         self._journal = context.journal
         self._members = context.config.voters
@@ -42,7 +42,7 @@ class Registry:
         """The one object for this repository, even for concurrent callers.
 
         Raises:
-            NotAMember: this node speaks for no repository now.
+            NotAMember: this node serves no repository now.
             StorageError: it cannot be loaded.
             BadRepositoryName: older programs would refuse any message or row with this name (U2).
         """
@@ -54,7 +54,7 @@ class Registry:
         return await asyncio.shield(loading)
 
     def at_hand(self, repository: RepoId) -> ReplicaHost | None:
-        """The replica, if it is in memory and this node speaks for repositories. It is used now, so it stays in memory."""
+        """The replica, if it is in memory and this node serves repositories. It is used now, so it stays in memory."""
         known = self._replicas.get(repository) if self.open else None
         if known is not None:
             self._replicas.move_to_end(repository)
@@ -62,8 +62,8 @@ class Registry:
 
     @property
     def open(self) -> bool:
-        """Whether this node speaks for repositories now."""
-        return not self._context.voice.refusal
+        """Whether this node serves repositories now."""
+        return not self._context.fence.refusal
 
     @property
     def doubt_s(self) -> float:
@@ -73,7 +73,7 @@ class Registry:
 
     def check(self) -> None:
         """Raises ``NotAMember``."""
-        self._context.voice.check()
+        self._context.fence.check()
 
     async def place_all(self) -> None:
         """Make the disk agree with the journal. Only once in a process: later, each replica applies what it commits."""
@@ -87,7 +87,7 @@ class Registry:
 
     async def _name_set_aside(self) -> None:
         """Report alarms from before the restart, for /health. The scrub reports damaged repositories itself."""
-        for repository in await self._journal.care.aside():
+        for repository in await self._journal.integrity.aside():
             with suppress(StorageError):
                 aside = (await self._journal.load(repository, self._members)).aside
                 if aside and aside.cause is not Cause.DAMAGED:
@@ -128,7 +128,7 @@ class Registry:
         Raises:
             NotAMember, StorageError: as ``get``.
         """
-        work = self._load_anew(repository, self._replicas.pop(repository, None), self._loading.get(repository), reason)
+        work = self._reload_state(repository, self._replicas.pop(repository, None), self._loading.get(repository), reason)
         return await asyncio.shield(self._load_by(repository, work))
 
     def suspect(self, nodes: frozenset[NodeId]) -> None:
@@ -164,7 +164,7 @@ class Registry:
         loading.add_done_callback(done)
         return loading
 
-    async def _load_anew(
+    async def _reload_state(
         self, repository: RepoId, old: ReplicaHost | None, loading: asyncio.Task[ReplicaHost] | None, reason: str
     ) -> ReplicaHost:
         if loading is not None:  # it may have read outdated rows

@@ -8,15 +8,15 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import closing, suppress
 
+from node.common.tasks import Tasks
 from node.ports.errors import NodeError, TransportError
-from node.ports.large_files import SYNC_BYTES, Arriving
+from node.ports.large_files import SYNC_BYTES, IncomingFile
 from node.protocol.ids import NodeId, RepoId, TxnId
 from node.protocol.lfs import LargeFile
 from node.protocol.messages import DownloadFile, StageFile
 from node.replica.context import Context
 from node.replica.distribute import CHECKED_BYTES_PER_S, STRAGGLERS_S
 from node.replica.file_copies import gathered
-from node.tasks import Tasks
 
 UPLOAD_S_MAX = 7 * 86_400.0
 """The client's pace and the peers' progress end a transfer long before."""
@@ -29,7 +29,7 @@ class NoQuorum(NodeError):
 class _Relay:
     """One upload."""
 
-    def __init__(self, file: LargeFile, arriving: Arriving, peers: list[NodeId]) -> None:
+    def __init__(self, file: LargeFile, arriving: IncomingFile, peers: list[NodeId]) -> None:
         self.file = file
         self.arriving = arriving
         self.sent = dict.fromkeys(peers, 0)

@@ -5,7 +5,7 @@ ended are written again. So are torn packs of a change in doubt (F4). The code i
 after a power cut.
 
 Only repositories that are unsynced or in doubt were being written, so the start looks at no others. The scrub does
-(``upkeep/leftovers.py``). The exception is a node that has lost its journal: it looks at every folder.
+(``maintenance/leftovers.py``). The exception is a node that has lost its journal: it looks at every folder.
 
 A change whose objects are nowhere on this disk does not prevent the start. A node that crashed while it learned history from
 before a deletion has such changes, and does not need their objects. The repository stays unapplied, and serves no linearizable
@@ -25,8 +25,8 @@ from node.config import Config
 from node.ports.errors import JournalDamaged, PermissionDenied, WrongKind
 from node.ports.journal import Journal, Loaded
 from node.ports.objects import ObjectStore
+from node.protocol.epochs import MemberState
 from node.protocol.ids import RepoId
-from node.protocol.lives import MemberState
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
@@ -38,7 +38,7 @@ log = structlog.get_logger()
 async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
     """Runs under the data directory's lock, before anything is served. Raises ``StorageError``."""
     unsynced, in_doubt = await journal.unsynced(), await journal.in_doubt()
-    lost = journal.lives.member_record.state is MemberState.REJOINING
+    lost = journal.epochs.member_record.state is MemberState.REJOINING
     swept = await _sweep_all(config, journal, store) if lost else Counter[str]()
     for repository in dict.fromkeys((*dict(unsynced), *in_doubt)):
         with suppress(JournalDamaged, WrongKind, PermissionDenied):  # met again below, and reported there
@@ -49,7 +49,7 @@ async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
             await replay_one(config, journal, store, repository, synced)
     for repository in in_doubt:
         async with _aside_if_damaged(journal, repository):
-            await _mend_early_packs(config, journal, store, repository)
+            await _rewrite_early_packs(config, journal, store, repository)
     log.info("replayed", unsynced=len(unsynced), swept=dict(swept))
 
 
@@ -77,12 +77,12 @@ async def _aside_if_damaged(journal: Journal, repository: RepoId) -> AsyncIterat
         await set_aside(journal, repository, error)
 
 
-async def _mend_early_packs(config: Config, journal: Journal, store: ObjectStore, repository: RepoId) -> None:
+async def _rewrite_early_packs(config: Config, journal: Journal, store: ObjectStore, repository: RepoId) -> None:
     """F4: the change in doubt may have been decided, and its packs placed for git. No sync has covered them."""
     loaded = await journal.load(repository, config.voters)
     if (change := loaded.record.in_doubt) is not None and loaded.register.exists:
         small = [(pack, inline) for pack in change.packs if (inline := await journal.inline_pack(pack)) is not None]
-        await store.mend_small(loaded.register.name, small)
+        await store.rewrite_torn(loaded.register.name, small)
 
 
 async def set_aside(journal: Journal, repository: RepoId, error: Exception | str) -> None:
@@ -134,8 +134,8 @@ async def _packs_in_use(journal: Journal) -> set[str] | None:
 async def replay_one(config: Config, journal: Journal, store: ObjectStore, repository: RepoId, synced: int) -> bool:
     """Write what was committed after version ``synced`` to disk, durably. False if objects are missing."""
     register = (await journal.load(repository, config.voters)).register
-    if register.exists and store.strays is not None:
-        await store.strays.drop_torn(register.name, register.packs)
+    if register.exists and store.obsolete_packs is not None:
+        await store.obsolete_packs.drop_torn(register.name, register.packs)
     try:
         await place(journal, store, register, synced)
     except ObjectsMissing as error:

@@ -6,13 +6,13 @@ from contextlib import contextmanager
 
 import structlog
 
-from node.counts import Histogram
-from node.logs import Throttle
+from node.common.counts import Histogram
+from node.common.logs import Throttle
 from node.protocol.change import Change, ChangeKind
-from node.protocol.joining import size_of
 from node.protocol.messages import Prepare, Refused, Vote, VoteKind
 from node.protocol.outcome import Outcome
 from node.protocol.register import Register
+from node.protocol.repack import size_of
 
 _BEFORE_SUBMISSION = ("judge", "stage")
 

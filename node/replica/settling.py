@@ -13,7 +13,7 @@ import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from node.latest import Latest
+from node.common.bounded_dict import BoundedDict
 from node.ports.errors import ReadUnavailable, VersionNotReached
 from node.protocol.ids import Ballot, NodeId, Position, RepoId, TxnId
 from node.protocol.messages import Status
@@ -27,7 +27,7 @@ SETTLE_EVERY_S = 0.5
 """Questions make this node propose "no change" for one repository at most so often: it costs each voter an fsync."""
 REPOSITORIES_MAX = 4096
 PAUSE_S = 0.1
-"""Between two looks at the voters."""
+"""Between two checks at the voters."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ class Settling:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._reader = Reader(context)
-        self._settled_at: Latest[RepoId, float] = Latest(REPOSITORIES_MAX)
+        self._settled_at: BoundedDict[RepoId, float] = BoundedDict(REPOSITORIES_MAX)
 
     async def fate(self, replica: ReplicaHost, txn: TxnId, base: int, *, may_settle: bool) -> Fate:
         """Takes ``read_timeout_s`` at most. Without ``may_settle`` it only reads.

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable
 
+from node.common.tasks import Tasks
 from node.ports.errors import NodeError
 from node.protocol.change import Change
 from node.protocol.events import (
@@ -13,7 +14,6 @@ from node.protocol.ids import Digest, NodeId
 from node.protocol.messages import InlinePack
 from node.replica.context import Context
 from node.replica.packs import Packs
-from node.tasks import Tasks
 
 
 class Staging:

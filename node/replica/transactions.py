@@ -10,12 +10,12 @@ from dataclasses import dataclass, replace
 
 import structlog
 
-from node.latest import Latest
+from node.common.bounded_dict import BoundedDict
 from node.ports.errors import StorageError
 from node.ports.journal import Journal, TransactionRecord
-from node.ports.surroundings import Clock
+from node.ports.system import Clock
 from node.protocol.acceptor import AcceptOp
-from node.protocol.change import UPKEEP, Change, ChangeKind, Request
+from node.protocol.change import MAINTENANCE, Change, ChangeKind, Request
 from node.protocol.ids import Ballot, NodeId, RepoId, TxnId
 from node.protocol.messages import HistoryEntry, Refused, Vote
 from node.protocol.outcome import Outcome, OutcomeKind, VoterReport
@@ -27,7 +27,7 @@ BALLOTS_MAX = 1024
 """The latest ballots of this node whose votes are timed."""
 ANSWERED_MAX = 200
 
-_UPKEEP = frozenset(kind.value for kind in UPKEEP)
+_MAINTENANCE = frozenset(kind.value for kind in MAINTENANCE)
 
 log = structlog.get_logger()
 
@@ -56,7 +56,7 @@ class Transactions:
         self._journal = journal
         self._clock = clock
         self._running: dict[TxnId, _Running] = {}
-        self._ballots: Latest[tuple[RepoId, int, int], BallotTimes] = Latest(BALLOTS_MAX)
+        self._ballots: BoundedDict[tuple[RepoId, int, int], BallotTimes] = BoundedDict(BALLOTS_MAX)
         """By repository, round and attempt."""
 
     def running(self, txn: TxnId) -> TransactionRecord | None:
@@ -131,7 +131,7 @@ class Transactions:
         record = self._end(running.record, dict(running.watch.phases_ms), times.heard if times else {}, outcome)
         if times and len(times.heard) < outcome.voters and _awaits_a_vote(record):
             times.incomplete.append(record)
-        if record.kind in _UPKEEP:
+        if record.kind in _MAINTENANCE:
             return record  # no client's write
         self._report.ended(record.repository, outcome, running.watch.phases_ms)
         if outcome.kind is OutcomeKind.COMMITTED:

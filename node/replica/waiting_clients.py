@@ -7,12 +7,12 @@ change on this node, unless the disk is slow.
 import asyncio
 from dataclasses import replace
 
+from node.common.tasks import Tasks
 from node.protocol.ids import TxnId
 from node.protocol.outcome import Base, Outcome, OutcomeKind
 from node.protocol.quorum import VoterSet
 from node.replica.applier import Applier
 from node.replica.context import Context
-from node.tasks import Tasks
 
 
 class WaitingClients:

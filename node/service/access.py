@@ -21,6 +21,8 @@ from node.access import tickets as lfs_tickets
 from node.access.records import REGISTER, Name
 from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who
 from node.access.snapshot import Snapshot
+from node.common.tasks import Tasks
+from node.maintenance.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, NodeError
 from node.protocol.ids import RefName, RepoId
 from node.protocol.refs import Ref
@@ -29,8 +31,6 @@ from node.replica.context import Context
 from node.replica.reads import Reader, refuse_if_set_aside
 from node.replica.registry import Registry
 from node.service.issuers import Issuers
-from node.tasks import Tasks
-from node.upkeep.healing import Healing
 
 ASK_S = 1.0
 """How long a client waits for the others' word."""
@@ -53,7 +53,7 @@ log = structlog.get_logger()
 class Access:
     """The decisions of one node. With ``access = "open"`` every request is allowed."""
 
-    def __init__(self, context: Context, registry: Registry, healing: Healing) -> None:
+    def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair) -> None:
         self.snapshot = Snapshot()
         self.refs: Mapping[RefName, Ref] = {}
         """The tags of these records."""
@@ -61,7 +61,7 @@ class Access:
         """Set when ``snapshot`` has changed. The webhooks wait for it, and clear it."""
         self._context = context
         self._registry = registry
-        self._healing = healing
+        self._read_repair = read_repair
         self._reader = Reader(context)
         self.open = context.config.access == "open"
         self._tasks = Tasks()
@@ -207,7 +207,7 @@ class Access:
             await asyncio.sleep(self._asked_at + PAUSE_S - clock.now())
             self._next, self._asked_at = None, clock.now()  # requests that arrive from now on need a later question
             try:
-                await self._healing.back(REGISTER.key)
+                await self._read_repair.back(REGISTER.key)
                 replica = await self._registry.get(REGISTER.key)
                 asked_at = clock.now()
                 await self._take(await self._reader.linearizable(replica))

@@ -1,5 +1,5 @@
 """Changes of accounts, groups, tokens and rights: written to ``gitquorum/access`` as a push is, with old values. So two people
-never overwrite each other: the change that loses the race is judged again, against the new records."""
+never overwrite each other: the change that loses the race is validated again, against the new records."""
 
 import asyncio
 import secrets
@@ -33,7 +33,7 @@ from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
 from node.hooks.exchange import Exchange
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable, RepositoryAbsent
 from node.ports.levels import LevelStore
-from node.ports.service import Command, Consistency, NewToken, TokenWish
+from node.ports.service import Command, Consistency, NewToken, TokenRequest
 from node.protocol.ids import ZERO_OID, RefName
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
@@ -106,7 +106,7 @@ class AccessEdits:
         needed = dict.fromkeys(names, right_for(self._access.snapshot, by, patch))
         return await self.change(by, needed, wished)
 
-    async def create_token(self, by: Credential, wish: TokenWish) -> NewToken:
+    async def create_token(self, by: Credential, wish: TokenRequest) -> NewToken:
         """See ``ports.Service``."""
         secret, holder = new_secret(secrets.token_bytes(RANDOM_BYTES)), check_name(wish.holder)
         made: list[Token] = []
@@ -235,7 +235,7 @@ class AccessEdits:
 
         contents = {tag_of(name): encode(record) for name, record in changed.items() if record is not None}
         tags = list(map(tag_of, changed))
-        if adds_keys:  # S3: of two additions at once, one finds this tag moved, and is judged again
+        if adds_keys:  # S3: of two additions at once, one finds this tag moved, and is validated again
             contents[KEYS_TAG] = secrets.token_hex().encode()
             tags.append(KEYS_TAG)
         pack, oids = packed(list(contents.values()))

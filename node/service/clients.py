@@ -5,8 +5,9 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, suppress
 
-from node.counts import Load
+from node.common.counts import Load
 from node.hooks.sender import Sender
+from node.maintenance.read_repair import HEAL_S, ReadRepair
 from node.ports.errors import FetchBroke, ReadUnavailable, RepositoryAbsent, TransportError
 from node.ports.large_files import Bucket
 from node.ports.levels import Upgrades
@@ -38,7 +39,6 @@ from node.service.shared_fetches import Fetches
 from node.service.snapshots import NodeSnapshots
 from node.service.status import NodeStatus
 from node.service.write import Writes
-from node.upkeep.healing import HEAL_S, Healing
 
 RUNS_MAX = 8
 """How often git runs for one fetch. Damage comes in series: an ``rm -r`` is still at work when the first repair has ended."""
@@ -54,7 +54,7 @@ class ClientService:
         records: Records,
         distributor: Distributor,
         disk: Disk,
-        healing: Healing,
+        read_repair: ReadRepair,
         access: Access,
         status: NodeStatus,
         sender: Sender,
@@ -66,24 +66,24 @@ class ClientService:
         config, store = context.config, context.store
         self._context = context
         self._registry = registry
-        self._healing = healing
+        self._read_repair = read_repair
         self._fetches = Fetches(config.fetches_max, context.clock, store, config.free_bytes_min)
-        self.contents = RepositoryContents(context, registry, healing, self._fetches)
+        self.contents = RepositoryContents(context, registry, read_repair, self._fetches)
         self.state = status.state
         self.overview = overview
         self.upgrade = upgrade
-        self.reads = reads = Reads(context, registry, healing)
+        self.reads = reads = Reads(context, registry, read_repair)
         self.read, self.look = reads.read, reads.look
-        self.writes = writes = Writes(context, registry, records, disk, healing, reads, access)
+        self.writes = writes = Writes(context, registry, records, disk, read_repair, reads, access)
         self.snapshots = NodeSnapshots(context, registry, reads, writes)
         self.set_head, self.mark, self.check_push = writes.set_head, writes.mark, writes.check
-        pushes = Pushes(context, registry, distributor, disk, healing, reads, writes, access)
+        pushes = Pushes(context, registry, distributor, disk, read_repair, reads, writes, access)
         self.push = pushes.push
         self.access = access
         edits = AccessEdits(
             access, reads, writes, pushes, [issuer.name for issuer in config.issuers], sender.exchange, context.journal.levels
         )
-        outcomes = Outcomes(context, registry, records, access, reads.gate)
+        outcomes = Outcomes(context, registry, records, access, reads.limiter)
         self.transaction, self.outcome_at = outcomes.transaction, outcomes.at
         self.create, self.delete = edits.create, edits.delete
         self.edit_access, self.create_token = edits.edit, edits.create_token
@@ -96,10 +96,10 @@ class ClientService:
     @property
     def loads(self) -> Mapping[str, Load]:
         return {
-            "writes": self.writes.gate.load,
-            "reads": self.reads.gate.load,
+            "writes": self.writes.limiter.load,
+            "reads": self.reads.limiter.load,
             "fetches": self._fetches.load,
-            "lfs": self.files.gate.load,
+            "lfs": self.files.limiter.load,
         }
 
     async def close(self) -> None:
@@ -111,7 +111,7 @@ class ClientService:
         replica = await self._registry.get(name.key)
         own = replica.status()
         peers = [node for node in replica.register.voters.nodes if node != self._context.config.me]
-        async with self.reads.gate.turn(name.key):
+        async with self.reads.limiter.turn(name.key):
             answers = await asyncio.gather(*(self._status_of(peer, name.key) for peer in peers))
         statuses: dict[NodeId, Status | None] = {self._context.config.me: own, **dict(zip(peers, answers, strict=True))}
         known = [status.committed for status in statuses.values() if status is not None]
@@ -155,13 +155,13 @@ class ClientService:
 
     def upload_pack(self, register: Register, wanted: Wanted, *, client: str = "") -> AsyncIterator[bytes | Stored | Waiting]:
         repository = register.repository
-        key = repository, register.position, self._healing.repair_number(repository), wanted.protocol, wanted.same
+        key = repository, register.position, self._read_repair.repair_number(repository), wanted.protocol, wanted.same
         return self._fetches.fetch(
             key,
             lambda: self._pieces(register, wanted),
-            lambda sign: self._healing.doubt(register, sign),
+            lambda sign: self._read_repair.doubt(register, sign),
             client,
-            lambda: self._healing.settled(repository),
+            lambda: self._read_repair.settled(repository),
         )
 
     async def _pieces(self, register: Register, wanted: Wanted) -> AsyncGenerator[bytes, None]:
@@ -169,32 +169,32 @@ class ClientService:
         replica = await self._registry.get(register.repository)
         if not await replica.place(register.position.version, HEAL_S, patient=True):
             raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
-        await self._healing.whole(register)
+        await self._read_repair.whole(register)
         for run in range(1, RUNS_MAX + 1):
             if await self._deleted_at(register.repository) > register.position.version:
                 raise RepositoryAbsent(f"repository {register.name} was deleted while this fetch waited")
-            begun, repairs = False, self._healing.repair_number(register.repository)
+            begun, repairs = False, self._read_repair.repair_number(register.repository)
             try:
                 git = self._context.store.reader.upload_pack(register.name, protocol=wanted.protocol, request=wanted.body)
                 async with aclosing(git) as pieces:
                     piece = await anext(pieces, b"")
-                    await self._healing.whole(register)  # git copies a byte that was changed meanwhile, and says nothing
-                    if run == RUNS_MAX or self._healing.repair_number(register.repository) == repairs:
+                    await self._read_repair.whole(register)  # git copies a byte that was changed meanwhile, and says nothing
+                    if run == RUNS_MAX or self._read_repair.repair_number(register.repository) == repairs:
                         begun = True
                         while piece:
                             yield piece
                             piece = await anext(pieces, b"")
                         return
             except RepositoryAbsent as absent:  # its folder was removed a moment ago; or it was deleted
-                if run == RUNS_MAX or not await self._healing.failed(register, f"not a git repository: {absent}", repairs):
+                if run == RUNS_MAX or not await self._read_repair.failed(register, f"not a git repository: {absent}", repairs):
                     raise
             except FetchBroke as broke:
                 if begun:
-                    self._healing.doubt(register, str(broke))
+                    self._read_repair.doubt(register, str(broke))
                     raise
                 if run == RUNS_MAX:  # each run showed damage, so the request is not the cause
                     raise FetchBroke(str(broke), broke.answer) from broke
-                if not await self._healing.failed(register, str(broke), repairs):
+                if not await self._read_repair.failed(register, str(broke), repairs):
                     raise
 
     async def size_bytes(self, name: RepositoryName) -> int:

@@ -3,6 +3,7 @@
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 
+from node.maintenance.read_repair import HEAL_S, ReadRepair
 from node.ports.contents import Folder
 from node.ports.errors import FetchBroke, FetchRefused, ReadUnavailable, RepositoryAbsent
 from node.ports.journal import Changed
@@ -13,16 +14,15 @@ from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.registry import Registry
 from node.service.shared_fetches import Fetches
-from node.upkeep.healing import HEAL_S, Healing
 
 
 class RepositoryContents:
     """Of one node."""
 
-    def __init__(self, context: Context, registry: Registry, healing: Healing, fetches: Fetches) -> None:
+    def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair, fetches: Fetches) -> None:
         self._context = context
         self._registry = registry
-        self._healing = healing
+        self._read_repair = read_repair
         self._fetches = fetches
 
     @property
@@ -37,13 +37,13 @@ class RepositoryContents:
         replica = await self._registry.get(register.repository)
         if not await replica.place(register.position.version, HEAL_S, patient=True):
             raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
-        await self._healing.whole(register, lately=True)
+        await self._read_repair.whole(register, lately=True)
         await self.check(register)
         return Folder(self._context.store.path(register.name), await self._copy(register))
 
     async def _copy(self, register: Register) -> tuple[int, ...]:
         replica = await self._registry.get(register.repository)
-        repairs = self._healing.repair_number(register.repository)
+        repairs = self._read_repair.repair_number(register.repository)
         return register.deleted_at_version, repairs, register.marked, int(await replica.is_swept())
 
     async def check(self, register: Register) -> None:
@@ -51,7 +51,7 @@ class RepositoryContents:
             raise RepositoryAbsent(f"repository {register.name} was deleted meanwhile")
 
     def doubt(self, register: Register, sign: str) -> None:
-        self._healing.doubt(register, sign)
+        self._read_repair.doubt(register, sign)
 
     async def export(
         self, register: Register, export: Export | RemoteArchive, *, client: str = ""

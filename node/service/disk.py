@@ -3,7 +3,7 @@
 failed   a write or an fsync of the journal, or an fsync of what it names, brought an I/O error. The kernel says so once and
          then calls the pages clean, so nothing that was written since the last good one can be trusted before the node has
          been started again and has replayed. Until then: no promises, no votes, no writes. A journal that is gone is no such
-         failure: the node begins anew by itself (``membership/membership.py``)
+         failure: the node begins again by itself (``membership/membership.py``)
 short    less than ``free_bytes_min`` is free. No votes for what needs room, no pushes; reads go on, and what the others
          commit is still learned as long as it fits. It ends by itself when there is room
 """

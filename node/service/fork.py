@@ -17,20 +17,20 @@ from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.ports.lfs import Forked
 from node.ports.service import Consistency
 from node.protocol.batch import CHANGE_BYTES_MAX, UPDATE_BYTES
-from node.protocol.change import PACKS_PER_REQUEST_MAX, UPKEEP, ChangeKind, PackRef, RefUpdate, Request
+from node.protocol.change import MAINTENANCE, PACKS_PER_REQUEST_MAX, ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.ids import ZERO_OID, RefName
-from node.protocol.joining import size_of
 from node.protocol.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
+from node.protocol.repack import size_of
 from node.replica.context import Context
 from node.replica.distribute import Distributor
 from node.replica.registry import Registry
 from node.service.access import Access
 from node.service.access_edits import AccessEdits
-from node.service.gates import Gate
+from node.service.concurrency_limiter import ConcurrencyLimiter
 from node.service.read import Reads
 from node.service.write import Writes
 
@@ -64,7 +64,9 @@ class Forks:
         self.context, self.registry, self.distributor, self.reads, self.writes = context, registry, distributor, reads, writes
         self._access = access
         self._edits = edits
-        self._gate = Gate("forks", at_once=FORKS_MAX, at_once_each=1, waiting=FORKS_WAITING_MAX, wait_s=FORK_WAIT_S)
+        self._limiter = ConcurrencyLimiter(
+            "forks", at_once=FORKS_MAX, at_once_each=1, waiting=FORKS_WAITING_MAX, wait_s=FORK_WAIT_S
+        )
 
     async def fork(self, source: RepositoryName, name: RepositoryName, *, by: Credential, key: str | None) -> Forked:
         """See ``ports.Service``."""
@@ -74,7 +76,7 @@ class Forks:
             await self._access.require(by, Right.ADMIN if archived else Right.WRITE, source.key)
             return await self._access.require(by, Right.ADMIN, name.key)
 
-        async with self._gate.turn(name.key, client_of((await admit()).name)):
+        async with self._limiter.turn(name.key, client_of((await admit()).name)):
             parent = await self.reads.read(source, Consistency.LINEARIZABLE)
             if len(parent.packs) > PACKS_PER_REQUEST_MAX:
                 raise ReadUnavailable(f"{source} has too many packs for a fork; try again when they are joined")
@@ -111,7 +113,7 @@ class Forks:
             return None, False
         since, head, finished = fork.deleted_at_version, None, False
         while since < fork.position.version and (page := await self.context.journal.history(name.key, since, 16)):
-            for request in (each for entry in page if entry.change.kind not in UPKEEP for each in entry.change.requests):
+            for request in (each for entry in page if entry.change.kind not in MAINTENANCE for each in entry.change.requests):
                 if request.parent != parent.repository:
                     return None, finished
                 head = head or request.head

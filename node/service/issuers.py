@@ -15,9 +15,9 @@ from jwt import PyJWK
 
 from node.access import logins
 from node.access.rules import Credential
+from node.common.tasks import Tasks
 from node.config import Issuer, is_protected
-from node.ports.surroundings import Clock
-from node.tasks import Tasks
+from node.ports.system import Clock
 
 REFRESH_S = 600.0
 KEPT_S = 24 * 3600.0

@@ -21,18 +21,20 @@ from node.replica.registry import Registry
 from node.replica.settling import Fate, Settling
 from node.replica.transactions import from_history
 from node.service.access import Access
-from node.service.gates import Gate
+from node.service.concurrency_limiter import ConcurrencyLimiter
 
 
 class Outcomes:
     """Serves one node's questions. They take turns with the reads."""
 
-    def __init__(self, context: Context, registry: Registry, records: Records, access: Access, gate: Gate) -> None:
+    def __init__(
+        self, context: Context, registry: Registry, records: Records, access: Access, limiter: ConcurrencyLimiter
+    ) -> None:
         self._journal = context.journal
         self._registry = registry
         self._records = records
         self._access = access
-        self._gate = gate
+        self._limiter = limiter
         self._settling = Settling(context)
 
     async def transaction(self, txn: TxnId, *, by: Credential, earlier: bool = False) -> TransactionRecord | None:
@@ -62,7 +64,7 @@ class Outcomes:
             raise AccessRefused(decision)
         if decision.answer is not Ruling.ALLOWED:
             return None
-        async with self._gate.turn(base.repository, client_of(decision.who.name)):
+        async with self._limiter.turn(base.repository, client_of(decision.who.name)):
             known = await self._records.find(txn, counts)
             if known is None or (known.outcome is OutcomeKind.UNKNOWN and known.repository == base.repository):
                 replica = await self._registry.get(base.repository)

@@ -10,10 +10,11 @@ from functools import cache
 from statistics import median
 
 from node.access.records import REGISTER
-from node.latest import Latest
+from node.common.bounded_dict import BoundedDict
+from node.maintenance.usage import Usage
 from node.ports.journal import Committed, TransactionRecord
 from node.ports.overview import Activity, Push
-from node.protocol.change import LFS, UPKEEP, ChangeKind
+from node.protocol.change import LFS, MAINTENANCE, ChangeKind
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.messages import HistoryEntry
 from node.protocol.outcome import OutcomeKind
@@ -21,7 +22,6 @@ from node.replica.context import Context
 from node.replica.records import Records
 from node.replica.registry import Registry
 from node.service.disk import Disk
-from node.upkeep.usage import Usage
 
 CHANGES_MAX = 1000
 """So many are looked through for those that a viewer may read."""
@@ -44,7 +44,7 @@ class NodeOverview:
         self._records = records
         self._disk = disk
         self._usage = usage
-        self._kept = Latest[Committed, list[Push]](KEPT_MAX)
+        self._kept = BoundedDict[Committed, list[Push]](KEPT_MAX)
         self._looks: deque[float] = deque(maxlen=LOOKS_PER_S * PAUSE_S_MAX)
         self._pause_s = PAUSE_S_MIN
 
@@ -106,12 +106,12 @@ class NodeOverview:
             Push.of(row.name, each.change, request)
             for each in entries
             for request in each.change.requests
-            if each.change.kind not in UPKEEP | LFS
+            if each.change.kind not in MAINTENANCE | LFS
         ]
         return pushes
 
     async def _refused(self, shown: Callable[[RepoId], bool], count: int, earlier: bool) -> list[Push]:
-        """Their records are read anew: an unknown outcome may be settled by now."""
+        """Their records are read again: an unknown outcome may be settled by now."""
         ours = [txn for txn, key in reversed(self._context.transactions.refused) if shown(key)]
         found = []
         for txn in ours[:count]:

@@ -6,11 +6,10 @@ from dataclasses import replace
 
 import structlog
 
-from node.latest import Latest
+from node.common.bounded_dict import BoundedDict
 from node.ports.errors import HistorySkipped, NodeError
 from node.protocol.change import PackRef
 from node.protocol.ids import ORIGIN, NodeId, RepoId
-from node.protocol.joining import size_of
 from node.protocol.messages import (
     INLINE_PACK_BYTES_MAX,
     INLINE_TOTAL_BYTES_MAX,
@@ -22,6 +21,7 @@ from node.protocol.messages import (
     SnapshotWanted,
 )
 from node.protocol.register import Register
+from node.protocol.repack import size_of
 from node.protocol.snapshot import PACKS_MAX, Snapshot, is_shorter
 from node.replica.context import Context
 from node.replica.registry import Registry
@@ -38,7 +38,7 @@ class PeerHistory:
     def __init__(self, context: Context, registry: Registry) -> None:
         self._context = context
         self._registry = registry
-        self._being_read = Latest[tuple[NodeId, RepoId], Snapshot](SNAPSHOTS_MAX)
+        self._being_read = BoundedDict[tuple[NodeId, RepoId], Snapshot](SNAPSHOTS_MAX)
 
     async def history(self, question: History) -> HistoryPage:
         repository = question.repository
@@ -52,7 +52,7 @@ class PeerHistory:
             entries = await self._context.journal.history(repository, question.since, 1 if far else question.limit)
         needed = (entry.change for entry in entries if entry.change.position.version > register.deleted_at_version)
         wanted = [pack for change in needed for pack in change.packs] if question.with_packs and not far else []
-        packs = await self._riding_along(register, wanted)
+        packs = await self._inline_packs(register, wanted)
         if question.to_catch_up and _are_gone(register, wanted, packs):
             entries, packs, far = entries[:1], (), True
         return HistoryPage(repository, entries, register.position, register.deleted_at_version, packs, far)
@@ -73,7 +73,7 @@ class PeerHistory:
         if page.more:
             self._being_read[key] = snapshot
         newer = (each.pack for each in page.listed if each.version > question.since)
-        return replace(page, packs=await self._riding_along(snapshot.register, newer))
+        return replace(page, packs=await self._inline_packs(snapshot.register, newer))
 
     async def _present(self, question: SnapshotWanted) -> Snapshot | None:
         replica = await self._registry.get(question.repository)
@@ -83,7 +83,7 @@ class PeerHistory:
         entries = await self._context.journal.history(question.repository, register.position.version - 1, 1)
         return Snapshot(register, entries[0]) if entries and entries[0].change.value else None
 
-    async def _riding_along(self, register: Register, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
+    async def _inline_packs(self, register: Register, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
         """The small ones, sent inline to save two requests each. The peer downloads any pack that is left out."""
         chosen: list[PackRef] = []
         left = INLINE_TOTAL_BYTES_MAX

@@ -7,14 +7,17 @@ from typing import assert_never
 
 import structlog
 
+from node.common.tasks import Tasks
+from node.crypto.host_keys import HostKeys
 from node.hooks.sender import Sender
-from node.host_keys import HostKeys
+from node.maintenance.anti_entropy import AntiEntropy
+from node.maintenance.pack_scheduler import PackScheduler
 from node.membership.membership import Membership
+from node.platform.system import VERSION
 from node.ports.errors import NodeError, StorageError
 from node.ports.large_files import as_far_as_it_goes
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.incarnations import newest
-from node.protocol.joining import size_of
 from node.protocol.messages import (
     SUMMARY_PAGE,
     AcceptorPage,
@@ -48,6 +51,7 @@ from node.protocol.messages import (
     Uploads,
 )
 from node.protocol.register import Register
+from node.protocol.repack import size_of
 from node.replica.context import Context
 from node.replica.distribute import Distributor
 from node.replica.records import Records
@@ -56,10 +60,6 @@ from node.replica.relay import Relays
 from node.service.disk import Disk
 from node.service.lfs import in_bucket
 from node.service.peer_history import PeerHistory
-from node.system import VERSION
-from node.tasks import Tasks
-from node.upkeep.anti_entropy import AntiEntropy
-from node.upkeep.packing import Packing
 
 log = structlog.get_logger()
 
@@ -67,7 +67,7 @@ RECORDS_PAGE = 64
 
 
 class PeerService:
-    """Reads the mail (``peers/mail.py``), and is the ``ports.Respondent`` of one node."""
+    """Reads the messages (``peers/outbox.py``), and is the ``ports.Respondent`` of one node."""
 
     def __init__(
         self,
@@ -77,7 +77,7 @@ class PeerService:
         records: Records,
         distributor: Distributor,
         relays: Relays,
-        packing: Packing,
+        packing: PackScheduler,
         membership: Membership,
         anti_entropy: AntiEntropy,
         hooks: Sender,
@@ -117,7 +117,7 @@ class PeerService:
         except Exception as error:
             ours = not isinstance(error, NodeError)
             log.error("request failed", sender=sender, kind=type(message).__name__, error=str(error), exc_info=ours)
-            self._peers.mail.refuse(sender, number, message, str(error) or type(error).__name__)
+            self._peers.outbox.refuse(sender, number, message, str(error) or type(error).__name__)
         else:
             replica.request(sender, number, message, self._obstacle(message))
 
@@ -160,8 +160,8 @@ class PeerService:
             case Transaction(txn):
                 self._registry.check()
                 return TransactionReport(txn, await self._records.report(txn))
-            case Enrol(incarnation, life):
-                return await self._enrol(sender, incarnation, life)
+            case Enrol(incarnation, epoch):
+                return await self._enrol(sender, incarnation, epoch)
             case AcceptorRecords():
                 return await self._records_page(sender, message)
             case HookMarks():
@@ -204,29 +204,29 @@ class PeerService:
             host_keys=self._host_keys.fingerprints if self._host_keys else (),
         )
 
-    async def _enrol(self, node: NodeId, incarnation: int, life: str) -> Enrolment:
+    async def _enrol(self, node: NodeId, incarnation: int, epoch: str) -> Enrolment:
         """R4, step 1. Only members grant an enrolment, and only once it is durable and known to every machine."""
         self._registry.check()
-        lives = self._journal.lives
-        known = newest(lives.incarnations, node)
-        enrolment = await lives.enrol(node, incarnation, life)
+        epochs = self._journal.epochs
+        known = newest(epochs.incarnations, node)
+        enrolment = await epochs.enrol(node, incarnation, epoch)
         if enrolment.newest > known:
             self._registry.enrolled(node, enrolment.newest)
             log.warning("incarnation granted", peer=node, incarnation=enrolment.newest)
         self._registry.check()
-        return replace(enrolment, life=lives.life)
+        return replace(enrolment, life=epochs.epoch)
 
     async def _records_page(self, node: NodeId, message: AcceptorRecords) -> AcceptorPage:
         """R4, step 2. Records go only to an enrolled incarnation. The check is repeated because another process may have
         enrolled meanwhile."""
-        lives = self._journal.lives
+        epochs = self._journal.epochs
         granted = (await self._enrol(node, message.incarnation, message.life)).granted
-        records, more = await lives.records(message.after, RECORDS_PAGE, self._config.voters) if granted else ((), False)
+        records, more = await epochs.records(message.after, RECORDS_PAGE, self._config.voters) if granted else ((), False)
         self._registry.check()
         seen = self._membership.seen_but(node) if granted else ()
         incarnation = self._journal.identity.incarnation
         held = tuple(self._as_it_answers(record) for record in records)
-        return AcceptorPage(granted, held, more, incarnation, lives.incarnations, lives.life, seen)
+        return AcceptorPage(granted, held, more, incarnation, epochs.incarnations, epochs.epoch, seen)
 
     def _as_it_answers(self, record: HeldRecord) -> HeldRecord:
         """A replica may be set aside in memory only: the disk refused to record it."""

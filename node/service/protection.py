@@ -16,7 +16,7 @@ from node.protocol.names import RepositoryName
 from node.replica.context import Context
 from node.replica.registry import Registry
 from node.service.access import Access
-from node.service.gates import Gate
+from node.service.concurrency_limiter import ConcurrencyLimiter
 from node.service.revalidation import Revalidation
 
 REWINDS_MAX = 64
@@ -29,7 +29,7 @@ Refusals = dict[RefName, str]
 """Per ref, why it is not written."""
 
 
-class Judgement(NamedTuple):
+class ProtectionVerdict(NamedTuple):
     """What is refused of a push, and what that depends on."""
 
     refusals: Refusals
@@ -40,13 +40,13 @@ class Judgement(NamedTuple):
 
 
 class Protector:
-    """Judges one node's pushes."""
+    """Validates one node's pushes."""
 
     def __init__(self, context: Context, registry: Registry, access: Access) -> None:
         self._open = context.config.access == "open"
         config = context.config
         self._program = config.pre_receive
-        self._judged = Gate(
+        self._judged = ConcurrencyLimiter(
             "pushes judged by pre_receive",
             at_once=config.pushes_max,
             at_once_each=config.pushes_max,
@@ -58,7 +58,7 @@ class Protector:
         self._access = access
 
     def grounds(self, name: RepositoryName, who: Who) -> object:
-        """See ``Judgement.grounds``."""
+        """See ``ProtectionVerdict.grounds``."""
         if self._open:
             return None
         access = self._access.snapshot
@@ -72,9 +72,13 @@ class Protector:
         updates: Sequence[RefUpdate],
         quarantine: Quarantine,
         revalidation: Revalidation,
-    ) -> Judgement:
+    ) -> ProtectionVerdict:
         """A right or a rule may have changed just now, so only new records say no. ``say`` gets what the program prints."""
-        judged = Judgement({}, None, None) if self._open else await self._by_rules(name, who, updates, quarantine, revalidation)
+        judged = (
+            ProtectionVerdict({}, None, None)
+            if self._open
+            else await self._by_rules(name, who, updates, quarantine, revalidation)
+        )
         if judged.refusals:
             if not await self._access.ask():
                 reason = "this node cannot ask the others what protects these refs: push again"
@@ -87,7 +91,7 @@ class Protector:
 
     async def _by_rules(
         self, name: RepositoryName, who: Who, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
-    ) -> Judgement:
+    ) -> ProtectionVerdict:
         head = (await self._registry.get(name.key)).applied_register.head
         grounds = self.grounds(name, who)
         found, if_rewound = refused(self._access.snapshot, who, name.key, head, updates)
@@ -99,7 +103,9 @@ class Protector:
             if not descends:
                 found[update.ref] = f"fetch first{revalidation.excuse}" if descends is None else if_rewound[update.ref]
         too_many = f"more than {REWINDS_MAX} protected refs in one push, push it again"
-        return Judgement(found | dict.fromkeys((update.ref for update in doubtful[REWINDS_MAX:]), too_many), grounds, head)
+        return ProtectionVerdict(
+            found | dict.fromkeys((update.ref for update in doubtful[REWINDS_MAX:]), too_many), grounds, head
+        )
 
     async def _by_program(
         self,
@@ -118,7 +124,7 @@ class Protector:
         account = who.name if who.holder == CLUSTER else who.holder
         environment = {"GITQUORUM_ACCOUNT": account, "GITQUORUM_REPOSITORY": replica.applied_register.name}
         async with self._judged.turn(name.key, client_of(who.name)):
-            return await quarantine.judge(self._program, updates, environment, say)
+            return await quarantine.run_pre_receive(self._program, updates, environment, say)
 
     async def _here(self, name: RepositoryName) -> bool:
         return (await self._registry.get(name.key)).applied_register.exists

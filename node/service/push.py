@@ -21,10 +21,11 @@ from functools import partial
 
 from node.access.records import REGISTER
 from node.access.rules import Credential
+from node.maintenance.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused
-from node.ports.objects import Ground, Quarantine
+from node.ports.objects import PushBase, Quarantine
 from node.ports.service import Command
-from node.ports.surroundings import Clock
+from node.ports.system import Clock
 from node.protocol.change import ChangeKind, RefUpdate, Request
 from node.protocol.ids import Oid, RefName, TxnId
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
@@ -45,7 +46,6 @@ from node.service.pusher import ClientPusher, Pusher
 from node.service.read import Reads
 from node.service.revalidation import Revalidation
 from node.service.write import Writes
-from node.upkeep.healing import Healing
 
 MARKS_MAX = 3
 """How often a push is submitted if sweeps keep beginning before its turn."""
@@ -103,7 +103,7 @@ class Pushes:
         registry: Registry,
         distributor: Distributor,
         disk: Disk,
-        healing: Healing,
+        read_repair: ReadRepair,
         reads: Reads,
         writes: Writes,
         access: Access,
@@ -115,7 +115,7 @@ class Pushes:
         self._reads = reads
         self._writes = writes
         self._distributor = distributor
-        self._healing = healing
+        self._read_repair = read_repair
         self._disk = disk
 
     async def push(
@@ -144,7 +144,7 @@ class Pushes:
             return _rejected(txn, refusals)
 
         replica = await self._admit(request.name)
-        revalidation = Revalidation(self._reads, self._healing, request.name, replica.applied_register)
+        revalidation = Revalidation(self._reads, self._read_repair, request.name, replica.applied_register)
         push = _Push(request, pusher, revalidation, txn, updates, refusals, Stopwatch("judge", 0.0))
         try:
             quarantine = await self._receive(push)
@@ -195,10 +195,12 @@ class Pushes:
         register = replica.register
         push.deleted_at_version = register.deleted_at_version
         push.checked_against(register)
-        ground = Ground(replica.recent_packs, partial(self._place, push))
+        push_base = PushBase(replica.recent_packs, partial(self._place, push))
         if replica.register.exists:
             name = RepositoryName.parse(replica.register.name)  # the folder has the case that the creator chose
-        return await self._context.store.receive(name, push.txn, start, rest, shallow, urgent=name == REGISTER, ground=ground)
+        return await self._context.store.receive(
+            name, push.txn, start, rest, shallow, urgent=name == REGISTER, push_base=push_base
+        )
 
     async def _place(self, push: _Push) -> None:
         """F2: git is about to read the repository's objects."""
@@ -206,7 +208,7 @@ class Pushes:
         await push.revalidation.place_objects(replica)
         push.deleted_at_version = min(push.deleted_at_version, replica.placed_register.deleted_at_version)
         if replica.placed_register.exists:
-            await self._healing.whole(replica.placed_register, lately=True)
+            await self._read_repair.whole(replica.placed_register, lately=True)
         if not await replica.is_swept():
             push.unswept = True
 

@@ -9,7 +9,7 @@ from node.ports.objects import Quarantine
 from node.protocol.change import RefUpdate
 from node.protocol.names import RepositoryName
 from node.service.access import Access
-from node.service.protection import Judgement, Protector
+from node.service.protection import ProtectionVerdict, Protector
 from node.service.revalidation import Revalidation
 from node.service.write import Admit
 
@@ -26,7 +26,7 @@ class ClientPusher:
         self._by = by
         self._say = say
         self._who: Who | None = None
-        self._judged: Judgement | None = None
+        self._judged: ProtectionVerdict | None = None
 
     @property
     def actor(self) -> str:
@@ -43,7 +43,9 @@ class ClientPusher:
             self._who = who
         return who
 
-    async def protect(self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation) -> Judgement:
+    async def protect(
+        self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
+    ) -> ProtectionVerdict:
         assert self._who is not None, "admit comes first"
         self._judged = await self._protector.judge(self._name, self._who, self._say, updates, quarantine, revalidation)
         return self._judged
@@ -56,8 +58,10 @@ class InternalPusher:
     actor: str
     admit: Admit
 
-    async def protect(self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation) -> Judgement:
-        return Judgement({}, None, None)
+    async def protect(
+        self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
+    ) -> ProtectionVerdict:
+        return ProtectionVerdict({}, None, None)
 
 
 Pusher = ClientPusher | InternalPusher

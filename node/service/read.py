@@ -1,8 +1,9 @@
-"""Reads of one repository for a client. ``replica/reads.py`` decides when a read may be served; the gate here bounds how many
-run at once."""
+"""Reads of one repository for a client. ``replica/reads.py`` decides when a read may be served; the limiter here bounds how
+many run at once."""
 
 from collections.abc import Awaitable, Callable
 
+from node.maintenance.read_repair import ReadRepair
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.ports.service import Consistency
 from node.protocol.names import RepositoryName
@@ -10,19 +11,18 @@ from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.reads import Reader
 from node.replica.registry import Registry
-from node.service.gates import Gate
-from node.upkeep.healing import Healing
+from node.service.concurrency_limiter import ConcurrencyLimiter
 
 
 class Reads:
     """Serves one node's reads."""
 
-    def __init__(self, context: Context, registry: Registry, healing: Healing) -> None:
+    def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair) -> None:
         self._registry = registry
         self._reader = Reader(context)
-        self._healing = healing
+        self._read_repair = read_repair
         config = context.config
-        self.gate = Gate(
+        self.limiter = ConcurrencyLimiter(
             "reads",
             at_once=config.reads_max,
             at_once_each=config.repository_reads_max,
@@ -44,7 +44,7 @@ class Reads:
             return await read()
         except ReadUnavailable as error:
             try:
-                if not await self._healing.back(name.key):
+                if not await self._read_repair.back(name.key):
                     raise
             except ReadUnavailable as still:
                 still.position = error.position
@@ -57,7 +57,7 @@ class Reads:
             if consistency is Consistency.LOCAL and replica.applied >= at_least:
                 return _existing(name, await self._reader.local(replica))
             read = self._reader.linearizable if consistency is Consistency.LINEARIZABLE else self._reader.local
-            async with self.gate.turn(name.key, client):
+            async with self.limiter.turn(name.key, client):
                 replica = await self._registry.get(name.key)  # again: it may have been closed meanwhile
                 return _existing(name, await read(replica, at_least))
         except ReadUnavailable as error:
@@ -72,7 +72,7 @@ class Reads:
                 self._reader.check(replica)
             register = await self._reader.local(replica)
             if linearizable and not register.exists:
-                async with self.gate.turn(name.key, client):
+                async with self.limiter.turn(name.key, client):
                     replica = await self._registry.get(name.key)  # again
                     register = await self._reader.linearizable(replica)
         except ReadUnavailable as error:

@@ -10,13 +10,13 @@ from contextlib import suppress
 
 import structlog
 
+from node.maintenance.read_repair import ReadRepair
 from node.ports.errors import Busy, ReadUnavailable, RepositoryAbsent
 from node.ports.service import Consistency
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
 from node.replica.host import ReplicaHost
 from node.service.read import Reads
-from node.upkeep.healing import Healing
 
 CATCH_UP_S = 1.0
 """How long one push waits, in all, for this node to catch up."""
@@ -27,15 +27,15 @@ log = structlog.get_logger(__name__)
 class Revalidation:
     """Brings this node up to date for one push, within ``CATCH_UP_S`` in total."""
 
-    def __init__(self, reads: Reads, healing: Healing, name: RepositoryName, register: Register) -> None:
+    def __init__(self, reads: Reads, read_repair: ReadRepair, name: RepositoryName, register: Register) -> None:
         """``register``: what this node knew when the push began."""
         self._placed = True
         self._reads = reads
-        self._healing = healing
+        self._read_repair = read_repair
         self._name = name
         self._register = register
         self._position = register.position
-        self._repairs = healing.repair_number(name.key)
+        self._repairs = read_repair.repair_number(name.key)
         self._left_s = CATCH_UP_S
         self._uncompared = ""
 
@@ -56,8 +56,8 @@ class Revalidation:
         Raises:
             ReadUnavailable: this node's copy is damaged, and not repaired yet.
         """
-        damaged = self._register.exists and await self._healing.failed(self._register, refusal, self._repairs)
-        self._repairs = self._healing.repair_number(self._name.key)
+        damaged = self._register.exists and await self._read_repair.failed(self._register, refusal, self._repairs)
+        self._repairs = self._read_repair.repair_number(self._name.key)
         return damaged or await self.moved()
 
     async def moved(self) -> bool:

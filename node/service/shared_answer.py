@@ -22,7 +22,7 @@ import structlog
 from node.ports.errors import DiskRefused, TooSlow
 from node.ports.objects import Spool, Stored
 from node.ports.service import Waiting
-from node.ports.surroundings import Clock
+from node.ports.system import Clock
 
 MEMORY_BYTES = 1024**2
 """How much of an answer is in memory while git makes it …"""
@@ -42,7 +42,7 @@ LATELY_S = 30.0
 QUICK_BYTES_PER_S = 512 * 1024
 """A reader at this speed is never too slow. A new reader counts as quick."""
 
-LOOK_S = 0.25
+POLL_S = 0.25
 """How often an answer checks for slow readers while git waits for them."""
 
 WORD_S = 5.0
@@ -124,7 +124,7 @@ class SharedAnswer:
                 held_up(self)
                 self._read_on.clear()
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(LOOK_S):
+                    async with asyncio.timeout(POLL_S):
                         await self._read_on.wait()
 
     async def _store(self) -> bool:
@@ -162,7 +162,7 @@ class SharedAnswer:
             going = [reader for reader in last if reader.bytes_per_s < bytes_per_s]
         for reader in going:
             log.warning("slow fetch dropped", bytes_per_s=round(reader.bytes_per_s), behind_s=round(reader.behind_s, 1))
-            reader.give_way()
+            reader.evict()
         return bool(going)
 
     def _tell(self) -> None:
@@ -270,7 +270,7 @@ class AnswerReader:
     def slow(self) -> bool:
         return self._held_since is not None and self.behind_s > GRACE_S
 
-    def give_way(self) -> None:
+    def evict(self) -> None:
         """Drops this reader because it holds up others. Its client finds out at the next read."""
         self._gave_way = True
         self._leave()

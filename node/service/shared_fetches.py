@@ -16,11 +16,11 @@ from dataclasses import dataclass
 from functools import partial
 from operator import itemgetter
 
-from node.counts import Load
-from node.latest import Latest
+from node.common.bounded_dict import BoundedDict
+from node.common.counts import Load
 from node.ports.errors import Busy
 from node.ports.objects import ObjectStore
-from node.ports.surroundings import Clock
+from node.ports.system import Clock
 from node.service.shared_answer import PACE_BYTES_PER_S, QUICK_BYTES_PER_S, AnswerReader, SharedAnswer
 
 WAIT_S = 3600.0
@@ -139,7 +139,7 @@ class Turns:
     def _give_back(self, client: str) -> None:
         """Passes the turn to the next waiter. A waiter that was just cancelled removes itself."""
         order = self._order()
-        self._held -= Counter([client])  # after the ranking, as in ``gates.py``
+        self._held -= Counter([client])  # after the ranking, as in ``concurrency_limiter.py``
         for following, waiter in order:
             if not waiter.turn.done():
                 self._waiting.remove(waiter)
@@ -168,7 +168,7 @@ class Fetches:
         """Every answer that is being made, read or kept, with the task that makes it."""
         self._kept: OrderedDict[SharedAnswer, asyncio.TimerHandle] = OrderedDict()
         """Complete answers without readers, in order of expiry."""
-        self._asked = Latest[Hashable, float](REMEMBERED_MAX)
+        self._asked = BoundedDict[Hashable, float](REMEMBERED_MAX)
         """When each request was last made."""
 
     def __repr__(self) -> str:
@@ -188,7 +188,7 @@ class Fetches:
     ) -> AnswerReader:
         """Returns a reader of the answer that ``make`` produces, or has produced for the same ``key``. ``doubt`` receives signs
         that an answer may be broken although git reported no error: git copies data that it does not need to parse. ``client``
-        is as in ``gates.py``. ``ready`` is awaited before the answer queues for a turn."""
+        is as in ``concurrency_limiter.py``. ``ready`` is awaited before the answer queues for a turn."""
         answer = self._answers.get(key)
         lately = self._clock.now() - self._asked.get(key, -KEEP_S) < KEEP_S
         if lately and (answer is None or not answer.readers):

@@ -1,6 +1,11 @@
 """This node's status: for /health, ``gitquorum status``, and readiness checks."""
 
-from node.host_keys import HostKeys
+from node.common.tasks import Supervisor
+from node.crypto.host_keys import HostKeys
+from node.crypto.tls import ServerCertificate
+from node.maintenance.backfill import Backfill
+from node.maintenance.lfs_reconciler import LfsReconciler
+from node.maintenance.scrub import Scrub
 from node.membership.membership import Membership
 from node.peers.clocks import clock_skew_s
 from node.ports.large_files import Bucket
@@ -8,11 +13,6 @@ from node.ports.service import NodeState, SshState
 from node.replica.context import Context
 from node.service.access import Access
 from node.service.disk import Disk
-from node.tasks import Lasting
-from node.tls import ServerCertificate
-from node.upkeep.backfill import Backfill
-from node.upkeep.file_keeper import FileKeeper
-from node.upkeep.scrub import Scrub
 
 
 class NodeStatus:
@@ -25,11 +25,11 @@ class NodeStatus:
         disk: Disk,
         scrub: Scrub,
         access: Access,
-        lasting: Lasting,
+        supervisor: Supervisor,
         certificate: ServerCertificate | None,
         hook_key: str,
         host_keys: HostKeys | None,
-        keeper: FileKeeper,
+        reconciler: LfsReconciler,
         bucket: Bucket | None,
         backfill: Backfill,
     ) -> None:
@@ -39,7 +39,7 @@ class NodeStatus:
         """The door says so."""
         self._host_keys = host_keys
         self._hook_key = hook_key
-        self._keeper = keeper
+        self._reconciler = reconciler
         self._bucket = bucket
         self._backfill = backfill
         self._context = context
@@ -47,12 +47,12 @@ class NodeStatus:
         self._disk = disk
         self._scrub = scrub
         self._access = access
-        self._lasting = lasting
+        self._supervisor = supervisor
         self._certificate = certificate
 
     def ready(self, role: str) -> bool:
-        """Whether this node serves (``read``), or has a quorum in reach as well (``write``)."""
-        serves = self.started and not self._context.voice.refusal and not self._disk.failed
+        """Whether this node serves (``read``), or has a reachable quorum as well (``write``)."""
+        serves = self.started and not self._context.fence.refusal and not self._disk.failed
         return serves and (role == "read" or (self._in_reach >= self._context.config.write_quorum and not self._disk.short))
 
     def takes(self, role: str) -> bool:
@@ -80,7 +80,7 @@ class NodeStatus:
             peers.transport.detail,
             self.ready("read"),
             write_ready,
-            "; ".join(filter(None, (self._problem(write_ready), self._lasting.problem))),
+            "; ".join(filter(None, (self._problem(write_ready), self._supervisor.problem))),
             bool(disk.failed),
             view.standing,
             view.reason,
@@ -96,7 +96,7 @@ class NodeStatus:
             levels=context.journal.levels.current,
             history_whole=self._backfill.whole,
             clock_skew_s=clock_skew_s(peers, context.clock),
-            lfs_missing=self._keeper.missing,
+            lfs_missing=self._reconciler.missing,
             lfs_store=config.lfs_store or "",
             lfs_store_problem=self._bucket.problem if self._bucket else "",
             on_fallback=peers.on_fallback,
@@ -104,7 +104,7 @@ class NodeStatus:
 
     def _problem(self, write_ready: bool) -> str:
         """The worst one; the others follow from it, or can wait."""
-        context, refusal = self._context, self._context.voice.refusal
+        context, refusal = self._context, self._context.fence.refusal
         transport = context.peers.transport
         if context.journal.gone:
             return refusal

@@ -7,6 +7,9 @@ from dataclasses import replace
 from functools import partial
 
 from node.access.rules import Credential, Right, Who, client_of
+from node.maintenance.garbage_collection import obstacle_to_sweep
+from node.maintenance.gc_roots import oldest_kept
+from node.maintenance.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadRefused
 from node.ports.service import Consistency
 from node.protocol.batch import Pending, form
@@ -21,18 +24,15 @@ from node.replica.records import Records
 from node.replica.registry import Registry
 from node.replica.times import Stopwatch
 from node.service.access import Access
+from node.service.batcher import Batcher
+from node.service.concurrency_limiter import ConcurrencyLimiter
 from node.service.disk import Disk
-from node.service.gates import Gate
 from node.service.read import Reads
-from node.service.waves import Waves
-from node.upkeep.healing import Healing
-from node.upkeep.roots import oldest_kept
-from node.upkeep.sweeping import obstacle_to_sweep
 
 Admit = Callable[[], Awaitable[object]]
 """Raises ``AccessRefused`` unless this change is allowed now."""
 
-STALE_LOOK_S = 1.0
+STALE_POLL_S = 1.0
 """How long a large push that looks stale waits for a majority to confirm it."""
 
 
@@ -45,7 +45,7 @@ class Writes:
         registry: Registry,
         records: Records,
         disk: Disk,
-        healing: Healing,
+        read_repair: ReadRepair,
         reads: Reads,
         access: Access,
     ) -> None:
@@ -55,10 +55,10 @@ class Writes:
         self._reads = reads
         self._records = records
         self._disk = disk
-        self._healing = healing
-        self._waves = Waves()
+        self._read_repair = read_repair
+        self._batcher = Batcher()
         config = context.config
-        self.gate = Gate(
+        self.limiter = ConcurrencyLimiter(
             "writes",
             at_once=config.writes_max,
             at_once_each=config.repository_writes_max,
@@ -176,7 +176,7 @@ class Writes:
 
     def check(self, name: RepositoryName) -> None:
         """Raises ``Busy`` if there is no room for another write to wait."""
-        self.gate.check(name.key)
+        self.limiter.check(name.key)
 
     async def submit(
         self,
@@ -195,7 +195,7 @@ class Writes:
         phases of a push, and is in ``queue``. A ``NodeError`` means that nothing was submitted."""
         config = self._context.config
         watch = watch or Stopwatch("queue", self._context.clock.now())
-        await self._healing.back(name.key)
+        await self._read_repair.back(name.key)
         replica = await self._registry.get(name.key)
         register = replica.register
         if kind is ChangeKind.CREATE:
@@ -205,8 +205,8 @@ class Writes:
         if problem := self._disk.refuses(name.key, kind):
             return Outcome(OutcomeKind.ABORTED, request.txn, config.write_quorum, reason=problem, sent=False)
         created = str(name) if kind is ChangeKind.CREATE else ""
-        async with self.gate.turn(name.key, client_of(request.actor)):
-            wave = await self._waves.join()
+        async with self.limiter.turn(name.key, client_of(request.actor)):
+            batch = await self._batcher.join()
             try:
                 await admit()
                 # The deadline starts here: a request that waits for its turn has not been sent to any voter.
@@ -219,7 +219,7 @@ class Writes:
                     watch,
                 )
             finally:
-                self._waves.ended(wave)
+                self._batcher.ended(batch)
         return replace(outcome, reason=self._context.peers.explain(outcome.reason)) if outcome.reason else outcome
 
     async def stale(self, name: RepositoryName, request: Request, atomic: bool, watch: Stopwatch) -> Outcome | None:
@@ -230,7 +230,7 @@ class Writes:
         if form((await self._registry.get(name.key)).register, [pending]).taken:
             return None
         try:
-            async with asyncio.timeout(STALE_LOOK_S):
+            async with asyncio.timeout(STALE_POLL_S):
                 register = await self._reads.read(name, Consistency.LINEARIZABLE)
         except (ReadRefused, Busy, TimeoutError):
             return None

@@ -14,10 +14,10 @@ import asyncssh
 from asyncssh.kex import get_kex_algs
 
 from node.access.ssh_keys import fingerprint_of
-from node.ssh import words
+from node.platform.system import TCP_NOTSENT_LOWAT
+from node.ssh import ipc
+from node.ssh.ipc import Broke, Goodbye, Known, Offered, Proved
 from node.ssh.relay import relay
-from node.ssh.words import Broke, Goodbye, Known, Offered, Proved
-from node.system import TCP_NOTSENT_LOWAT
 
 Options = asyncssh.SSHServerConnectionOptions
 
@@ -72,8 +72,8 @@ def options_of(host_keys: Sequence[str]) -> Options:
         kbdint_auth=False,
         password_auth=False,
         login_timeout=0,  # the node's
-        max_auth_tries=words.KEYS_MAX + 1,
-        max_sessions=words.COMMANDS_MAX,
+        max_auth_tries=ipc.KEYS_MAX + 1,
+        max_sessions=ipc.COMMANDS_MAX,
         keepalive_interval=KEEPALIVE_S,
         allow_pty=False,
         agent_forwarding=False,
@@ -133,7 +133,7 @@ class Server(asyncssh.SSHServer):
         self.ended.set()
 
     def broke(self, error: object) -> None:
-        words.say(self._line, Broke(repr(error)[: words.TEXT_MAX]))
+        ipc.say(self._line, Broke(repr(error)[: ipc.TEXT_MAX]))
         self.ended.set()
 
     # ------------------------------------------------------------ signing in
@@ -153,7 +153,7 @@ class Server(asyncssh.SSHServer):
         key.verify = noting  # type: ignore[method-assign]
         answer: asyncio.Future[Known] = asyncio.get_running_loop().create_future()
         self._answers.append(answer)
-        words.say(self._line, Offered(fingerprint))
+        ipc.say(self._line, Offered(fingerprint))
         known = await asyncio.shield(answer)
         if known.remark:
             self._connection.send_auth_banner(f"{known.remark}\n")
@@ -161,7 +161,7 @@ class Server(asyncssh.SSHServer):
 
     def auth_completed(self) -> None:
         if self._proved:
-            self._signed_in = words.say(self._line, Proved(self._proved))
+            self._signed_in = ipc.say(self._line, Proved(self._proved))
             signal.alarm(0)
 
     # ------------------------------------------------------------ afterwards
@@ -171,7 +171,7 @@ class Server(asyncssh.SSHServer):
 
     def hear(self) -> None:
         loop = asyncio.get_running_loop()
-        match words.hear(self._line)[0]:
+        match ipc.hear(self._line)[0]:
             case Known() as known:
                 self._answers.pop(0).set_result(known)
             case Goodbye(reason):

@@ -16,7 +16,7 @@ from typing import NoReturn
 
 import psutil
 
-from node.ssh import words
+from node.ssh import ipc
 from node.ssh.connection import Options, options_of, serve
 
 NICE = 5
@@ -29,7 +29,7 @@ def main() -> None:
     os.nice(NICE)
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps them
     node = socket.socket(fileno=0)
-    options = options_of(node.recv(words.BYTES_MAX).decode().split("\0"))
+    options = options_of(node.recv(ipc.BYTES_MAX).decode().split("\0"))
     memory_bytes = psutil.Process().memory_info().data + MEMORY_BYTES
     gc.freeze()  # a child that looked for garbage here would copy every page
     while True:
@@ -55,10 +55,10 @@ def _child(options: Options, memory_bytes: int, client: socket.socket, line: soc
     try:
         resource.setrlimit(resource.RLIMIT_DATA, (memory_bytes, memory_bytes))
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-        signal.alarm(words.SIGN_IN_S + 5)  # ends it even if its loop is stuck
+        signal.alarm(ipc.SIGN_IN_S + 5)  # ends it even if its loop is stuck
         asyncio.new_event_loop().run_until_complete(serve(options, client, line))
     except Exception:
-        words.say(line, words.Broke(traceback.format_exc()[-words.TEXT_MAX :]))
+        ipc.say(line, ipc.Broke(traceback.format_exc()[-ipc.TEXT_MAX :]))
     finally:
         os._exit(0)
 

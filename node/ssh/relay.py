@@ -6,8 +6,8 @@ from contextlib import suppress
 
 import asyncssh
 
-from node.ssh import words
-from node.ssh.words import TEXT_MAX, Command, Exit
+from node.ssh import ipc
+from node.ssh.ipc import TEXT_MAX, Command, Exit
 
 READ_BYTES = 256 * 1024
 ALL_BYTES = 2**30
@@ -20,12 +20,12 @@ Process = asyncssh.SSHServerProcess[bytes]
 
 async def relay(line: socket.socket, has_room: asyncio.Event, process: Process) -> None:
     """``has_room``: the client's connection takes more."""
-    (data, their_data), (exits, their_exits) = socket.socketpair(), words.pair()
+    (data, their_data), (exits, their_exits) = socket.socketpair(), ipc.pair()
     with data, exits:
         with their_data, their_exits:
             protocol = process.channel.get_environment_bytes().get(b"GIT_PROTOCOL", b"").decode("latin-1")
             command = Command((process.command or process.subsystem or "")[:TEXT_MAX], protocol[:TEXT_MAX])
-            words.say(line, command, (their_data, their_exits))
+            ipc.say(line, command, (their_data, their_exits))
         data.setblocking(False)
         exits.setblocking(False)
         up, down, closed = map(
@@ -60,7 +60,7 @@ async def _down(process: Process, data: socket.socket, exits: socket.socket, has
             await process.stdout.drain()
             await has_room.wait()
             await asyncio.sleep(0)  # none of these waits while both sides are quick
-    said = words.read(await loop.sock_recv(exits, words.BYTES_MAX))
+    said = ipc.read(await loop.sock_recv(exits, ipc.BYTES_MAX))
     ended = said if isinstance(said, Exit) else NODE_GONE
     if ended.errors:
         process.stderr.write(f"{ended.errors}\n".encode())

@@ -16,7 +16,7 @@ def write_all(descriptor: int, content: bytes | bytearray | memoryview) -> None:
         rest = rest[os.write(descriptor, rest) :]
 
 
-def write_anew(path: str | Path, temporary: str | Path, content: bytes, mode: int = 0o644) -> None:
+def rewrite_all(path: str | Path, temporary: str | Path, content: bytes, mode: int = 0o644) -> None:
     """Replaces ``path`` with a new file of this content, written as ``temporary`` first. Nothing is synced.
 
     After a crash, the next try overwrites ``temporary``, and the next start removes it. After an error it is removed at

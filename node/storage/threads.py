@@ -94,7 +94,7 @@ def _log_failure(done: Future[object]) -> None:
         log.error("work in the background failed", exc_info=error)
 
 
-async def outlast(work: "asyncio.Future[T]") -> None:
+async def wait_shielded(work: "asyncio.Future[T]") -> None:
     """Waits for the end of ``work``, which is bounded, through any cancellation. The caller raises the cancellation afterwards.
 
     An exception of ``work`` is dropped: its caller is gone.

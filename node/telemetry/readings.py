@@ -8,9 +8,15 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import TypeVar
 
-from node import logs
-from node.counts import Histogram, Load
+from node.common import logs
+from node.common.counts import Histogram, Load
+from node.crypto.tls import ServerCertificate
 from node.hooks.sender import Sender
+from node.maintenance.backfill import Backfill
+from node.maintenance.lag_detector import LagDetector
+from node.maintenance.lfs_reconciler import LfsReconciler
+from node.maintenance.scrub import Scrub
+from node.maintenance.usage import Usage
 from node.membership.membership import Membership
 from node.peers.clocks import clock_skew_s
 from node.replica.context import Context
@@ -21,12 +27,6 @@ from node.service.disk import Disk
 from node.service.status import NodeStatus
 from node.telemetry.text import Reading
 from node.telemetry.traces import Traces
-from node.tls import ServerCertificate
-from node.upkeep.backfill import Backfill
-from node.upkeep.file_keeper import FileKeeper
-from node.upkeep.follower import Follower
-from node.upkeep.scrub import Scrub
-from node.upkeep.usage import Usage
 
 Labels = TypeVar("Labels", str, tuple[str, str])
 
@@ -39,7 +39,7 @@ class Readings:
     status: NodeStatus
     membership: Membership
     registry: Registry
-    follower: Follower
+    lag_detector: LagDetector
     access: Access
     service: ClientService
     disk: Disk
@@ -48,7 +48,7 @@ class Readings:
     certificate: ServerCertificate | None
     hooks: Sender
     traces: Traces
-    keeper: FileKeeper
+    reconciler: LfsReconciler
     backfill: Backfill
 
     def __call__(self) -> Iterator[Reading]:
@@ -60,8 +60,8 @@ class Readings:
         yield from each("writes_total", counts.outcomes)
         yield Reading("write_seconds", counts.seconds)
         yield from each("phase_seconds", counts.phase_seconds)
-        for gate, load in self.service.loads.items():
-            yield from of_gate(gate, load)
+        for limiter, load in self.service.loads.items():
+            yield from of_limiter(limiter, load)
 
     def _standing(self) -> Iterator[Reading]:
         ready = self.status.ready("read")
@@ -81,7 +81,7 @@ class Readings:
     def _behind_s(self) -> float:
         """A node that is cut off knows of nothing that it lacks. So the time without a majority counts too."""
         config = self.context.config
-        behind_s = max(self.follower.behind_s, self.context.peers.heartbeats.unheard_s(config.voters.majority - 1))
+        behind_s = max(self.lag_detector.behind_s, self.context.peers.heartbeats.unheard_s(config.voters.majority - 1))
         return behind_s if behind_s >= config.suspect_after_s else 0
 
     def _peers(self) -> Iterator[Reading]:
@@ -111,7 +111,7 @@ class Readings:
         yield from each("packs_total", {"replaced": counts.packs_replaced, "deleted": counts.packs_deleted})
         yield Reading("packs_saved_bytes_total", counts.bytes_saved)
         yield Reading("history_whole", self.backfill.whole)
-        if (missing := self.keeper.missing) is not None:
+        if (missing := self.reconciler.missing) is not None:
             yield Reading("lfs_missing", missing)
 
     def _sizes(self) -> Iterator[Reading]:
@@ -132,8 +132,8 @@ def each(name: str, values: Mapping[Labels, float | Histogram]) -> Iterator[Read
         yield Reading(name, value, (labels,) if isinstance(labels, str) else labels)
 
 
-def of_gate(gate: str, load: Load) -> Iterator[Reading]:
-    yield Reading("gate_running", load.running, (gate,))
-    yield Reading("gate_waiting", load.waiting, (gate,))
-    yield Reading("gate_limit", load.limit, (gate,))
-    yield Reading("gate_refused_total", load.refused, (gate,))
+def of_limiter(limiter: str, load: Load) -> Iterator[Reading]:
+    yield Reading("gate_running", load.running, (limiter,))
+    yield Reading("gate_waiting", load.waiting, (limiter,))
+    yield Reading("gate_limit", load.limit, (limiter,))
+    yield Reading("gate_refused_total", load.refused, (limiter,))

@@ -8,8 +8,8 @@ import asyncio
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
+from node.common.counts import Histogram
 from node.config import Config
-from node.counts import Histogram
 from node.telemetry.hardware import hardware
 from node.telemetry.text import Reading, Text
 
@@ -44,7 +44,7 @@ class Scrapes:
     async def text(self) -> bytes:
         async with self._making:
             if self._loop.time() - self._made_at >= KEEP_S:
-                await self._look_at_hardware()
+                await self._sample_hardware()
                 readings = [_frozen(reading) for source in self._sources for reading in source()]
                 self._text = await self._loop.run_in_executor(self._threads, self._write, [*readings, *self._hardware])
                 self._made_at = self._loop.time()
@@ -54,7 +54,7 @@ class Scrapes:
         self._delay.close()
         self._threads.shutdown(wait=False, cancel_futures=True)
 
-    async def _look_at_hardware(self) -> None:
+    async def _sample_hardware(self) -> None:
         looking = self._looking = self._looking or self._loop.run_in_executor(self._threads, hardware, self._config.data_dir)
         await asyncio.wait((looking,), timeout=DISK_WAIT_S)
         if looking.done():

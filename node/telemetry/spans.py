@@ -42,7 +42,7 @@ def export(cluster: str, node: str, spans: Iterable[Json]) -> Json:
 
 
 def spans_of(record: TransactionRecord, link: Link | None = None) -> Iterator[Json]:
-    """Of a record that has ended. It was submitted when it had been judged, so ``judge`` lies before that time."""
+    """Of a record that has ended. It was submitted when it had been validated, so ``judge`` lies before that time."""
     assert record.outcome is not None
     at_ms = -record.phases_ms.get("judge", 0.0)
     about = {

@@ -9,7 +9,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.core import Metric as Family
 from prometheus_client.registry import Collector
 
-from node.counts import BOUNDS_S, Histogram
+from node.common.counts import BOUNDS_S, Histogram
 from node.telemetry.metrics import METRICS, PEERS, PREFIX, Metric
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"

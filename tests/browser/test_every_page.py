@@ -18,7 +18,7 @@ from tests.browser.scene import HOSTILE, HOSTILE_BRANCH, LONG, SCRIPT, Scene
 pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]
 
 
-class Visit(NamedTuple):
+class RequestLogEntry(NamedTuple):
     path: str
     says: str
     status: int = 200
@@ -26,37 +26,37 @@ class Visit(NamedTuple):
 
 
 VISITS = {
-    "repositories": Visit("/", "The shop's front end"),
-    "an owner": Visit("/ada", "The shop's front end", signed_in=False),
-    "sign in": Visit("/-/sign-in", "Token", signed_in=False),
-    "nothing": Visit("/ada/nothing", "There is nothing here", 404, signed_in=False),
-    "empty": Visit("/ada/empty", "git push -u origin"),
-    "front": Visit("/ada/web", "where it listens"),
-    "file": Visit("/ada/web/files/main:src/pkt.py", "def third"),
-    "picture": Visit("/ada/web/files/main:logo.svg", "Show the source"),
-    "log": Visit("/ada/web/log", "Name the third step"),
-    "commit": Visit("/ada/web/commit/main", "A number said too little."),
-    "compare": Visit("/ada/web/compare/main...topic", "1 commit ahead"),
-    "refs": Visit("/ada/web/refs", "v1.0"),
-    "find": Visit("/ada/web/find/main:?q=pkt", "src/pkt.py"),
-    "blame": Visit("/ada/web/blame/main:src/pkt.py", "Name the third step"),
-    "cluster": Visit("/-/cluster", "node-3"),
-    "pushes": Visit("/ada/web/pushes", "topic"),
-    "restore": Visit(f"/ada/web/restore?ref=refs/heads/topic&to={'1' * 40}", "force push"),
-    "push": Visit("/-/push/{push}", "committed"),
-    "new": Visit("/-/new", "First branch"),
-    "account": Visit("/-/account", "laptop"),
-    "settings": Visit("/ada/web/settings", "Protected branches"),
-    "hostile pushes": Visit(f"/{HOSTILE}/pushes", "<script>alert(3)"),
-    "hostile push": Visit("/-/push/{hostile_push}", "<script>alert(3)"),
-    "hostile settings": Visit(f"/{HOSTILE}/settings", "<script>alert(3)"),
-    "hostile front": Visit(f"/{HOSTILE}", SCRIPT),
-    "hostile file": Visit(f"/{HOSTILE}/files/{quote(HOSTILE_BRANCH)}:{LONG}.d/{LONG}.py", SCRIPT),
-    "hostile compare": Visit(f"/{HOSTILE}/compare/{quote(HOSTILE_BRANCH)}", "1 commit ahead"),
-    "hostile commit": Visit(f"/{HOSTILE}/commit/main", SCRIPT),
-    "hostile refs": Visit(f"/{HOSTILE}/refs", "<script>alert(3)"),
-    "hostile find": Visit(f"/{HOSTILE}/find/main:?q={quote(SCRIPT)}", SCRIPT),
-    "hostile blame": Visit(f"/{HOSTILE}/blame/main:{LONG}", SCRIPT),
+    "repositories": RequestLogEntry("/", "The shop's front end"),
+    "an owner": RequestLogEntry("/ada", "The shop's front end", signed_in=False),
+    "sign in": RequestLogEntry("/-/sign-in", "Token", signed_in=False),
+    "nothing": RequestLogEntry("/ada/nothing", "There is nothing here", 404, signed_in=False),
+    "empty": RequestLogEntry("/ada/empty", "git push -u origin"),
+    "front": RequestLogEntry("/ada/web", "where it listens"),
+    "file": RequestLogEntry("/ada/web/files/main:src/pkt.py", "def third"),
+    "picture": RequestLogEntry("/ada/web/files/main:logo.svg", "Show the source"),
+    "log": RequestLogEntry("/ada/web/log", "Name the third step"),
+    "commit": RequestLogEntry("/ada/web/commit/main", "A number said too little."),
+    "compare": RequestLogEntry("/ada/web/compare/main...topic", "1 commit ahead"),
+    "refs": RequestLogEntry("/ada/web/refs", "v1.0"),
+    "find": RequestLogEntry("/ada/web/find/main:?q=pkt", "src/pkt.py"),
+    "blame": RequestLogEntry("/ada/web/blame/main:src/pkt.py", "Name the third step"),
+    "cluster": RequestLogEntry("/-/cluster", "node-3"),
+    "pushes": RequestLogEntry("/ada/web/pushes", "topic"),
+    "restore": RequestLogEntry(f"/ada/web/restore?ref=refs/heads/topic&to={'1' * 40}", "force push"),
+    "push": RequestLogEntry("/-/push/{push}", "committed"),
+    "new": RequestLogEntry("/-/new", "First branch"),
+    "account": RequestLogEntry("/-/account", "laptop"),
+    "settings": RequestLogEntry("/ada/web/settings", "Protected branches"),
+    "hostile pushes": RequestLogEntry(f"/{HOSTILE}/pushes", "<script>alert(3)"),
+    "hostile push": RequestLogEntry("/-/push/{hostile_push}", "<script>alert(3)"),
+    "hostile settings": RequestLogEntry(f"/{HOSTILE}/settings", "<script>alert(3)"),
+    "hostile front": RequestLogEntry(f"/{HOSTILE}", SCRIPT),
+    "hostile file": RequestLogEntry(f"/{HOSTILE}/files/{quote(HOSTILE_BRANCH)}:{LONG}.d/{LONG}.py", SCRIPT),
+    "hostile compare": RequestLogEntry(f"/{HOSTILE}/compare/{quote(HOSTILE_BRANCH)}", "1 commit ahead"),
+    "hostile commit": RequestLogEntry(f"/{HOSTILE}/commit/main", SCRIPT),
+    "hostile refs": RequestLogEntry(f"/{HOSTILE}/refs", "<script>alert(3)"),
+    "hostile find": RequestLogEntry(f"/{HOSTILE}/find/main:?q={quote(SCRIPT)}", SCRIPT),
+    "hostile blame": RequestLogEntry(f"/{HOSTILE}/blame/main:{LONG}", SCRIPT),
 }
 
 ALL_RULES = {"rules": {"target-size": {"enabled": True}}}
@@ -90,7 +90,7 @@ def tabs(browser: Browser, scene: Scene) -> Iterator[tuple[Page, Page]]:
         yield one, other
 
 
-def visit(page: Page, scene: Scene, wanted: Visit) -> None:
+def visit(page: Page, scene: Scene, wanted: RequestLogEntry) -> None:
     page.context.clear_cookies()
     if wanted.signed_in:
         page.context.add_cookies([{"name": "gitquorum", "value": scene.ada.cookie(), "url": scene.url}])

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from node.command.client import acting_with
+from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
-from node.command.wallet import Wallet
 from tests.cluster.brokers import Broker, DockerBroker, LocalBroker
 from tests.cluster.given_broker import GivenBroker
 from tests.cluster.harness import Cluster, Work
@@ -187,7 +187,7 @@ def ssh(request: pytest.FixtureRequest, clusters: Clusters, monkeypatch: pytest.
     need("ssh")
     cluster = clusters("ssh")
     monkeypatch.setenv("PATH", f"{cluster.folder / 'bin'}{os.pathsep}{os.environ['PATH']}")
-    with acting_with(Wallet(Home(cluster.home))):
+    with acting_with(CredentialStore(Home(cluster.home))):
         yield from _lent(request, cluster)
 
 

@@ -342,7 +342,7 @@ class Cluster:
             self._tainted.pop(node, None)
 
     def arm(self, fault: str, *nodes: int) -> None:
-        """Restarts these nodes with an armed fault point (node/faults.py), and waits until all is well."""
+        """Restarts these nodes with an armed fault point (node/common/fault_points.py), and waits until all is well."""
         self.start_with({"GITQUORUM_FAULT_POINTS": json.dumps([fault])}, *nodes)
 
     def start_with(self, env: Mapping[str, str], *nodes: int) -> None:

@@ -20,12 +20,12 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from bench.lab import Lab, wait
-from node import story
 from node.command.client import acting_with
+from node.command.credential_store import CredentialStore
 from node.command.drill.push import ZERO, Fate, commit
 from node.command.local import processes
 from node.command.local.home import Home
-from node.command.wallet import Wallet
+from node.common import timeline
 from tests.cluster.harness import free_port_range
 
 NODES = (1, 2, 3)
@@ -205,7 +205,7 @@ class RollingUpgrade:
             for pushed in {each.node: each for _, each in pushes}.values():
                 shown = self.cluster.local(number, f"/transactions/{pushed.txn}")
                 assert shown["outcome"] == "committed", shown
-                assert list(story.picture(shown)), "tx show draws it"
+                assert list(timeline.picture(shown)), "tx show draws it"
 
 
 def rows(data):
@@ -235,7 +235,7 @@ def main():
     with ExitStack() as stack:
         stack.callback(gitquorum, NEW, home, "down")
         gitquorum(old, home, "up", "--broker", options.broker, "--base-port", free_port_range(len(NODES)), "--admin", "ada")
-        stack.enter_context(acting_with(Wallet(home)))
+        stack.enter_context(acting_with(CredentialStore(home)))
         cluster = Lab(home, home.load())
         for name in REPOSITORIES:
             cluster.create(name)

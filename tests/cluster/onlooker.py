@@ -60,7 +60,7 @@ class Got:
         return " ".join(unescape(re.sub(r"<[^>]*>", " ", html)).split())
 
     @property
-    def lasting(self) -> object:
+    def supervisor(self) -> object:
         """All but what differs between any two answers."""
         return self.status, self.body, {k: v for k, v in self.headers.items() if k not in ("date", "x-request-id")}
 
@@ -136,7 +136,7 @@ class Tally:
         if 503 not in (got[right].status, got[wrong].status):
             self.pairs += 1
             self.times_s[what].append((got[right].took_s, got[wrong].took_s))
-            if got[right].lasting != got[wrong].lasting:
+            if got[right].supervisor != got[wrong].supervisor:
                 self.leaks.append(f"{right} differs from {wrong}")
 
 

@@ -36,7 +36,7 @@ from broker.topology import (
     routing_key,
     vhost_limits,
 )
-from node.ports.transport import Letter
+from node.ports.transport import TaggedMessage
 from node.protocol.messages import Refused
 from tests.cluster.brokers import ADMIN, GHOST, MEMBERS, ONE, THREE, TWO, Broker
 from tests.cluster.sources import sources
@@ -199,10 +199,10 @@ async def test_no_node_believes_a_routing_key_in_anothers_name_made_by_dead_lett
 ) -> None:
     """RabbitMQ asks no topic permission of what a queue dead-letters. It keeps ``user_id``, and nobody can sign for another."""
     key = routing_key(THREE, TWO, "claim")
-    captured = codec(THREE).seal(TWO, Letter("1", claim("node-3"))).data
-    signed_by_one = json.loads(codec(ONE).seal(TWO, Letter("1", claim("node-3"))).data)
+    captured = codec(THREE).seal(TWO, TaggedMessage("1", claim("node-3"))).data
+    signed_by_one = json.loads(codec(ONE).seal(TWO, TaggedMessage("1", claim("node-3"))).data)
     lie = json.dumps({**signed_by_one, "sender": THREE}, separators=(",", ":")).encode()
-    honest = codec(ONE).seal(TWO, Letter("1", claim())).data
+    honest = codec(ONE).seal(TWO, TaggedMessage("1", claim())).data
 
     def forge(channel: Any) -> None:
         dead_letter_as(channel, key, {"x-queue-type": queue_type})

@@ -72,8 +72,8 @@ async def test_what_is_no_envelope_goes_to_the_dead_letters(cluster: AmqpCluster
     await until(lambda: dead_lettered(two) == 1, two)
     assert isinstance(await one.ask(TWO, claim()), Refused)
 
-    (letter,) = await seen(cluster.broker, DEAD_QUEUE, bool)
-    assert letter["properties"]["headers"]["x-first-death-reason"] == "rejected"
+    (tagged,) = await seen(cluster.broker, DEAD_QUEUE, bool)
+    assert tagged["properties"]["headers"]["x-first-death-reason"] == "rejected"
 
 
 async def test_a_request_that_always_comes_back_is_dead_lettered_in_the_end(cluster: AmqpCluster) -> None:

@@ -18,13 +18,13 @@ from broker.connection import Link
 from broker.kinds import REPLIES, REQUESTS
 from broker.topology import DEAD_EXCHANGE, DEAD_QUEUE, EXCHANGE, INSPECT_QUEUE, OPERATOR, VHOST, inbox, routing_key
 from node.ports.errors import PeerUnreachable
-from node.ports.transport import Letter
+from node.ports.transport import TaggedMessage
+from node.protocol.epochs import JournalEpoch
 from node.protocol.ids import NodeId, RepoId
-from node.protocol.lives import Life
 from node.protocol.messages import Refused
 from tests.cluster.brokers import ADMIN, ONE, PASSWORDS, THREE, TWO, Broker, broker_definitions
 from tests.cluster.transports import PATIENCE_S, AmqpCluster, Correspondent, amqp_cluster, codec, seen, until, yes
-from tests.kit.broker_samples import REPO, claim, letters, prepare
+from tests.kit.broker_samples import REPO, claim, prepare, tag_all
 
 pytestmark = pytest.mark.cluster
 
@@ -42,9 +42,9 @@ async def test_a_prepare_can_be_fetched_from_inspect_read_and_is_still_there(clu
     for _ in range(2):
         found = await seen(cluster.broker, INSPECT_QUEUE, lambda messages: len(messages) >= 2)
         (asked,) = (item for item in found if item["properties"]["type"] == "gitquorum.prepare.v1")
-        properties, ((letter,), sender) = asked["properties"], of(asked)
+        properties, ((tagged,), sender) = asked["properties"], of(asked)
         assert asked["routing_key"] == "node-1.node%2E2.prepare"
-        assert properties["message_id"] == properties["correlation_id"] == letter["id"]
+        assert properties["message_id"] == properties["correlation_id"] == tagged["id"]
         assert properties["reply_to"] == "gitquorum.node-1.replies"
         assert (properties["app_id"], properties["user_id"], sender) == ("gitquorum", "node-1", "node-1")
         assert properties["content_type"] == "application/json"
@@ -54,13 +54,13 @@ async def test_a_prepare_can_be_fetched_from_inspect_read_and_is_still_there(clu
         assert (headers["sender"], headers["receiver"]) == ("node-1", "node.2")
         assert (headers["repository"], headers["version"]) == ("alice/project", 1)
         assert (headers["ballot"], headers["deadline_s"]) == ("3.node-1.1", "2.000")
-        assert letter["body"]["change"]["requests"][0]["txn"] == "tx-1"
+        assert tagged["body"]["change"]["requests"][0]["txn"] == "tx-1"
         (answer,) = (item for item in found if item["properties"]["type"] == "gitquorum.refused.v1")
         assert answer["properties"]["correlation_id"] == properties["message_id"]
 
 
 def of(message: dict[str, Any]) -> tuple[list[dict[str, Any]], str]:
-    """Letters and sender of an envelope."""
+    """Messages and sender of an envelope."""
     envelope = json.loads(message["payload"])
     return envelope["letters"], envelope["sender"]
 
@@ -77,7 +77,7 @@ async def test_several_letters_in_one_envelope_can_be_read_by_people(cluster: Am
         routing_key(ONE, TWO, REQUESTS),
         routing_key(TWO, ONE, REPLIES),
     ]
-    headers, ids = asked["properties"]["headers"], [letter["id"] for letter in of(asked)[0]]
+    headers, ids = asked["properties"]["headers"], [tagged["id"] for tagged in of(asked)[0]]
     assert (headers["prepare"], headers["claim"]) == (2, 21)
     assert headers["repositories"] == [REPO, *(f"alice/number-{number}" for number in range(9))]
     assert asked["properties"]["message_id"] == answered["properties"]["correlation_id"] == ids[0]
@@ -117,7 +117,7 @@ async def test_what_is_no_envelope_goes_to_the_dead_letters_and_traffic_goes_on(
 
 async def test_a_true_message_carried_by_another_broker_user_is_not_taken(cluster: AmqpCluster) -> None:
     two = await cluster.start(TWO)
-    sealed = codec(ONE).seal(TWO, Letter("1", claim()))
+    sealed = codec(ONE).seal(TWO, TaggedMessage("1", claim()))
     await asyncio.to_thread(publish, cluster.broker, "node-3", "node-3.node%2E2.claim", sealed.data)
     await until(lambda: counters(two)["wrong user"] == 1, two)
     assert not two.deliveries
@@ -125,10 +125,10 @@ async def test_a_true_message_carried_by_another_broker_user_is_not_taken(cluste
 
 async def test_mail_from_an_older_life_is_no_dead_letter(cluster: AmqpCluster) -> None:
     """R4: an honest node sends it, and restarts before it arrives."""
-    before, now = (codec(ONE, life=Life(1, "journal", boot, f"start-{boot}", 5, 5)) for boot in (1, 2))
+    before, now = (codec(ONE, epoch=JournalEpoch(1, "journal", boot, f"start-{boot}", 5, 5)) for boot in (1, 2))
     one, two = await cluster.start(ONE, its_codec=now), await cluster.start(TWO)
     assert isinstance(await one.ask(TWO, claim()), Refused)
-    late = before.seal(TWO, Letter("late", claim(round_=2)))
+    late = before.seal(TWO, TaggedMessage("late", claim(round_=2)))
     await asyncio.to_thread(publish, cluster.broker, ONE, routing_key(ONE, TWO, "claim"), late.data)
     await until(lambda: counters(two)["outdated"] == 1, two)
     assert (len(two.requests), dead_lettered(two)) == (1, 0)
@@ -219,7 +219,7 @@ async def test_inspect_keeps_the_last_messages_only(cluster: AmqpCluster) -> Non
 async def test_all_deliveries_are_acknowledged_and_what_is_refused_keeps_none_of_them(cluster: AmqpCluster) -> None:
     """One acknowledgement covers several deliveries; a bad one between them is rejected by itself."""
     two = await cluster.start(TWO)
-    good = [codec(ONE).seal(TWO, letter).data for letter in letters(*(claim(round_=number) for number in range(1, 601)))]
+    good = [codec(ONE).seal(TWO, tagged).data for tagged in tag_all(*(claim(round_=number) for number in range(1, 601)))]
 
     def publish_all() -> None:
         with closing(connect(cluster.broker, ONE)) as connection:

@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
-from broker.asyncapi import REPLY_WORDS, REQUEST_WORDS, document
 from broker.kinds import BY_MESSAGE, TRANSPORT_REPLIES, TRANSPORT_REQUESTS
 from broker.topology import DEAD_QUEUE, INSPECT_QUEUE
 from node.protocol.messages import Commit
@@ -23,6 +22,7 @@ from tests.cluster.test_inspect import Management
 from tests.cluster.transports import AmqpCluster, amqp_cluster, codec, seen
 from tests.kit.asyncapi_check import validator
 from tests.kit.broker_samples import EVERY_KIND, claim
+from tools.asyncapi import REPLY_WORDS, REQUEST_WORDS, document
 
 pytestmark = pytest.mark.cluster
 
@@ -44,7 +44,7 @@ def checked(messages: list[dict[str, Any]]) -> Counter[str]:
         sent = page["operations"][f"send{word.capitalize()}"]["bindings"]["amqp"]
         assert (properties.get("delivery_mode", 1), properties["expiration"]) == (sent["deliveryMode"], str(sent["expiration"]))
         assert properties["timestamp"] > 0
-        assert max(len(json.dumps(letter["body"])) for letter in payload["letters"]) <= described["x-bytes-max"]
+        assert max(len(json.dumps(tagged["body"])) for tagged in payload["letters"]) <= described["x-bytes-max"]
         found[word] += 1
     return found
 
@@ -75,12 +75,12 @@ async def test_a_message_of_every_kind_through_a_real_broker_is_as_described(clu
 async def test_a_dead_letter_that_was_a_message_keeps_its_headers_beside_rabbitmqs(cluster: AmqpCluster) -> None:
     one, _ = await cluster.start(ONE, its_codec=codec(ONE, "another cluster")), await cluster.start(TWO)
     one.post(TWO, claim())
-    (letter,) = await seen(cluster.broker, DEAD_QUEUE, bool)
-    headers = letter["properties"]["headers"]
+    (tagged,) = await seen(cluster.broker, DEAD_QUEUE, bool)
+    headers = tagged["properties"]["headers"]
     assert headers["x-first-death-reason"] == "rejected"
     for word in ("claim", "anything"):
         validator(word, "headers").validate(headers)
-        validator(word, "payload").validate(json.loads(letter["payload"]))
+        validator(word, "payload").validate(json.loads(tagged["payload"]))
 
 
 def test_what_a_living_cluster_says_is_as_described(own_rabbitmq: Cluster, work: Work) -> None:

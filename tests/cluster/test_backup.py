@@ -20,10 +20,10 @@ from node.command.backup.restore import restore
 from node.command.backup.source import Source
 from node.command.backup.verify import verify
 from node.command.client import acting_with, request
-from node.command.importing import portions
+from node.command.credential_store import CredentialStore
+from node.command.importing import ref_batches
 from node.command.local.home import Home
 from node.command.output import CommandError, Exit
-from node.command.wallet import Wallet
 from node.protocol.change import PackRef
 from node.protocol.ids import RefName, RepoId
 from node.protocol.register import Register
@@ -44,7 +44,7 @@ class Site:
         folder.mkdir()
         self.cluster = Cluster(folder, "direct", base_port=free_port_range(len(NODES)))
         self.url = self.cluster.url(1)
-        self.wallet = Wallet(Home(self.cluster.home))
+        self.wallet = CredentialStore(Home(self.cluster.home))
 
     def up(self, admin: str) -> None:
         options = ("--base-port", str(self.cluster.base_port), "--broker", "direct", "--admin", admin)
@@ -168,7 +168,7 @@ def test_a_cluster_that_has_lost_all_disks_comes_back(site: Site, tmp_path: Path
     assert "all is whole" in site.cluster.cli("backup", "verify", str(path)).out
     shutil.rmtree(site.cluster.home)
     site.up("new")
-    site.wallet = Wallet(Home(site.cluster.home))
+    site.wallet = CredentialStore(Home(site.cluster.home))
     with acting_with(site.wallet):
         site.do("PATCH", "/access", {"new": desk})
         del rights["eve"]["keys"]  # S3
@@ -176,16 +176,16 @@ def test_a_cluster_that_has_lost_all_disks_comes_back(site: Site, tmp_path: Path
             backup(site.url, path, 1, output)
 
         def interrupted(*arguments: Any) -> Iterator[None]:
-            yield from portions.written(*arguments)
+            yield from ref_batches.written(*arguments)
             raise KeyboardInterrupt
 
         with monkeypatch.context() as changed:
-            changed.setattr(portions, "UPDATES_PER_REQUEST_MAX", 2)
+            changed.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 2)
             changed.setattr(restoring, "written", interrupted)
             with pytest.raises(KeyboardInterrupt):
                 restore(site.url, path, output, only=["acme/web"])
             assert len(site.refs("acme/Web")) == 2
-            changed.setattr(restoring, "written", portions.written)
+            changed.setattr(restoring, "written", ref_batches.written)
             assert restore(site.url, path, output, only=["acme/web"])["restored"] == ["acme/web"]
         done = site.cluster.cli("restore", str(path), "--json", timeout_s=120).json()
         assert (done["restored"], done["existing"]) == (["acme/empty", *BUSY, "bob/own"], ["acme/web"])

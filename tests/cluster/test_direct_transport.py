@@ -1,4 +1,4 @@
-"""What is direct HTTP's own: mail in responses, questions, packs as a stream, refusals as problem+json, and peers that
+"""What is direct HTTP's own: messages in responses, questions, packs as a stream, refusals as problem+json, and peers that
 misbehave."""
 
 import asyncio
@@ -15,14 +15,14 @@ from aiohttp import web
 from broker.direct import HELD_MAX, HttpPeers
 from broker.direct_server import DirectServer
 from broker.kinds import BY_MESSAGE, Kind
-from node.fakes.fakes import Answering
 from node.ports.errors import Busy, NoAnswer, PeerUnreachable
-from node.ports.transport import DirectAnswer, Letter
+from node.ports.transport import DirectAnswer, TaggedMessage
 from node.protocol.ids import NodeId
 from node.protocol.messages import Download, History, HistoryEntry, HistoryPage, Message, Ping, Pong, Query
 from tests.cluster.brokers import GHOST, ONE, TWO
 from tests.cluster.transports import PATIENCE_S, DirectCluster, codec, direct_cluster, nothing, pong, until
-from tests.kit.broker_samples import CHANGE, PACK, REPO, claim, letters, prepare, refused
+from tests.fakes.fakes import Answering
+from tests.kit.broker_samples import CHANGE, PACK, REPO, claim, prepare, refused, tag_all
 
 BYTES = bytes(range(256)) * 4
 DOWNLOAD = Download(REPO, PACK, index=False)
@@ -36,7 +36,7 @@ async def cluster() -> AsyncIterator[DirectCluster]:
 
 
 def sealed(*messages: Message, by: NodeId = ONE, cluster: str = "test", to: NodeId = TWO) -> bytes:
-    (envelope,) = codec(by, cluster).seal_all(to, letters(*messages))
+    (envelope,) = codec(by, cluster).seal_all(to, tag_all(*messages))
     return envelope.data
 
 
@@ -81,7 +81,7 @@ async def test_a_late_vote_travels_by_itself(cluster: DirectCluster) -> None:
     with patch("broker.direct.HOLD_S", 0.1):
         (reply,) = one.post(TWO, claim())
         await until(lambda: not cluster.transports[0]._sending, one)
-    two.transport.post(ONE, [Letter("node-1-1", refused(5))])
+    two.transport.post(ONE, [TaggedMessage("node-1-1", refused(5))])
     async with asyncio.timeout(PATIENCE_S):
         assert await reply == refused(5)
     assert not one.lost + two.lost

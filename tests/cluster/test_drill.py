@@ -95,7 +95,7 @@ def test_a_drill_spares_a_cluster_that_allows_none_and_one_that_is_not_well(dire
     assert "given by URL" in by_url.err
     assert "drills = true" in by_url.err
     direct.kill(3)
-    unwell = direct.cli("drill", "--yes", "--only", "kill", ok=False)
-    assert unwell.code == Exit.UNAVAILABLE, unwell.said
-    assert "node-3" in unwell.err
+    unhealthy = direct.cli("drill", "--yes", "--only", "kill", ok=False)
+    assert unhealthy.code == Exit.UNAVAILABLE, unhealthy.said
+    assert "node-3" in unhealthy.err
     assert json.dumps(direct.cli("repo", "list", "--json").json()).count("gitquorum-drill") == 0

@@ -1,8 +1,8 @@
 """Nodes and broker that die, at the worst moments (docs/rules.md C3–C8, R1, V6).
 
 A push that is in doubt is made with git's ``pre-push`` hook: it runs when git has read the refs and has sent nothing yet. The
-coordinator's death between votes and decision is a fault point of the node (node/faults.py); its log line is counted, so that
-a fault which never fired fails the test.
+coordinator's death between votes and decision is a fault point of the node (node/common/fault_points.py); its log line is
+counted, so that a fault which never fired fails the test.
 """
 
 import re

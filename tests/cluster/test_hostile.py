@@ -23,12 +23,12 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from api.git.pkt import pkt
 from broker.kinds import BY_MESSAGE, REQUESTS
 from node.config import Config
-from node.keys import Keyring, public_text, read_private
-from node.ports.transport import Letter
+from node.crypto.keys import Keyring, public_text, read_private
+from node.ports.transport import TaggedMessage
 from node.protocol.certificate import Certificate, SignedVote
 from node.protocol.change import Change, ChangeKind, RefUpdate, Request
+from node.protocol.epochs import JournalEpoch
 from node.protocol.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
-from node.protocol.lives import Life
 from node.protocol.messages import Abort, Claim, Commit, Message, Ping, Prepare, Query, Stage, TransportRequest
 from tests.cluster.harness import NODES, Cluster, Work, git, timed, wait
 from tests.kit.broker_samples import codec
@@ -414,7 +414,7 @@ class Forger:
             public = {NodeId(member.id): member.public_keys for member in config.members}
             keyring = Keyring(self.me, read_private(config.private_key), public)
         self._codec = partial(codec, self.me, {self.me: keyring}, cluster_name or config.signed_cluster)
-        self.life: Life | None = None
+        self.epoch: JournalEpoch | None = None
 
     def send(self, message: Message, to: int, *, claiming: int | None = None, spoil: tuple[bytes, bytes] | None = None) -> int:
         """HTTP status of the answer; ``claiming``: the receiver that the envelope names."""
@@ -425,17 +425,17 @@ class Forger:
         return self.post(to, REQUESTS if isinstance(message, TransportRequest) else BY_MESSAGE[type(message)].word, data).status
 
     def sealed(self, message: Message, to: int) -> bytes:
-        return self._codec(self.life).seal(NodeId(f"node-{to}"), Letter("by-hand", message)).data
+        return self._codec(self.epoch).seal(NodeId(f"node-{to}"), TaggedMessage("by-hand", message)).data
 
     def post(self, to: int, word: str, data: bytes) -> Reply:
         answer = call(self.cluster.url(to), "POST", f"/replicate/{word}", data, {"Content-Type": "application/json"})
         assert b"Traceback" not in answer.data
         return answer
 
-    def take_life(self) -> None:
+    def take_epoch(self) -> None:
         """Speak from the life of the node whose key it is: every other node tells it. From another one, nothing counts."""
-        (letter,) = self.post(1, "ping", self.sealed(Ping(), 1)).json["letters"]
-        self.life = Life(**letter["body"]["seen"])
+        (tagged,) = self.post(1, "ping", self.sealed(Ping(), 1)).json["letters"]
+        self.epoch = JournalEpoch(**tagged["body"]["seen"])
 
     def change(self, base: Position, oid: str) -> Change:
         request = Request(
@@ -530,7 +530,7 @@ def test_a_commit_without_a_quorum_of_signatures_is_taken_from_no_node(direct: C
     base, oid = standing(direct, name)
     liar = Forger(direct, name, key_of=2)
     assert liar.send(Claim(liar.repository, liar.voters.digest, Ballot(1, liar.me, 0), 1.0), 1) == 409, "from another life"
-    liar.take_life()
+    liar.take_epoch()
     (made_up,) = (message for message in liar.messages(base, oid) if isinstance(message, Commit))
     with moving_nothing(direct, name):
         for node in (1, 3):

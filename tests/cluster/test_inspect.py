@@ -63,11 +63,11 @@ def test_a_prepare_can_be_fetched_read_and_is_still_there(own_rabbitmq: Cluster,
 
     prepares = wait(of_both, 60, "the push's prepares are in the inspect queue")
     assert {each["routing_key"] for each in prepares} == {"node-1.node-2.prepare", "node-1.node-3.prepare"}
-    properties, (letter,) = prepares[0]["properties"], json.loads(prepares[0]["payload"])["letters"]
+    properties, (tagged,) = prepares[0]["properties"], json.loads(prepares[0]["payload"])["letters"]
     assert prepares[0]["exchange"] == "gitquorum"
     assert prepares[0]["payload_encoding"] == "string"
     assert properties["content_type"] == "application/json"
-    assert properties["message_id"] == properties["correlation_id"] == letter["id"]
+    assert properties["message_id"] == properties["correlation_id"] == tagged["id"]
     assert properties["reply_to"] == "gitquorum.node-1.replies"
     assert properties["app_id"] == "gitquorum"
     assert properties["user_id"] == "node-1"
@@ -79,7 +79,7 @@ def test_a_prepare_can_be_fetched_read_and_is_still_there(own_rabbitmq: Cluster,
     assert int(headers["version"]) == 2
     assert headers["ballot"].split(".")[1] == "node-1"
     assert float(headers["deadline_s"]) > 0, "how long the coordinator counts"
-    update = letter["body"]["change"]["requests"][0]["updates"][0]
+    update = tagged["body"]["change"]["requests"][0]["updates"][0]
     assert (update["ref"], update["new"]) == ("refs/heads/main", oid)
     payloads = Counter(each["payload"] for each in prepares)
     wait(

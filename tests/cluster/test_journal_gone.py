@@ -28,7 +28,7 @@ def renamed(place: Path, _: Path) -> None:
 
 def replaced(place: Path, old: Path) -> None:
     renamed(place, old)
-    shutil.copytree(old, place, symlinks=True, dirs_exist_ok=True)  # the node may have made the folder anew
+    shutil.copytree(old, place, symlinks=True, dirs_exist_ok=True)  # the node may have made the folder again
 
 
 Strike = Callable[[Path, Path], None]

@@ -7,8 +7,8 @@ from contextlib import closing
 import pytest
 
 from bench.lab import Lab, lab, wait
+from node.command.credential_store import CredentialStore
 from node.command.drill.push import ZERO, commit
-from node.command.wallet import Wallet
 from tests.cluster.onlooker import PUBLIC, Browser, watch
 
 pytestmark = pytest.mark.cluster
@@ -21,7 +21,7 @@ def says(browser: Browser, node: int, *words: str) -> None:
 
 
 def operator(cluster: Lab) -> Browser:
-    return Browser(cluster, Wallet(cluster.home).page_word(cluster.node(1).url))
+    return Browser(cluster, CredentialStore(cluster.home).page_word(cluster.node(1).url))
 
 
 @pytest.mark.slow

@@ -1,5 +1,5 @@
-"""Disks that are lost, set back or doubled, under real processes (docs/rules.md, R4): noticed and mended with no operator, but
-where a majority is gone. What each fault did is asserted (a new incarnation), so that one that did nothing fails.
+"""Disks that are lost, set back or doubled, under real processes (docs/rules.md, R4): noticed and repaired with no operator,
+but where a majority is gone. What each fault did is asserted (a new incarnation), so that one that did nothing fails.
 """
 
 import shutil

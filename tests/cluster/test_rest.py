@@ -10,7 +10,7 @@ import pytest
 
 from node.command.repos import next_page
 from node.config import Config
-from node.keys import Keyring, read_private
+from node.crypto.keys import Keyring, read_private
 from node.protocol.certificate import Certificate, SignedVote
 from node.protocol.ids import Ballot, Digest, NodeId, Position, RepoId
 from tests.cluster.harness import DEADLINE_S, NODES, Cluster, Work, timed, wait

@@ -16,12 +16,12 @@ from broker.direct import DirectTransport, HttpPeers
 from broker.direct_server import DirectServer
 from broker.topology import QueueType
 from node.command.local.sockets import free_ports
-from node.fakes.fakes import Answering, DirectHandler, DownloadHandler
-from node.ports.transport import Letter, Transport
+from node.ports.transport import TaggedMessage, Transport
+from node.protocol.epochs import JournalEpoch
 from node.protocol.ids import NodeId
-from node.protocol.lives import Life
 from node.protocol.messages import Pong, TransportReply, TransportRequest
 from tests.cluster.brokers import MEMBERS, Broker
+from tests.fakes.fakes import Answering, DirectHandler, DownloadHandler
 from tests.kit import broker_samples
 from tests.kit.broker_samples import keyrings, refused
 
@@ -33,8 +33,8 @@ Handler = Callable[[NodeId, TransportRequest], TransportReply | None]
 """Answers a request, or leaves it unanswered."""
 
 
-def codec(node: NodeId, cluster: str = "test", life: Life | None = None) -> Codec:
-    return broker_samples.codec(node, RINGS, cluster, life, members=MEMBERS)
+def codec(node: NodeId, cluster: str = "test", epoch: JournalEpoch | None = None) -> Codec:
+    return broker_samples.codec(node, RINGS, cluster, epoch, members=MEMBERS)
 
 
 def yes(sender: NodeId, message: TransportRequest) -> TransportReply:
@@ -51,20 +51,20 @@ async def nothing(sender: NodeId, message: object) -> None:
 
 
 class Correspondent:
-    """A node that has nothing but mail: answers by its handler, and waits for the replies to its own requests.
+    """A node that has nothing but messages: answers by its handler, and waits for the replies to its own requests.
 
-    Like a real node, it answers in the turn after a delivery, all letters of that delivery together."""
+    Like a real node, it answers in the turn after a delivery, all batch of that delivery together."""
 
     def __init__(self, node: NodeId, transport: Transport, handler: Handler) -> None:
         self.node = node
         self.transport = transport
         self.requests: list[tuple[NodeId, TransportRequest]] = []
         self.deliveries: list[int] = []
-        """How many letters each of them had."""
-        self.unexpected: list[Letter] = []
+        """How many messages each of them had."""
+        self.unexpected: list[TaggedMessage] = []
         """Replies that nobody waits for."""
         self.lost: list[tuple[NodeId, str]] = []
-        """Told by the transport: to whom mail did not arrive, and why."""
+        """Told by the transport: to whom messages did not arrive, and why."""
         self._handler = handler
         self._replies: dict[str, asyncio.Future[TransportReply]] = {}
         self._numbers = count(1)
@@ -72,39 +72,39 @@ class Correspondent:
     def __repr__(self) -> str:
         return f"<{self.node}: {self.transport!r}, lost {self.lost}>"
 
-    def deliver(self, sender: NodeId, letters: Sequence[Letter]) -> None:
-        self.deliveries.append(len(letters))
-        asked = [letter for letter in letters if isinstance(letter.message, TransportRequest)]
-        for letter in letters:
-            if letter in asked:
+    def deliver(self, sender: NodeId, batch: Sequence[TaggedMessage]) -> None:
+        self.deliveries.append(len(batch))
+        asked = [tagged for tagged in batch if isinstance(tagged.message, TransportRequest)]
+        for tagged in batch:
+            if tagged in asked:
                 continue
-            if (reply := self._replies.get(letter.id)) is None or reply.done():
-                self.unexpected.append(letter)
+            if (reply := self._replies.get(tagged.id)) is None or reply.done():
+                self.unexpected.append(tagged)
             else:
-                reply.set_result(cast(TransportReply, letter.message))
+                reply.set_result(cast(TransportReply, tagged.message))
         if asked:
             asyncio.get_running_loop().call_soon(self._answer, sender, asked)
 
     def undeliverable(self, to: NodeId, reason: str, after_s: float = 0.0) -> None:
         self.lost.append((to, reason))
 
-    def _answer(self, sender: NodeId, letters: Sequence[Letter]) -> None:
+    def _answer(self, sender: NodeId, batch: Sequence[TaggedMessage]) -> None:
         replies = []
-        for letter in letters:
-            message = cast(TransportRequest, letter.message)
+        for tagged in batch:
+            message = cast(TransportRequest, tagged.message)
             self.requests.append((sender, message))
             if (reply := self._handler(sender, message)) is not None:
-                replies.append(Letter(letter.id, reply))
+                replies.append(TaggedMessage(tagged.id, reply))
         if replies:
             self.transport.post(sender, replies)
 
     def post(self, to: NodeId, *messages: TransportRequest) -> "list[asyncio.Future[TransportReply]]":
         """Send these together. Their replies will be the results."""
         loop = asyncio.get_running_loop()
-        letters = [Letter(f"{self.node}-{next(self._numbers)}", message) for message in messages]
-        self.transport.post(to, letters)
-        self._replies |= {letter.id: loop.create_future() for letter in letters}
-        return [self._replies[letter.id] for letter in letters]
+        batch = [TaggedMessage(f"{self.node}-{next(self._numbers)}", message) for message in messages]
+        self.transport.post(to, batch)
+        self._replies |= {tagged.id: loop.create_future() for tagged in batch}
+        return [self._replies[tagged.id] for tagged in batch]
 
     async def ask(self, to: NodeId, message: TransportRequest, *, timeout_s: float = PATIENCE_S) -> TransportReply:
         """Raises ``TimeoutError``."""
@@ -181,10 +181,11 @@ class DirectCluster:
 
 @asynccontextmanager
 async def direct_cluster() -> AsyncIterator[DirectCluster]:
-    """No time limit of mail ends within a test: what waits for one fails, and a machine that stands still changes nothing."""
+    """No time limit of messages ends within a test: what waits for one fails, and a machine that stands still changes
+    nothing."""
     ports = free_ports(len(MEMBERS))
     cluster = DirectCluster(urls={node: f"http://127.0.0.1:{port}" for node, port in zip(MEMBERS, ports, strict=True)})
-    with patch.multiple("broker.direct", HOLD_S=2 * PATIENCE_S, MAIL_TIMEOUT_S=3 * PATIENCE_S):
+    with patch.multiple("broker.direct", HOLD_S=2 * PATIENCE_S, SEND_TIMEOUT_S=3 * PATIENCE_S):
         try:
             yield cluster
         finally:

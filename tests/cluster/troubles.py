@@ -14,9 +14,9 @@ from contextlib import AbstractContextManager, closing, contextmanager
 
 from bench.distance import Distance
 from bench.lab import Lab, lab, wait
-from node import story
 from node.command.drill.push import ZERO, Fate, commit
 from node.command.local import processes
+from node.common import timeline
 
 DELAY_S = 0.05
 
@@ -80,7 +80,7 @@ def told(cluster: Lab, pushes: int, words: str, name: str) -> dict[str, object]:
             pushed = client.push(f"refs/heads/b{number}", ZERO, *commit(ZERO, str(number)))
             assert pushed.fate is Fate.ACKNOWLEDGED, pushed
             txns.append(pushed.txn)
-    causes = [story.causes(cluster.local(2, f"/transactions/{txn}")) for txn in txns]
+    causes = [timeline.causes(cluster.local(2, f"/transactions/{txn}")) for txn in txns]
     others = [sentences for sentences in causes if not sentences or words not in sentences[0]]
     named = sum(any(words in sentence for sentence in sentences) for sentences in causes)
     return {"pushes": pushes, "named": named, "named first": pushes - len(others), "others": others}

@@ -1,7 +1,7 @@
 """Three node containers and a RabbitMQ container on one network, started by testcontainers; stock git through published ports.
 
 The secrets are those of ``gitquorum init --compose``, so that what is tested here is what ``compose.yaml`` mounts. Published
-ports are on 127.0.0.1 and chosen by the engine, anew at every start of a container.
+ports are on 127.0.0.1 and chosen by the engine, again at every start of a container.
 """
 
 import json
@@ -16,8 +16,8 @@ from typing import Any
 
 from node.access.operators import PAGE
 from node.command.client import NodeSilent, acting_with, request
+from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
-from node.command.wallet import Wallet
 from tests.cluster.harness import NODES, Ran, git, refs_of, run, wait
 from tests.containers.engine import ROOT, Engine
 
@@ -53,7 +53,7 @@ class Operator:
     """Whoever made the secrets in ``folder`` can read the nodes' keys, and so may do everything. See ``client.acting_with``."""
 
     def __init__(self, folder: Path) -> None:
-        self._wallet = Wallet(Home(folder / ".gitquorum-compose" / "node-1"))
+        self._wallet = CredentialStore(Home(folder / ".gitquorum-compose" / "node-1"))
 
     def secret(self, url: str = "") -> str:
         return self._wallet.operator()

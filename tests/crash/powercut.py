@@ -103,7 +103,7 @@ class Cuts:
         self.packs += [packed(folder / "packs", f"large-{n}", size=120_000)[0] for n in range(LARGE_PACKS)]
         self.disk = Ext4(folder)
         self.data = self.disk.path / "data"
-        self.life = 0
+        self.epoch = 0
 
     def run(self, cuts: int) -> Report:
         began = time.monotonic()
@@ -118,11 +118,11 @@ class Cuts:
         return self.report
 
     def one(self) -> None:
-        self.life += 1
+        self.epoch += 1
         self._live_and_die()
         self.disk.unmount()
         self.disk.mount()
-        self.life += 1
+        self.epoch += 1
         told = self._child(self._look, None)
         found = next((one for one in told if one["kind"] == "found"), None)
         problems = [one["error"] for one in told if one["kind"] == "broke"]
@@ -146,7 +146,7 @@ class Cuts:
         self.report.in_flight += len(self.memory.asked)
 
     async def _push(self, tell: Callable[..., None], seed: float) -> None:
-        node = Subject(self.data, (A,), lambda kind, **facts: None, None, [], f"life {self.life}")
+        node = Subject(self.data, (A,), lambda kind, **facts: None, None, [], f"life {self.epoch}")
         await node.start()
         tell("started")
         async with asyncio.TaskGroup() as group:
@@ -224,7 +224,7 @@ class Cuts:
     # ------------------------------------------------------------ after it
 
     async def _look(self, tell: Callable[..., None]) -> None:
-        node = Subject(self.data, (A,), lambda kind, **facts: None, None, [], f"life {self.life}")
+        node = Subject(self.data, (A,), lambda kind, **facts: None, None, [], f"life {self.epoch}")
         await node.start()
         await node.settle()
         problems = await checks.leftovers(node) + await checks.visible(node, []) + await node.settle_doubts()

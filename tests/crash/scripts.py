@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.access.rules import Credential
+from node.maintenance.pack_replacement import NotReplaced
 from node.ports.errors import NodeError
 from node.ports.objects import EMPTY_PACK
 from node.ports.service import Command
@@ -21,11 +22,10 @@ from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
 from node.protocol.register import Register
 from node.service.push import whole
-from node.upkeep.replacing import NotReplaced
 from tests.crash.subject import Subject
 from tests.crash.values import NAME, A, B, C, Chain, Packed, packed
 from tests.kit.insides import context, packing_parts, sweeping
-from tests.kit.joined import files_of, pack_files
+from tests.kit.repacked import files_of, pack_files
 from tests.kit.storage import git
 
 SMALL, LARGE = 2_000, 150_000
@@ -154,7 +154,7 @@ def _only_listed_packs(node: Subject, register: Register) -> bool:
     return folder.is_dir() and pack_files(folder) == files_of(register)  # the fault "gone" takes the folder
 
 
-async def _remove_strays(node: Subject) -> None:
+async def _remove_obsolete(node: Subject) -> None:
     """Both rounds of K4. A round waits only seconds for the disk, and counts on a later one."""
     _, removal = packing_parts(node.runtime)
     removal._keep_s = 0.0
@@ -171,7 +171,7 @@ async def _join(script: Script, node: Subject) -> bool:
         if len(replica.register.packs) > 1:
             with suppress(NotReplaced):
                 await joining.join(replica.register, replica.register.needs(0).packs)
-        await _remove_strays(node)
+        await _remove_obsolete(node)
     except NodeError as error:
         node.tell("no", reason=str(error))
         return False
@@ -202,8 +202,8 @@ async def _sweep(script: Script, node: Subject) -> bool:
         if replica.register.marked_packs:
             with suppress(NotReplaced):
                 await sweeping(node.runtime).sweep(replica.register)
-        await _remove_strays(node)
-        erased = await context(node.runtime).journal.care.erase_deleted()
+        await _remove_obsolete(node)
+        erased = await context(node.runtime).journal.integrity.erase_deleted()
     except NodeError as error:
         node.tell("no", reason=str(error))
         return False

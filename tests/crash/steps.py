@@ -27,7 +27,7 @@ from typing import Any
 import structlog
 
 from node.ports.errors import NotAMember
-from node.protocol.lives import MemberState
+from node.protocol.epochs import MemberState
 from tests.crash import checks, seccomp, watch
 from tests.crash.scripts import ALONE, Script, all_scripts
 from tests.crash.subject import Subject, hurry
@@ -67,7 +67,7 @@ class Place:
 
     def _make_template(self) -> None:
         self.fresh(empty=True)
-        told = self.life(lambda tell, room: asyncio.run(self._prepare(tell)))
+        told = self.epoch(lambda tell, room: asyncio.run(self._prepare(tell)))
         assert not told.code, told.told
         shutil.copytree(self.data, self.template)
 
@@ -84,10 +84,10 @@ class Place:
         if not empty:
             shutil.copytree(self.template, self.data)
 
-    def subject(self, tell: Any, life: str) -> Subject:
-        return Subject(self.data, self.script.nodes, tell, self.script.chain, self.script.packs, life)
+    def subject(self, tell: Any, epoch: str) -> Subject:
+        return Subject(self.data, self.script.nodes, tell, self.script.chain, self.script.packs, epoch)
 
-    def life(self, function: Callable[..., None], fault: Fault | None = None, lost: watch.Lost | None = None) -> Seen:
+    def epoch(self, function: Callable[..., None], fault: Fault | None = None, lost: watch.Lost | None = None) -> Seen:
         return watch.run(function, self.data, fault, lost)
 
     # ------------------------------------------------------------ one run
@@ -145,7 +145,7 @@ class Place:
     async def _check_promises(self, tell: Any, told: list[dict[str, Any]]) -> None:
         node = self.subject(lambda kind, **facts: None, "check")
         await node.start()
-        if node.journal.lives.member_record.state is not MemberState.REJOINING:
+        if node.journal.epochs.member_record.state is not MemberState.REJOINING:
             problems = await node.settle_doubts() + await checks.promises(node, told)
         else:
             problems = ["promised, and its journal is lost"] if any(one["kind"] in PROMISES for one in told) else []
@@ -155,7 +155,7 @@ class Place:
     def strike(self, fault: Fault, report: Report, *, restart_first: bool = False) -> bool:
         """One run, and the look at what it left. Returns whether the fault struck."""
         self.fresh()
-        seen = self.life(lambda tell, room: asyncio.run(self._operate(tell, room, fault)), fault)
+        seen = self.epoch(lambda tell, room: asyncio.run(self._operate(tell, room, fault)), fault)
         if not seen.fired:
             return False
         report.struck[fault.call] += 1
@@ -170,11 +170,11 @@ class Place:
             self.data.with_name(watch.KEPT).rename(self.data)
         if seen.lost is not None:
             if restart_first:
-                self.life(lambda tell, room: asyncio.run(self._restart(tell)), lost=seen.lost)
+                self.epoch(lambda tell, room: asyncio.run(self._restart(tell)), lost=seen.lost)
             report.pages_lost += seen.lost.forget()
             seen.lost.close()
         check = self._check_promises if struck_at_start else self._check
-        look = self.life(lambda tell, room: asyncio.run(check(tell, seen.told)))
+        look = self.epoch(lambda tell, room: asyncio.run(check(tell, seen.told)))
         problems += [problem for one in look.told for problem in one.get("problems", [])]
         problems += [f"broke in the check: {one['error']}" for one in look.told if one["kind"] == "broke"]
         if not any(one["kind"] == "checked" for one in look.told):
@@ -220,7 +220,7 @@ def outcome_of(seen: Seen) -> str:
 def points_of(place: Place) -> Counter[str]:
     """A clean run."""
     place.fresh()
-    seen = place.life(lambda tell, room: asyncio.run(place._operate(tell, room, None)))
+    seen = place.epoch(lambda tell, room: asyncio.run(place._operate(tell, room, None)))
     assert [one["done"] for one in seen.told if one["kind"] == "first"] == [True], seen.told
     assert seen.code == 0, seen.told
     return seen.points

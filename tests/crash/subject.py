@@ -10,14 +10,14 @@ from dataclasses import replace
 from pathlib import Path
 
 from node.access.rules import Credential
-from node.fakes.fakes import FakePeers, FakeTransport, LoopClock, Network, SeededEntropy
 from node.hooks.receivers import HttpReceivers
-from node.peers.lives import SeenLives
+from node.maintenance import obsolete_packs, pack_scheduler
+from node.peers.epochs import SeenEpochs
 from node.ports.errors import NodeError, PeerUnreachable
 from node.ports.hooks import HookEdges
 from node.ports.service import Command
+from node.protocol.epochs import MemberState
 from node.protocol.ids import ZERO_OID, NodeId, RefName, RepoId
-from node.protocol.lives import MemberState
 from node.protocol.messages import (
     INLINE_PACK_BYTES_MAX,
     Commit,
@@ -37,16 +37,16 @@ from node.protocol.snapshot import Snapshot
 from node.replica import applier
 from node.replica.host import ReplicaHost
 from node.runtime import Runtime
-from node.storage.git import joinery
+from node.storage.git import repacker
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.journal.journal import SqliteJournal
-from node.upkeep import packing, strays
 from tests.crash.values import NAME, A, B, Chain, Packed, config, keyring
+from tests.fakes.fakes import FakePeers, FakeTransport, LoopClock, Network, SeededEntropy
 from tests.kit.hooks import MemoryMarks
 from tests.kit.insides import breakers, registry
 from tests.kit.lfs import file_of
-from tests.kit.mail import reply_to
+from tests.kit.messaging import reply_to
 
 Tell = Callable[..., None]
 """(kind, **facts): see ``checks.py`` for the kinds."""
@@ -64,8 +64,12 @@ def hurry() -> None:
     """For a whole process; a test that shares one with others has them patched for itself."""
     for name, value in HURRY.items():
         setattr(applier, name, value)
-    joinery.NICE = 0
-    packing.TICK_S, strays.SYNC_LOOK_S, strays.SYNC_LOOKS = 3600.0, 0.01, 300  # the script takes its steps by hand
+    repacker.NICE = 0
+    pack_scheduler.TICK_S, obsolete_packs.SYNC_POLL_S, obsolete_packs.SYNC_POLLS = (
+        3600.0,
+        0.01,
+        300,
+    )  # the script takes its steps by hand
 
 
 class Source:
@@ -95,7 +99,7 @@ class Subject:
     """One life of the node in ``data_dir``."""
 
     def __init__(
-        self, data_dir: Path, nodes: tuple[NodeId, ...], tell: Tell, chain: Chain | None, packs: list[Packed], life: str
+        self, data_dir: Path, nodes: tuple[NodeId, ...], tell: Tell, chain: Chain | None, packs: list[Packed], epoch: str
     ) -> None:
         """``life`` is this one's name: no two lives of a disk may use the same transaction ids."""
         self.data_dir = data_dir
@@ -109,7 +113,7 @@ class Subject:
         self.free_bytes_min = 0
         self.hindered = False
         """Whether a fault may keep the node from going on."""
-        self._entropy = SeededEntropy(f"{A} {life}")
+        self._entropy = SeededEntropy(f"{A} {epoch}")
         self.journal: SqliteJournal
         self.store: DiskObjects
         self.runtime: Runtime
@@ -125,10 +129,10 @@ class Subject:
         self.journal = await asyncio.to_thread(
             SqliteJournal.open, self.data_dir, node=A, cluster=settings.cluster, linger_s=LINGER_S
         )
-        if self.journal.lives.member_record.state is MemberState.NEW:  # founded, without anybody to found it with
-            await self.journal.lives.found((self.journal.identity.journal,), 1)
+        if self.journal.epochs.member_record.state is MemberState.NEW:  # founded, without anybody to found it with
+            await self.journal.epochs.found((self.journal.identity.journal,), 1)
         self.store = await asyncio.to_thread(DiskObjects, self.data_dir, replace(LIMITS, free_bytes_min=self.free_bytes_min))
-        lives = SeenLives(self.journal.lives)
+        epochs = SeenEpochs(self.journal.epochs)
         self.runtime = Runtime(
             settings,
             clock=LoopClock(),
@@ -136,9 +140,9 @@ class Subject:
             signer=keyring(A),
             journal=self.journal,
             store=self.store,
-            transport=FakeTransport(self._network, A, lives),
-            direct=FakePeers(self._network, A, lives),
-            lives=lives,
+            transport=FakeTransport(self._network, A, epochs),
+            direct=FakePeers(self._network, A, epochs),
+            epochs=epochs,
             hooks=HookEdges(b"", HttpReceivers(), MemoryMarks()),
         )
         # The peer answers no heartbeat. However slow the machine is, it must be asked for history and packs.

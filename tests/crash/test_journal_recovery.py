@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from node.command.doctor.journals import sound_journals
-from node.protocol.lives import MemberState
+from node.protocol.epochs import MemberState
 from node.storage.journal.journal import SqliteJournal
 from tests.crash import watch
 from tests.kit.journal_values import ME, commit, create
@@ -24,7 +24,7 @@ def open_(data):
 async def state(data):
     journal = open_(data)
     await journal.close()
-    return journal.lives.member_record.state
+    return journal.epochs.member_record.state
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ def data(tmp_path):
 
     async def run():
         journal = open_(tmp_path / "running")
-        await journal.lives.found([journal.identity.journal], 1)
+        await journal.epochs.found([journal.identity.journal], 1)
         await journal.write(commit(create()), at_ms=1)
         shutil.copytree(tmp_path / "running", tmp_path / "data")
         await journal.close()
@@ -69,9 +69,9 @@ async def test_doctor_names_a_sound_journal_until_the_node_has_rejoined(data):
     (check,) = sound_journals(data)
     assert "damaged-1 has a sound journal (repositories: 1)" in check.detail
     journal = open_(data)
-    assert "gitquorum doctor" in journal.lives.member_record.reason
+    assert "gitquorum doctor" in journal.epochs.member_record.reason
     assert sound_journals(data) == [check]
-    await journal.lives.clear_rejoining(2, (), (), 2)
+    await journal.epochs.clear_rejoining(2, (), (), 2)
     await journal.close()
     assert sound_journals(data) == []
 

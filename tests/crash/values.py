@@ -8,7 +8,7 @@ from random import Random
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from node.config import Config, Member
-from node.keys import Keyring, public_text
+from node.crypto.keys import Keyring, public_text
 from node.protocol.certificate import Certificate, SignedVote, StatementKind
 from node.protocol.change import Change, ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.ids import ORIGIN, ZERO_OID, Ballot, NodeId, Oid, RefName, TxnId

@@ -4,7 +4,7 @@ from functools import cache
 
 from jsonschema_rs import Draft7Validator
 
-from broker.asyncapi import document
+from tools.asyncapi import document
 
 
 @cache

@@ -7,16 +7,16 @@ from typing import Any
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from broker.codec import Codec
-from node.keys import Keyring, public_text
-from node.peers.lives import SeenLives
-from node.ports.transport import Letter
+from node.crypto.keys import Keyring, public_text
+from node.peers.epochs import SeenEpochs
+from node.ports.transport import TaggedMessage
 from node.protocol.acceptor import Accepted
 from node.protocol.certificate import Certificate, SignedVote
 from node.protocol.change import Change, ChangeKind, PackRef, RefUpdate, Request
+from node.protocol.epochs import JournalEpoch, MemberRecord, MemberState
 from node.protocol.hash_tree import Leaf, Subtree
 from node.protocol.ids import ORIGIN, ZERO_OID, Ballot, Digest, NodeId, Oid, RefName, RepoId, TxnId
 from node.protocol.lfs import LargeFile
-from node.protocol.lives import Life, MemberRecord, MemberState
 from node.protocol.messages import (
     Abort,
     AcceptorPage,
@@ -73,16 +73,18 @@ def keyrings(*names: str) -> dict[NodeId, Keyring]:
 
 
 def codec(
-    node: NodeId, rings: Mapping[NodeId, Keyring], cluster: str = "test", life: Life | None = None, **options: Any
+    node: NodeId, rings: Mapping[NodeId, Keyring], cluster: str = "test", epoch: JournalEpoch | None = None, **options: Any
 ) -> Codec:
     """Of a node whose journal stands at ``life``, and which has seen nothing of the others."""
-    lives: Any = SimpleNamespace(life=life or Life(1, f"journal of {node}", 1, f"{node}", 1), incarnations=(), seen={})
-    return Codec(cluster, node, rings[node], SeenLives(lives), **options)
+    epochs: Any = SimpleNamespace(
+        epoch=epoch or JournalEpoch(1, f"journal of {node}", 1, f"{node}", 1), incarnations=(), seen={}
+    )
+    return Codec(cluster, node, rings[node], SeenEpochs(epochs), **options)
 
 
-def letters(*messages: Message) -> list[Letter]:
+def tag_all(*messages: Message) -> list[TaggedMessage]:
     """Their ids are "1", "2" and so on."""
-    return [Letter(str(number), message) for number, message in enumerate(messages, 1)]
+    return [TaggedMessage(str(number), message) for number, message in enumerate(messages, 1)]
 
 
 def prepare(sender: str = "node-1", txn: str = "tx-1", pack_bytes: int = 0) -> Prepare:
@@ -113,7 +115,7 @@ CREATION = Change(
     REPO, ORIGIN, ChangeKind.CREATE, (Request(TxnId("tx-0"), "anonymous", NODE, 1),), name="Alice/Project", voters=VOTERS
 )
 
-LIFE = Life(1, "journal", 3, "boot id", 40)
+EPOCH = JournalEpoch(1, "journal", 3, "boot id", 40)
 
 EVERY_KIND: tuple[Message, ...] = (
     claim(),
@@ -124,7 +126,7 @@ EVERY_KIND: tuple[Message, ...] = (
     refused(),
     Vote(REPO, VOTERS.digest, BALLOT, 2, VoteKind.YES, CHANGE.position, ORIGIN, 1, signature=b"\x02" * 64),
     Stage(REPO, (PACK,), (NODE,)),
-    Ping(LIFE, LIFE),
+    Ping(EPOCH, EPOCH),
     Query(REPO),
     History(REPO, 0),
     Summaries(0),
@@ -142,14 +144,14 @@ EVERY_KIND: tuple[Message, ...] = (
     SnapshotPage(900, refs=((RefName("refs/heads/main"), Oid("a" * 40), None),), more=True),
     HookMarkPage("a-run", 8, (HookMark("hook:ci@5", REPO, 3, 4),), False, "ab", (("hook:ci@5", "the receiver answered 502"),)),
     Staged(REPO, False, "no room"),
-    Pong("journal", 1, 2, True, LIFE, None, MemberRecord(MemberState.MEMBER, ("journal",))),
+    Pong("journal", 1, 2, True, EPOCH, None, MemberRecord(MemberState.MEMBER, ("journal",))),
     Status(REPO, VOTERS.digest, 1, ORIGIN, BALLOT, ORIGIN, True, 0),
     HistoryPage(REPO, (HistoryEntry(CREATION, CERTIFICATE, 5), HistoryEntry(CHANGE, None, 6)), CHANGE.position, 0),
     SummaryPage("journal", 7, (Summary(REPO, CHANGE.position),)),
     TreePage((Subtree("", hashes=("1:ab",) * 16), Subtree("0a", (Leaf(REPO, CHANGE.position),)))),
     TransactionReport(TxnId("tx-1"), '{"a": 1}'),
     Enrolment(True, 2),
-    Enrolment(True, 2, LIFE),
+    Enrolment(True, 2, EPOCH),
     AcceptorPage(True, (HeldRecord(REPO, VOTERS, BALLOT, Accepted(BALLOT, ORIGIN, CREATION), ORIGIN),), False, 1, ((NODE, 2),)),
-    AcceptorPage(True, (HeldRecord(REPO, VOTERS, BALLOT, None, ORIGIN, True),), False, 1, (), LIFE, ((NODE, LIFE),)),
+    AcceptorPage(True, (HeldRecord(REPO, VOTERS, BALLOT, None, ORIGIN, True),), False, 1, (), EPOCH, ((NODE, EPOCH),)),
 )

@@ -23,7 +23,16 @@ from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReach
 from node.ports.journal import TransactionRecord
 from node.ports.levels import MemberLevels, UpgradeState
 from node.ports.lfs import Forked
-from node.ports.service import AccessControl, AccessLogPage, Consistency, NewToken, NodeState, PeerState, ReplicaView, TokenWish
+from node.ports.service import (
+    AccessControl,
+    AccessLogPage,
+    Consistency,
+    NewToken,
+    NodeState,
+    PeerState,
+    ReplicaView,
+    TokenRequest,
+)
 from node.protocol.certificate import Certificate, SignedVote
 from node.protocol.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.ids import Ballot, NodeId, Position, RefName, RepoId, TxnId, digest_of
@@ -111,7 +120,7 @@ class FakeService:
         shown = [each for each in found if each.version <= since + limit]
         return AccessLogPage(shown, since + limit if len(shown) < len(found) else None)
 
-    async def create_token(self, by: Credential, wish: TokenWish) -> NewToken:
+    async def create_token(self, by: Credential, wish: TokenRequest) -> NewToken:
         token = Token(sha256_of(wish.name), wish.may or "write")
         old = tokens_of(self.access.snapshot.records.get(check_name(wish.holder)))
         if wish.name in old and not wish.rotate:

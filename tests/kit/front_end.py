@@ -13,7 +13,7 @@ from api.app import create_app
 from api.server.connection import Connections
 from api.server.limits import Limits
 from api.server.server import listen, serve
-from node.tls import ServerCertificate
+from node.crypto.tls import ServerCertificate
 from tests.kit.certificates import certify
 from tests.kit.fake_service import FakeService, make_config
 from tests.kit.stalls import ignore_stalls

@@ -9,7 +9,11 @@ import sqlite3
 from collections.abc import Callable, Iterable, MutableMapping, Sized
 from typing import Any, TypeVar
 
-from node.fakes.journal import MemoryJournal
+from node.maintenance.garbage_collection import GarbageCollector
+from node.maintenance.obsolete_packs import ObsoletePackRemoval
+from node.maintenance.pack_scheduler import PackScheduler
+from node.maintenance.repack import RepackJob
+from node.maintenance.repair import Repair
 from node.peers.breaker import Breakers
 from node.peers.peers import Peers
 from node.protocol.ids import RepoId, TxnId
@@ -21,11 +25,7 @@ from node.storage.git.index_pack import IndexPack
 from node.storage.git.store import DiskObjects
 from node.storage.journal.group_commit import GroupCommit
 from node.storage.journal.journal import SqliteJournal
-from node.upkeep.joining import Joining
-from node.upkeep.packing import Packing
-from node.upkeep.repair import Repair
-from node.upkeep.strays import StrayRemoval
-from node.upkeep.sweeping import Sweeping
+from tests.fakes.journal import MemoryJournal
 
 T = TypeVar("T")
 
@@ -40,17 +40,17 @@ def registry(runtime: Runtime) -> Registry:
     return runtime._registry
 
 
-def packing(runtime: Runtime) -> Packing:
+def packing(runtime: Runtime) -> PackScheduler:
     return runtime._packing
 
 
-def packing_parts(runtime: Runtime) -> tuple[Joining, StrayRemoval]:
+def packing_parts(runtime: Runtime) -> tuple[RepackJob, ObsoletePackRemoval]:
     assert runtime._packing._removal is not None
     return runtime._packing._joining, runtime._packing._removal
 
 
-def sweeping(runtime: Runtime) -> Sweeping:
-    return runtime._packing._sweeping
+def sweeping(runtime: Runtime) -> GarbageCollector:
+    return runtime._packing._collector
 
 
 def loaded(runtime: Runtime) -> Sized:
@@ -73,7 +73,7 @@ def late_answers(runtime: Runtime) -> Sized:
 
 def followed(runtime: Runtime) -> Iterable[Any]:
     """What the node has seen of each peer's journal."""
-    return runtime._follower._seen.values()
+    return runtime._lag_detector._seen.values()
 
 
 def transfers(runtime: Runtime) -> Sized:
@@ -82,12 +82,12 @@ def transfers(runtime: Runtime) -> Sized:
 
 
 def repair(runtime: Runtime) -> Repair:
-    return runtime.care._repair
+    return runtime.integrity._repair
 
 
 def unanswered(replica: ReplicaHost) -> int:
     """The clients and the peers that wait for an answer of this replica."""
-    return len(replica._answers) + replica._letters.owed
+    return len(replica._answers) + replica._messages.owed
 
 
 # ---------------------------------------------------------------- its journal
@@ -122,7 +122,7 @@ def connection(journal: SqliteJournal) -> sqlite3.Connection:
 
 def copy_back_next(journal: SqliteJournal) -> None:
     """The next transaction is one of the few after which the log is copied back into the database."""
-    journal._beneath._due = 0
+    journal._wal_guard._due = 0
 
 
 async def damage(journal: SqliteJournal, sql: str, *parameters: object) -> None:
@@ -140,7 +140,7 @@ async def look(journal: SqliteJournal, question: Callable[[sqlite3.Connection], 
 
 def warm_processes(store: DiskObjects) -> MutableMapping[IndexPack, asyncio.TimerHandle]:
     """Those that wait for a small pack."""
-    return store._shared.judge._warm
+    return store._shared.validator._warm
 
 
 def held_packs(store: DiskObjects) -> set[str]:

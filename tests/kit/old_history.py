@@ -3,7 +3,7 @@
 import pytest
 
 from node.protocol.ids import RepoId
-from node.storage.journal import aging, blocks
+from node.storage.journal import blocks, compaction
 from node.storage.journal.journal import SqliteJournal
 from tests.kit.insides import look, within
 
@@ -12,12 +12,12 @@ LATE_MS = 2**50
 
 def small_blocks(monkeypatch: pytest.MonkeyPatch, rows: int = 4) -> None:
     monkeypatch.setattr(blocks, "ROWS_MAX", rows)
-    monkeypatch.setattr(aging, "NEWEST_PLAIN", 0)
+    monkeypatch.setattr(compaction, "NEWEST_PLAIN", 0)
 
 
 async def compress(journal: SqliteJournal, repository: RepoId, before_ms: int = LATE_MS) -> list[tuple[int, int]]:
     """All that is due. Returns ``spans``."""
-    while await journal.care.compress(repository, before_ms) is not None:
+    while await journal.integrity.compress(repository, before_ms) is not None:
         pass
     return await spans(journal)
 

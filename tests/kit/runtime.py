@@ -19,10 +19,9 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from node.access.rules import Credential
 from node.config import Config, Member
-from node.fakes.fakes import FakeObjects, FakePeers, FakeTransport, LoopClock, Network, SeededEntropy
-from node.fakes.journal import MemoryJournal
-from node.keys import Keyring, public_text
-from node.peers.lives import SeenLives
+from node.crypto.keys import Keyring, public_text
+from node.crypto.tls import ServerCertificate
+from node.peers.epochs import SeenEpochs
 from node.ports.errors import StorageError
 from node.ports.hooks import HookEdges
 from node.ports.service import Command, Consistency
@@ -35,7 +34,8 @@ from node.runtime import Runtime
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.lfs.bucket import S3Bucket
-from node.tls import ServerCertificate
+from tests.fakes.fakes import FakeObjects, FakePeers, FakeTransport, LoopClock, Network, SeededEntropy
+from tests.fakes.journal import MemoryJournal
 from tests.kit.hooks import KEY, FakeReceiver, FakeReceivers, MemoryMarks
 from tests.kit.insides import registry
 from tests.kit.stalls import ignore_stalls
@@ -132,8 +132,8 @@ class Box:
     async def start(self) -> None:
         cluster = self._cluster
         cluster.network.down.discard(self.node)
-        self._entropy = SeededEntropy(f"{self.node} {cluster.lives}")
-        lives = SeenLives(self.journal.lives)
+        self._entropy = SeededEntropy(f"{self.node} {cluster.epochs}")
+        epochs = SeenEpochs(self.journal.epochs)
         config = cluster.config(self.node)
         runtime = self._runtime = Runtime(
             config,
@@ -142,16 +142,16 @@ class Box:
             signer=cluster.signers[self.node],
             journal=self.journal,
             store=self.store,
-            transport=FakeTransport(cluster.network, self.node, lives),
-            fallback=cluster.fallback and FakeTransport(cluster.fallback, self.node, lives),
-            direct=FakePeers(cluster.network, self.node, lives),
-            lives=lives,
+            transport=FakeTransport(cluster.network, self.node, epochs),
+            fallback=cluster.fallback and FakeTransport(cluster.fallback, self.node, epochs),
+            direct=FakePeers(cluster.network, self.node, epochs),
+            epochs=epochs,
             hooks=HookEdges(KEY, FakeReceivers(cluster.receiver, self.node), self.marks),
             certificate=ServerCertificate.of(config),
             bucket=S3Bucket(config) if config.lfs_store else None,
         )
-        cluster.lives += 1
-        cluster.network.attach(self.node, runtime.serving.on_question, runtime.serving.on_download, lives)
+        cluster.epochs += 1
+        cluster.network.attach(self.node, runtime.serving.on_question, runtime.serving.on_download, epochs)
         await runtime.start()
 
     def release(self) -> Runtime:
@@ -197,7 +197,7 @@ class Cluster:
         self.fallback: Network | None = None
         """The HTTP fallback of the nodes that start from now on."""
         self.receiver = FakeReceiver()
-        self.lives = 0
+        self.epochs = 0
         keys = {node: Ed25519PrivateKey.generate() for node in nodes}
         public = {node: (public_text(key),) for node, key in keys.items()}
         self.signers = {node: Keyring(node, key, public) for node, key in keys.items()}

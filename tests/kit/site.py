@@ -13,7 +13,7 @@ from api.git.smart_http import SmartHttp
 from api.web.app import Web
 from node.access.rules import Credential
 from node.pages.workers import Workers
-from node.ports.service import Command, Consistency, TokenWish
+from node.ports.service import Command, Consistency, TokenRequest
 from node.protocol.ids import ZERO_OID, NodeId, Oid
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
@@ -85,7 +85,7 @@ class Site:
     async def account(self, name: str, *, admin: bool = False, may: str = "all", token: str = "browser") -> Visitor:
         """It is signed in."""
         await self.edit({name: {"kind": "user", "admin": admin}})
-        made = await self.service.create_token(OPERATOR, TokenWish(name, token, may, None, False))
+        made = await self.service.create_token(OPERATOR, TokenRequest(name, token, may, None, False))
         visitor = Visitor(self.apps[A], token=made.secret)
         assert (await visitor.post("/-/sign-in", {"token": made.secret})).status == 303
         return visitor

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from node.ports.errors import JournalDamaged, JournalRefused
-from node.protocol.lives import MemberState
+from node.protocol.epochs import MemberState
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
 from node.storage.git.layout import CONFIG
@@ -82,7 +82,7 @@ async def test_a_node_that_was_killed_while_it_stopped_keeps_its_journal(data, t
         db.execute("PRAGMA user_version = 0")
         killed = shutil.copytree(data, tmp_path / "killed")
     async with opened(killed) as journal:
-        assert journal.lives.member_record.state is MemberState.MEMBER
+        assert journal.epochs.member_record.state is MemberState.MEMBER
 
 
 @pytest.mark.parametrize(
@@ -102,8 +102,8 @@ async def test_a_damaged_repository_stays_damaged_until_it_is_repaired(data, tmp
         assert (await journal.load("alice/again", VOTERS)).register.exists
         with pytest.raises(JournalDamaged):
             await journal.load("alice/busy", VOTERS)
-        await journal.care.repair_history(entry)
-        assert await journal.care.repair_value(await replayed(journal, "alice/busy"))
+        await journal.integrity.repair_history(entry)
+        assert await journal.integrity.repair_value(await replayed(journal, "alice/busy"))
         assert (await journal.load("alice/busy", VOTERS)).register.value == value.value
 
 
@@ -120,7 +120,7 @@ async def test_a_damaged_repository_stays_damaged_until_it_is_repaired(data, tmp
 async def test_a_node_with_a_damaged_promise_or_file_rejoins(data, damage):
     edit(data, damage)
     async with opened(data) as journal:
-        assert journal.lives.member_record.state is MemberState.REJOINING
+        assert journal.epochs.member_record.state is MemberState.REJOINING
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,7 @@
-"""A busy day: clients push, others clone and fetch without a pause, nodes die, and packs are joined and swept all the time.
+"""A busy day: clients push, others clone and fetch without a pause, nodes die, and packs are repacked and swept all the time.
 
     python -m tests.nemesis.busy_day --pushes 10000 --kill-every 120 --sweep-every 30      the settings of a real cluster
-    python -m tests.nemesis.busy_day --pushes 500 --join-packs 8 --keep 1 --quiet 2
+    python -m tests.nemesis.busy_day --pushes 500 --repack-packs 8 --keep 1 --quiet 2
 
 One more client deletes a branch and pushes it again, always with the same pack (K4). No reader may fail, unless its node was
 killed meanwhile. In the end each node has at most 20 packs, equal by checksum, and no other files beside them.
@@ -32,7 +32,7 @@ from node.command.drill.push import ZERO, Client, Fate, Pushed, commit
 from tests.cluster.harness import NODES, Cluster, git, wait
 
 PACKS_MAX = 20
-UPKEEP = ("packs joined", "packs swept", "replaced packs deleted", "bitmap made")
+MAINTENANCE = ("packs joined", "packs swept", "replaced packs deleted", "bitmap made")
 AROUND_S = 0.1
 """A push that begins so near such work counts as one during it."""
 
@@ -62,7 +62,7 @@ class Day:
         self.counts: Counter[str] = Counter()
         self.violations: list[str] = []
         self._upkeep: list[tuple[float, float]] = []
-        """From when to when a node has joined, swept or deleted packs, by ``time.monotonic``."""
+        """From when to when a node has repacked, swept or deleted packs, by ``time.monotonic``."""
         self.over = threading.Event()
         self._turns = dict.fromkeys(NODES, 0)
         """Odd while the node is down."""
@@ -189,7 +189,7 @@ class Day:
                 self.violations.append(f"node-{node} lacks the branch that was pushed again")
             for line in self.cluster.log(node).splitlines():
                 said = json.loads(line) if line.startswith("{") and line.endswith("}") else {}
-                if (event := said.get("event")) in UPKEEP:
+                if (event := said.get("event")) in MAINTENANCE:
                     self.counts[event] += said["count"] if event == "replaced packs deleted" else 1
                     at = datetime.fromisoformat(said["timestamp"]).timestamp() - time.time() + time.monotonic()
                     self._upkeep.append((at - said.get("ms", 0) / 1000 - AROUND_S, at + AROUND_S))

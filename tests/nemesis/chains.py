@@ -14,7 +14,7 @@ from typing import Any
 from tests.nemesis.history import Kind, Operation, Outcome, Update, Value, shown
 from tests.nemesis.repository_model import pushed
 
-UPKEEP = ("pack", "mark", "sweep")
+MAINTENANCE = ("pack", "mark", "sweep")
 """Kinds of changes that move no ref, and are no client's operation."""
 
 
@@ -126,7 +126,7 @@ def _applied(state: Value, change: Change) -> tuple[bool, Value]:
             return state is None, ()
         case "delete":
             return state is not None, None
-        case kind if kind in UPKEEP:
+        case kind if kind in MAINTENANCE:
             return state is not None and not any(request.updates for request in change.requests), state
     for request in change.requests:
         after = pushed(state, request.updates)
@@ -151,7 +151,7 @@ def _owners(operations: Sequence[Operation], chain: Sequence[Change]) -> tuple[d
             nameless.setdefault(_content(each), []).append(each)
     owners: dict[int, list[Operation]] = {}
     times: Counter[int] = Counter()
-    for change in (change for change in chain if change.kind not in UPKEEP):
+    for change in (change for change in chain if change.kind not in MAINTENANCE):
         for request in change.requests:
             owner = named.get(base_of(request.transaction))
             if owner is None:

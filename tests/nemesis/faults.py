@@ -1,4 +1,4 @@
-"""What goes wrong, one function a kind: it breaks something, waits, mends it, and returns how often it really struck.
+"""What goes wrong, one function a kind: it breaks something, waits, repairs it, and returns how often it really struck.
 
 "Really" is looked at: a process is gone or stopped, bytes were held back, the broker says that its alarm is on, the node's own
 clock shows the wrong time, its log says that the fault point fired. What did not strike is not counted, and a kind that never
@@ -26,7 +26,7 @@ import pika
 import psutil
 
 from broker.topology import VHOST
-from node.faults import FaultPoint
+from node.common.fault_points import FaultPoint
 from tests.cluster.brokers import ADMIN
 from tests.nemesis.field import FREE_BYTES_MIN, NODES, Field
 from tests.nemesis.proxy import BROKER, Link, Way
@@ -342,7 +342,7 @@ async def damage_under_readers(scene: Scene) -> int:
     finally:
         await asyncio.gather(*reading)
     after = await scene.field.get(number, "/scrub")
-    # A node that was started again by the other hand counts anew; and what a push wrote again was no damage any more.
+    # A node that was started again by the other hand counts again; and what a push wrote again was no damage any more.
     return int(before[0] == after[0] == 200 and after[1]["repaired"] > before[1]["repaired"])
 
 

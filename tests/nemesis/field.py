@@ -23,12 +23,12 @@ from urllib.parse import quote, urlsplit
 import aiohttp
 
 from broker.topology import OPERATOR, VHOST, definitions
+from node.command.credential_store import CredentialStore
 from node.command.local.home import Cluster, Home, NodePlace
 from node.command.local.init import init, set_transport
 from node.command.local.processes import node_command, node_environment
 from node.command.local.rabbitmq import PrivateRabbitmq, server_script
-from node.command.wallet import Wallet
-from node.host_keys import read_host_keys
+from node.crypto.host_keys import read_host_keys
 from node.protocol.ids import NodeId
 from tests.cluster.brokers import ADMIN, rabbitmqctl
 from tests.cluster.harness import free_port_range
@@ -36,7 +36,7 @@ from tests.cluster.management import Management, word
 from tests.kit.ssh import new_key
 from tests.nemesis.proxy import BROKER, Network
 
-UPKEEP = {
+MAINTENANCE = {
     "GITQUORUM_JOIN_PACKS": "8",
     "GITQUORUM_JOIN_QUIET_S": "20",
     "GITQUORUM_REPLACED_PACKS_KEEP_S": "2",
@@ -131,7 +131,7 @@ class Field:
         self.rabbit = PrivateRabbitmq(self.folder / "broker")
         self.session: aiohttp.ClientSession | None = None
         self._home = Home(self.folder / "cluster")
-        self._wallet = Wallet(self._home)
+        self._wallet = CredentialStore(self._home)
         self._amqp_port = 0
         self._admin = Management("", "", "")
 
@@ -239,7 +239,7 @@ class Field:
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 cwd=node.place.folder,
-                env={**node_environment(kept), **UPKEEP, **self._clock_environment(node), **env},
+                env={**node_environment(kept), **MAINTENANCE, **self._clock_environment(node), **env},
                 start_new_session=True,
             )
 

@@ -51,7 +51,7 @@ def chosen(names: Sequence[str], place: Field) -> tuple[list[Kind], list[str]]:
 
 
 def deck(rng: Random, kinds: Sequence[Kind]) -> Iterator[Kind]:
-    """Each kind as often as it says, in an order that is drawn anew each time."""
+    """Each kind as often as it says, in an order that is drawn again each time."""
     cards = [kind for kind in kinds for _ in range(kind.times)]
     while True:
         yield from rng.sample(cards, len(cards))
@@ -60,7 +60,7 @@ def deck(rng: Random, kinds: Sequence[Kind]) -> Iterator[Kind]:
 async def strike(
     hand: str, kinds: Sequence[Kind], place: Field, seed: int, until: float, tally: Tally, say: Callable[[str], None]
 ) -> None:
-    """One fault after the other, each mended before the next, until that moment (``time.monotonic``); then, for a while, only
+    """One fault after the other, each repaired before the next, until that moment (``time.monotonic``); then, for a while, only
     those that have not struck yet."""
     mine = [kind for kind in kinds if kind.hand == hand]
     if not mine:

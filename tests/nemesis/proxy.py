@@ -1,7 +1,7 @@
 """The network between the nodes, and between nodes and broker: a TCP proxy for each direction of asking, which can go wrong.
 
 Each node sees each peer, and the broker, at a port of its own here: ``node-1→node-2`` carries what node 1 asks of node 2 and
-the answers. A link can hold bytes back, each way by itself (a cut; what was held arrives when it is mended, late, as TCP
+the answers. A link can hold bytes back, each way by itself (a cut; what was held arrives when it is repaired, late, as TCP
 would deliver it), let them pass late, and reset its connections. ``held``, ``late`` and ``reset`` count what really met it.
 Clients go past it.
 """

@@ -28,7 +28,7 @@ OURS = (
     '"event": "handler of ',
 )
 """Events that tell of a fault of ours, which no fault from outside excuses."""
-UPKEEP = {
+MAINTENANCE = {
     "packs joined": 120,
     "packs swept": 120,
     "replaced packs deleted": 120,
@@ -64,7 +64,7 @@ class Summary:
     faults: dict[str, dict[str, int]] = field(default_factory=dict)
     faults_not_possible: list[str] = field(default_factory=list)
     upkeep: dict[str, int] = field(default_factory=dict)
-    """How often the nodes have logged each of ``UPKEEP``."""
+    """How often the nodes have logged each of ``MAINTENANCE``."""
     lost: int = 0
     divergent: int = 0
     non_linearizable: int = 0
@@ -120,7 +120,7 @@ async def run(wish: Wish, say: Say) -> Summary:
         await _storm(wish, place, kinds, town, recorder, tally, say)
         summary.seconds = round(time.monotonic() - began, 1)
         say("peace: everything is mended")
-        await _last_words(place, town, recorder)
+        await _log_tail(place, town, recorder)
         names = [each.name for each in town.all]
         unsettled = await replicas.settled(place, names)
         for number in await place.without_broker(replicas.SETTLED_TIMEOUT_S):
@@ -149,8 +149,8 @@ async def run(wish: Wish, say: Say) -> Summary:
             if '"level":"error"' in line.replace(" ", "") or "Traceback" in line:
                 summary.bad += [f"node-{number} logged: {line[:400]}"] if _is_ours(line) else []
     said = "".join(node.log() for node in place.nodes.values())
-    summary.upkeep = {event: said.count(f'"{event}"') for event in UPKEEP}
-    summary.bad += [f"never: {event}" for event, s in UPKEEP.items() if wish.seconds >= s and not summary.upkeep[event]]
+    summary.upkeep = {event: said.count(f'"{event}"') for event in MAINTENANCE}
+    summary.bad += [f"never: {event}" for event, s in MAINTENANCE.items() if wish.seconds >= s and not summary.upkeep[event]]
     return summary
 
 
@@ -201,7 +201,7 @@ async def _storm(
 
 
 async def _mend(place: Field) -> None:
-    """Whatever a fault left behind; each mends its own, this makes sure."""
+    """Whatever a fault left behind; each repairs its own, this makes sure."""
     place.network.mend()
     if place.rabbit.endpoints() is None:
         await place.broker_start()
@@ -221,7 +221,7 @@ async def _progress(recorder: Recorder, tally: Tally, say: Say) -> None:
         say(f"{recorder.now():.0f} s: {reads} reads; writes: {told}; {sum(tally.fired.values())} faults")
 
 
-async def _last_words(place: Field, town: Town, recorder: Recorder) -> None:
+async def _log_tail(place: Field, town: Town, recorder: Recorder) -> None:
     """Each repository is read once more on every node; one that is deleted is created, so that its history is shown."""
     client = Client("last", {number: node.url for number, node in place.nodes.items()}, recorder)
     try:

@@ -22,7 +22,7 @@ def update(version: int, *changed: tuple[str, str, str], transaction: str = "") 
 
 MAIN_A = update(2, ("main", ZERO, "a"))
 MAIN_B = update(3, ("main", "a", "b"))
-LIFE = """
+EPOCH = """
 A 0–1 create =committed v1
 A 2–3 push main:none→a =committed v2
 B 4–5 push main:a→b =committed v3
@@ -40,33 +40,33 @@ CHAIN = [created(), MAIN_A, MAIN_B]
 
 
 def test_a_good_run_has_no_violation() -> None:
-    assert faults(LIFE, CHAIN, CHAIN, CHAIN) == []
+    assert faults(EPOCH, CHAIN, CHAIN, CHAIN) == []
 
 
 def test_only_acknowledged_pushes_must_be_there_and_unknown_ones_may_be() -> None:
-    told = LIFE + "D 2–3 push main:none→c =unknown\nD 4–5 push main:a→e =aborted\nD 4–5 push main:q→f =rejected"
+    told = EPOCH + "D 2–3 push main:none→c =unknown\nD 4–5 push main:a→e =aborted\nD 4–5 push main:q→f =rejected"
     assert faults(told, CHAIN) == []
-    assert faults(LIFE.replace("push main:a→b =committed v3", "push main:a→b =unknown"), CHAIN) == []
+    assert faults(EPOCH.replace("push main:a→b =committed v3", "push main:a→b =unknown"), CHAIN) == []
 
 
 @pytest.mark.parametrize(
     ("lines", "chain", "expected"),
     [
-        (LIFE, [created(), MAIN_A], [Fault.LOST, Fault.LOST]),
+        (EPOCH, [created(), MAIN_A], [Fault.LOST, Fault.LOST]),
         (
-            LIFE.replace("ok", ""),
+            EPOCH.replace("ok", ""),
             [created(), MAIN_A, update(3, ("main", "a", "c"))],
             [Fault.GHOST, Fault.LOST, Fault.WRONG_VALUE],
         ),
-        (LIFE.replace("push main:a→b =committed v3", "push main:a→b =aborted"), CHAIN, [Fault.GHOST]),
-        (LIFE.replace("push main:a→b =committed v3", "push main:a→b =rejected"), CHAIN, [Fault.GHOST]),
-        (LIFE.replace("b =committed v3", "b =committed v4"), CHAIN, [Fault.LOST, Fault.STALE]),
-        (LIFE.replace("C 6–7 read =main:b v3", "C 6–7 read =main:a v2"), CHAIN, [Fault.STALE]),
-        (LIFE.replace("local =main:a v2", "local =main:c v2"), CHAIN, [Fault.WRONG_VALUE]),
-        (LIFE + "D 1.5–1.6 local =main:b v3", CHAIN, [Fault.FUTURE]),
-        (LIFE, [created(), MAIN_A, update(3, ("main", "c", "b"))], [Fault.BROKEN, Fault.GHOST, Fault.LOST]),
+        (EPOCH.replace("push main:a→b =committed v3", "push main:a→b =aborted"), CHAIN, [Fault.GHOST]),
+        (EPOCH.replace("push main:a→b =committed v3", "push main:a→b =rejected"), CHAIN, [Fault.GHOST]),
+        (EPOCH.replace("b =committed v3", "b =committed v4"), CHAIN, [Fault.LOST, Fault.STALE]),
+        (EPOCH.replace("C 6–7 read =main:b v3", "C 6–7 read =main:a v2"), CHAIN, [Fault.STALE]),
+        (EPOCH.replace("local =main:a v2", "local =main:c v2"), CHAIN, [Fault.WRONG_VALUE]),
+        (EPOCH + "D 1.5–1.6 local =main:b v3", CHAIN, [Fault.FUTURE]),
+        (EPOCH, [created(), MAIN_A, update(3, ("main", "c", "b"))], [Fault.BROKEN, Fault.GHOST, Fault.LOST]),
         (
-            LIFE,
+            EPOCH,
             [created(), MAIN_A, MAIN_B, update(4, ("main", "b", "a")), update(5, ("main", "a", "b"))],
             [Fault.GHOST, Fault.GHOST],
         ),
@@ -90,8 +90,8 @@ def test_each_violation_is_found(lines: str, chain: list[Change], expected: list
 
 def test_nodes_that_differ_are_divergent() -> None:
     other = Change(3, "e3", "d2", "update", MAIN_B.requests)
-    assert Fault.DIVERGENT in faults(LIFE, CHAIN, [created(), MAIN_A, other])
-    assert faults(LIFE, CHAIN, CHAIN[:2]) == [Fault.DIVERGENT]
+    assert Fault.DIVERGENT in faults(EPOCH, CHAIN, [created(), MAIN_A, other])
+    assert faults(EPOCH, CHAIN, CHAIN[:2]) == [Fault.DIVERGENT]
 
 
 def test_a_gap_in_versions_or_digests_is_a_broken_chain() -> None:
@@ -110,7 +110,7 @@ def test_a_write_after_a_deletion_and_creation_is_replayed_from_nothing() -> Non
 
 
 def test_a_transaction_is_found_by_its_name_and_a_retry_of_it_too() -> None:
-    (first, push, *_) = parse(LIFE)
+    (first, push, *_) = parse(EPOCH)
     told = [named(first, "t1"), named(push, "t2")]
     history = [created("t1"), update(2, ("main", ZERO, "a"), transaction="t2.1")]
     assert check_chains(told, {1: history}) == []

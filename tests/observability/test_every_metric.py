@@ -28,9 +28,9 @@ ELSEWHERE = {
     "tests/unit/replica/test_snapshots.py": "history_whole",
     "tests/unit/peers/test_clocks.py": "clock_skew_seconds",
     "tests/unit/node/test_logs.py": "fault_timestamp_seconds",
-    "tests/unit/upkeep/test_packing.py": "packs_total packs_saved_bytes_total",
+    "tests/unit/maintenance/test_pack_scheduler.py": "packs_total packs_saved_bytes_total",
     "tests/cluster/test_hooks.py": "hook_events_total hook_oldest_seconds",
-    "tests/unit/upkeep/test_old_history.py": "history_saved_bytes_total",
+    "tests/unit/maintenance/test_history_compaction.py": "history_saved_bytes_total",
 }
 """Metrics that need other settings or other faults, and who causes them."""
 

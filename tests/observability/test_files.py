@@ -15,11 +15,11 @@ from grafana_foundation_sdk.models import units
 from grafana_foundation_sdk.models.dashboard import Dashboard
 
 from node.command.local.compose import FOLDER, ComposeOptions, init_compose
-from node.command.observability import dashboard
 from node.command.observability.receiver import receiver_of
 from tests.cluster.harness import run
 from tests.kit.command_cluster import Recorder
 from tests.observability.programs import SHIPPED, installed, tool
+from tools import dashboard
 
 ROOT = Path(__file__).parents[2]
 SERVICES = yaml.safe_load((ROOT / "compose.yaml").read_text())["services"]
@@ -43,7 +43,7 @@ def leaves(value: Any, path: str = "") -> Iterator[tuple[str, Any]]:
 
 
 def test_the_dashboard_is_in_step() -> None:
-    assert dashboard.FILE.read_text() == dashboard.text(), "run: python -m node.command.observability.dashboard"
+    assert dashboard.FILE.read_text() == dashboard.text(), "run: python -m tools.dashboard"
 
 
 def test_grafanas_own_library_knows_every_field_and_unit_of_the_dashboard() -> None:

@@ -37,7 +37,7 @@ class Night:
         self.lines: list[str] = []
         self.pushes = Counter[str]()
         self._cluster, self._watch, self._one_in = cluster, watch, one_in
-        self._patience_s = 240 + 1200 / times  # one late scrape, and the wait of an alert begins anew
+        self._patience_s = 240 + 1200 / times  # one late scrape, and the wait of an alert begins again
         self._filler = cluster.home / "node-1" / "data" / ".trash" / "filler"
         self._name, self._numbers = cluster.create(), count(1)
 

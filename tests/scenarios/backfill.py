@@ -1,4 +1,4 @@
-"""K10 for a test node, like ``upkeep/backfill.py``: skipped history comes back, from the newest version down."""
+"""K10 for a test node, like ``maintenance/backfill.py``: skipped history comes back, from the newest version down."""
 
 from dataclasses import replace
 from itertools import takewhile

@@ -67,7 +67,7 @@ from node.protocol.register import Register
 from node.protocol.replica import Replica, machines
 from tests.scenarios.backfill import Backfill
 from tests.scenarios.conditions import Fault, Occasion
-from tests.scenarios.disk import SNAPSHOT, Disk, Pending, new_life
+from tests.scenarios.disk import SNAPSHOT, Disk, Pending, new_epoch
 from tests.scenarios.envelope import Envelope, Message
 from tests.scenarios.laws import Broken
 from tests.scenarios.learner import Learner
@@ -94,20 +94,20 @@ class Node:
     def __init__(self, name: NodeId, world: "World") -> None:
         self.name = name
         self.world = world
-        self.disk = Disk(Register(REPOSITORY, world.voters), life=new_life(f"{name}-1"))
+        self.disk = Disk(Register(REPOSITORY, world.voters), epoch=new_epoch(f"{name}-1"))
         self.up = self.open = False
         """Whether the process runs, and whether it may speak for its repository (R4)."""
-        self.life = 0
+        self.epoch = 0
         self.requests = 0
         self.rate, self.skew_s, self.wall_skew_s = 1.0, 0.0, 0.0
         self.paused_until = 0.0
         self.moved_at: list[float] = []
         """When each version began to count here."""
 
-    # ------------------------------------------------------------ life
+    # ------------------------------------------------------------ epoch
 
     def start(self) -> None:
-        self.life += 1
+        self.epoch += 1
         self.up = True
         self.suspected: frozenset[NodeId] = frozenset()
         self._wish_at = self._armed_at = math.inf
@@ -157,7 +157,7 @@ class Node:
         """The process dies. Without ``kept`` the whole tail reaches the disk; after a power cut only ``kept`` writes do."""
         self.world.occasions[Occasion.CRASHED] += self.open and self.learner.skipping
         self.up = self.open = False
-        self.life += 1
+        self.epoch += 1
         self.paused_until = 0.0
         if kept is not None:
             self.disk.lose_loose()
@@ -172,7 +172,7 @@ class Node:
 
     @property
     def incarnation(self) -> int:
-        return self.disk.life.incarnation
+        return self.disk.epoch.incarnation
 
     def clock(self) -> float:
         """Monotonic seconds by this node's clock."""
@@ -186,12 +186,12 @@ class Node:
 
     def after(self, delay_s: float, what: Callable[..., None], *args: Any) -> None:
         """Calls ``what`` later, if the node has not died by then."""
-        self.world.after(delay_s, self.if_alive, self.life, what, args)
+        self.world.after(delay_s, self.if_alive, self.epoch, what, args)
 
-    def if_alive(self, life: int, what: Callable[..., None], args: tuple[Any, ...]) -> None:
-        if self.up and self.life == life:
+    def if_alive(self, epoch: int, what: Callable[..., None], args: tuple[Any, ...]) -> None:
+        if self.up and self.epoch == epoch:
             if self.paused_until > self.world.now:
-                self.world.at(self.paused_until, self.if_alive, life, what, args)
+                self.world.at(self.paused_until, self.if_alive, epoch, what, args)
             else:
                 what(*args)
 
@@ -293,7 +293,7 @@ class Node:
     # ------------------------------------------------------------ machines and effects
 
     def feed(self, event: Event, now: float = -math.inf) -> None:
-        life, world = self.life, self.world
+        epoch, world = self.epoch, self.world
         before = self.coordinator.state
         effects = self.replica.handle(event, max(now, self.clock()))
         if self.voter.record.committed.version < self.voter.register.position.version:
@@ -304,9 +304,9 @@ class Node:
             world.tell(self.name, f"coordinator {before.name} → {self.coordinator.state.name}")
         fragile = world.conditions.fragile
         for effect in effects:
-            if fragile and world.conditions.crashes(world, self.name, effect) and self.life == life:
+            if fragile and world.conditions.crashes(world, self.name, effect) and self.epoch == epoch:
                 self.crash()
-            if self.life != life:
+            if self.epoch != epoch:
                 return
             PERFORM[type(effect)](self, effect, event)
         if (decided := self._decided) is not None:
@@ -449,8 +449,8 @@ class Node:
             self._synced(op, certificate, verdict, record, pending, then)
             return
         if pending is not None and world.conditions.fragile:
-            life = self.life
-            if world.conditions.crashes(world, self.name, pending) and self.life == life:
+            epoch = self.epoch
+            if world.conditions.crashes(world, self.name, pending) and self.epoch == epoch:
                 self.crash()
         self.after(max(0.0, synced_at - world.now), self._synced, op, certificate, verdict, record, pending, then)
 
@@ -515,9 +515,9 @@ class Node:
 
     def _hear(self, op: Op, certificate: Certificate | None, verdict: WriteVerdict, record: AcceptorRecord, then: Then) -> None:
         written = Written(op, verdict, record, certificate)
-        life, conditions = self.life, self.world.conditions
+        epoch, conditions = self.epoch, self.world.conditions
         if conditions.fragile and conditions.crashes(self.world, self.name, written):
-            if self.life == life:
+            if self.epoch == epoch:
                 self.crash()
             return
         doubt = self.coordinator._clients.doubt
@@ -526,7 +526,7 @@ class Node:
             self.world.laws.skipped.update(map(stem, doubt.change.txns))
             self.world.occasions[Occasion.DOUBT_SKIPPED] += 1
         self.feed(written)
-        if self.life == life and then is not None:
+        if self.epoch == epoch and then is not None:
             then()
 
     def _perform_apply(self, effect: Apply, *_: object) -> None:
@@ -598,9 +598,9 @@ class Node:
     def _empty(self, to: NodeId) -> None:
         self._seal(to, tuple(self._boxes.pop(to)))
 
-    def _seal(self, to: NodeId, letters: tuple[Message, ...]) -> None:
-        """R4, M5: the envelope says from which life this node speaks now, and which incarnations it has granted."""
-        envelope = Envelope(letters, self.disk.life if self.world.amnesia else None, self.disk.incarnations)
+    def _seal(self, to: NodeId, messages: tuple[Message, ...]) -> None:
+        """R4, M5: the envelope says from which epoch this node speaks now, and which incarnations it has granted."""
+        envelope = Envelope(messages, self.disk.epoch if self.world.amnesia else None, self.disk.incarnations)
         self.world.conditions.transmit(self.world, self, to, envelope)
 
     def deliver(self, to: NodeId, envelope: Envelope) -> None:
@@ -613,9 +613,9 @@ class Node:
         if receiver.paused_until > world.now:
             world.after(receiver.paused_until - world.now, self.deliver, to, envelope)
             return
-        counts, life = receiver.membership.hears(self, envelope), receiver.life
-        for message in envelope.letters:
-            if not receiver.open or receiver.life != life:
+        counts, epoch = receiver.membership.hears(self, envelope), receiver.epoch
+        for message in envelope.messages:
+            if not receiver.open or receiver.epoch != epoch:
                 return
             if world.say is not None:
                 world.tell(to, f"from {self.name}: {describe(message)}{'' if counts else ', from an older life'}")

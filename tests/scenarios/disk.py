@@ -17,10 +17,10 @@ from enum import Enum
 
 from node.protocol.acceptor import AcceptorRecord
 from node.protocol.change import PackRef
+from node.protocol.epochs import JournalEpoch, MemberRecord, MemberState
 from node.protocol.ids import Digest, NodeId
 from node.protocol.incarnations import FIRST, Incarnations, merged
 from node.protocol.lfs import LargeFile
-from node.protocol.lives import Life, MemberRecord, MemberState
 from node.protocol.messages import HistoryEntry
 from node.protocol.register import Register
 from node.protocol.set_aside import SetAside
@@ -50,9 +50,9 @@ class Pending:
     stage: tuple[str, tuple[PackRef, ...]] | None = None
 
 
-def new_life(journal: str) -> Life:
-    """The life of a new journal."""
-    return Life(FIRST, journal, 0, "", 0)
+def new_epoch(journal: str) -> JournalEpoch:
+    """The epoch of a new journal."""
+    return JournalEpoch(FIRST, journal, 0, "", 0)
 
 
 @dataclass(slots=True)
@@ -79,7 +79,7 @@ class Disk:
     failed: bool = False
     """After a failed fsync every later write is refused, until the next start."""
     tail: list[Pending] = field(default_factory=list)
-    life: Life = field(default_factory=lambda: new_life(""))
+    epoch: JournalEpoch = field(default_factory=lambda: new_epoch(""))
     """R4: the identity of this journal, and how many writes are in it."""
     member_record: MemberRecord = field(default_factory=lambda: MemberRecord(MemberState.MEMBER))
     enrolled: dict[NodeId, tuple[int, str]] = field(default_factory=dict)
@@ -131,8 +131,10 @@ class Disk:
 
     def _take(self, done: Pending) -> None:
         self.record, self.register = done.record, done.register
-        life = self.life
-        self.life = Life(life.incarnation, life.journal, life.boot, life.boot_id, life.writes + 1, life.writes_at_boot)
+        epoch = self.epoch
+        self.epoch = JournalEpoch(
+            epoch.incarnation, epoch.journal, epoch.boot, epoch.boot_id, epoch.writes + 1, epoch.writes_at_boot
+        )
         if done.stage is not None:
             self.keep(*done.stage)
         if done.entry is not None:

@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from node.protocol.epochs import JournalEpoch
 from node.protocol.incarnations import Incarnations
-from node.protocol.lives import Life
 from node.protocol.messages import TransportReply, TransportRequest
 from tests.scenarios.words import describe
 
@@ -15,14 +15,14 @@ Message = TransportRequest | TransportReply
 class Envelope:
     """Messages of one node to another one, in order."""
 
-    letters: tuple[Message, ...]
-    life: Life | None
+    messages: tuple[Message, ...]
+    epoch: JournalEpoch | None
     """M5: where the sender's journal stood when it was sealed. ``None`` in worlds where no disk is lost."""
     known: Incarnations
     """Newer incarnations that the sender has granted."""
 
     def __str__(self) -> str:
-        return ", ".join(map(describe, self.letters))
+        return ", ".join(map(describe, self.messages))
 
 
 Seal = Callable[[tuple[Message, ...]], Envelope]

@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING
 from node.protocol.acceptor import CommitOp, RejoinOp, SnapshotOp, WriteVerdict
 from node.protocol.catch_up import steps
 from node.protocol.effects import Wake
+from node.protocol.epochs import JournalEpoch, Lost, MemberRecord, MemberState, founding, merge_epochs, together
 from node.protocol.events import Enrolled, Tick
 from node.protocol.ids import NodeId
 from node.protocol.incarnations import FIRST, Incarnations, merged, newest
-from node.protocol.lives import Life, Lost, MemberRecord, MemberState, founding, together, weighed
 from node.protocol.messages import (
     AcceptorPage,
     AcceptorRecords,
@@ -55,10 +55,10 @@ class Membership:
 
     def __init__(self, node: "Node") -> None:
         self._node = node
-        self._seen: dict[NodeId, Life] = {}
+        self._seen: dict[NodeId, JournalEpoch] = {}
         self._told: Incarnations = ()
-        self._arrived: dict[NodeId, Life] = {}
-        """The life with the most writes in any message of each node. For the law, not for the node."""
+        self._arrived: dict[NodeId, JournalEpoch] = {}
+        """The epoch with the most writes in any message of each node. For the law, not for the node."""
         self._heard: dict[NodeId, tuple[str, MemberRecord]] = {}
         self.machine: Rejoin | None = None
         self._wish = 0
@@ -69,8 +69,8 @@ class Membership:
 
     def start(self) -> None:
         node, disk = self._node, self._node.disk
-        life = disk.life
-        disk.life = replace(life, boot=life.boot + 1, boot_id=f"{node.name} life {node.life}", writes_at_boot=life.writes)
+        epoch = disk.epoch
+        disk.epoch = replace(epoch, boot=epoch.boot + 1, boot_id=f"{node.name} life {node.epoch}", writes_at_boot=epoch.writes)
         if not node.world.amnesia:
             node.begin()
         elif disk.member_record.state is MemberState.REJOINING:
@@ -86,34 +86,36 @@ class Membership:
         """Asks every node once for its member record, and for what it has seen of this node."""
         world, node = self._node.world, self._node
         for peer in self._others:
-            world.after(world.conditions.direct_delay(), self._greet, peer, node.life)
+            world.after(world.conditions.direct_delay(), self._greet, peer, node.epoch)
 
-    def _greet(self, peer: "Node", life: int) -> None:
+    def _greet(self, peer: "Node", epoch: int) -> None:
         node, world = self._node, self._node.world
-        if not self._in_reach(peer) or node.life != life or not node.up:
+        if not self._in_reach(peer) or node.epoch != epoch or not node.up:
             return
-        peer.membership.counts(node.name, node.disk.life)
+        peer.membership.counts(node.name, node.disk.epoch)
         seen = peer.membership._seen.get(node.name)
         delay_s = world.conditions.answer_delay()
         arrived = peer.membership._arrived.get(node.name)
-        node.after(delay_s, self._met, peer.name, peer.disk.life, peer.disk.member_record, seen, arrived)
+        node.after(delay_s, self._met, peer.name, peer.disk.epoch, peer.disk.member_record, seen, arrived)
 
-    def _met(self, peer: NodeId, life: Life, record: MemberRecord, seen: Life | None, arrived: Life | None) -> None:
+    def _met(
+        self, peer: NodeId, epoch: JournalEpoch, record: MemberRecord, seen: JournalEpoch | None, arrived: JournalEpoch | None
+    ) -> None:
         disk = self._node.disk
-        self._heard[peer] = (life.journal, record)
+        self._heard[peer] = (epoch.journal, record)
         if record.state is not MemberState.NEW:
-            self.counts(peer, life)
-        if seen is not None and disk.member_record.state is MemberState.MEMBER and (reason := disk.life.behind(seen)):
+            self.counts(peer, epoch)
+        if seen is not None and disk.member_record.state is MemberState.MEMBER and (reason := disk.epoch.behind(seen)):
             self.lose(f"{peer} has seen more of it: {reason}")
         elif disk.set_back and disk.member_record.state is MemberState.MEMBER and self._had_more(arrived):
             raise Broken(f"{self._node.name} is set back, {peer} has had a later message of it, and nobody notices")
         elif not self._asked and len(self._heard) == len(self._others):
             self._consider()
 
-    def _had_more(self, arrived: Life | None) -> bool:
+    def _had_more(self, arrived: JournalEpoch | None) -> bool:
         """Whether that message was sent before this disk was set back. The simulation knows: it began with fewer writes."""
-        life = self._node.disk.life
-        return arrived is not None and (arrived.incarnation, arrived.writes) > (life.incarnation, life.writes_at_boot)
+        epoch = self._node.disk.epoch
+        return arrived is not None and (arrived.incarnation, arrived.writes) > (epoch.incarnation, epoch.writes_at_boot)
 
     def _consider(self) -> None:
         """The other nodes have had enough time to answer."""
@@ -122,7 +124,7 @@ class Membership:
             return
         self._asked = True
         if disk.member_record.state is MemberState.NEW:
-            verdict = founding(disk.life.journal, tuple(peer.name for peer in self._others), self._heard)
+            verdict = founding(disk.epoch.journal, tuple(peer.name for peer in self._others), self._heard)
             if isinstance(verdict, Lost):
                 self.lose(verdict.reason)
             else:
@@ -148,15 +150,15 @@ class Membership:
             self._rejoin()
 
     def hears(self, sender: "Node", envelope: Envelope) -> bool:
-        """Remembers what an envelope says of its sender. False for an older life than was seen: it does not count."""
+        """Remembers what an envelope says of its sender. False for an older epoch than was seen: it does not count."""
         self.learn(envelope.known)
-        life = envelope.life
-        if life is None:
+        epoch = envelope.epoch
+        if epoch is None:
             return True
         known = self._arrived.get(sender.name)
-        if known is None or (life.incarnation, life.writes) > (known.incarnation, known.writes):
-            self._arrived[sender.name] = life
-        return self.counts(sender.name, life) or sender.membership.refused(self._node)
+        if known is None or (epoch.incarnation, epoch.writes) > (known.incarnation, known.writes):
+            self._arrived[sender.name] = epoch
+        return self.counts(sender.name, epoch) or sender.membership.refused(self._node)
 
     def learn(self, known: Incarnations) -> None:
         if known:
@@ -177,14 +179,14 @@ class Membership:
 
     def _beat(self, peer: "Node") -> None:
         self._heartbeat = False
-        self._greet(peer, self._node.life)
+        self._greet(peer, self._node.epoch)
 
-    def counts(self, peer: NodeId, life: Life | None) -> bool:
-        """Remembers the state of ``peer``. False for a life that is older than was seen."""
-        return life is None or not self._node.world.amnesia or self.counted(peer, life)
+    def counts(self, peer: NodeId, epoch: JournalEpoch | None) -> bool:
+        """Remembers the state of ``peer``. False for an epoch that is older than was seen."""
+        return epoch is None or not self._node.world.amnesia or self.counted(peer, epoch)
 
-    def counted(self, peer: NodeId, life: Life) -> bool:
-        counts, self._seen[peer] = weighed(self._seen.get(peer), life)
+    def counted(self, peer: NodeId, epoch: JournalEpoch) -> bool:
+        counts, self._seen[peer] = merge_epochs(self._seen.get(peer), epoch)
         return counts
 
     @property
@@ -205,7 +207,7 @@ class Membership:
             known = disk.enrolled[sender] = (message.incarnation, message.life)
             self.enrolled(sender, message.incarnation)
         granted = message.incarnation > FIRST and known == (message.incarnation, message.life)
-        return Enrolment(granted, newest_of(node, sender), disk.life)
+        return Enrolment(granted, newest_of(node, sender), disk.epoch)
 
     def enrolled(self, node: NodeId, incarnation: int) -> None:
         self._node.feed(Enrolled(node, incarnation))
@@ -217,8 +219,8 @@ class Membership:
         record = disk.record
         held = HeldRecord(REPOSITORY, disk.register.voters, record.promised, record.accepted, record.committed)
         records = (held,) if granted and known else ()
-        seen = tuple((peer, life) for peer, life in sorted(self._seen.items()) if granted and peer != sender)
-        return AcceptorPage(granted, records, False, disk.life.incarnation, disk.incarnations, disk.life, seen)
+        seen = tuple((peer, epoch) for peer, epoch in sorted(self._seen.items()) if granted and peer != sender)
+        return AcceptorPage(granted, records, False, disk.epoch.incarnation, disk.incarnations, disk.epoch, seen)
 
     # ------------------------------------------------------------ the machine
 
@@ -228,7 +230,7 @@ class Membership:
         self.machine = Rejoin(
             node.name,
             node.world.voters,
-            incarnation=disk.life.incarnation,
+            incarnation=disk.epoch.incarnation,
             tried=disk.member_record.tried,
             spread=node.world.conditions.spread(node.name),
         )
@@ -246,7 +248,7 @@ class Membership:
             match effect:
                 case Ask(to, message):
                     world = node.world
-                    world.after(world.conditions.direct_delay(), self._ask, world.nodes[to], message, node.life)
+                    world.after(world.conditions.direct_delay(), self._ask, world.nodes[to], message, node.epoch)
                 case Keep(incarnation):
                     node.after(0.001, self._keep, incarnation)
                 case Restore():
@@ -263,9 +265,9 @@ class Membership:
         if wish == self._wish:
             self._feed(Tick())
 
-    def _ask(self, peer: "Node", message: Enrol | AcceptorRecords, life: int) -> None:
+    def _ask(self, peer: "Node", message: Enrol | AcceptorRecords, epoch: int) -> None:
         node, world = self._node, self._node.world
-        if not self._in_reach(peer) or not peer.open or node.life != life:
+        if not self._in_reach(peer) or not peer.open or node.epoch != epoch:
             return
         if isinstance(message, Enrol):
             answer: Enrolment | AcceptorPage = peer.membership.enrol(node.name, message)
@@ -277,9 +279,9 @@ class Membership:
         if not self._in_reach(peer):
             return
         if isinstance(answer, AcceptorPage):
-            for seen, life in answer.seen:
+            for seen, epoch in answer.seen:
                 known = self._seen.get(seen)
-                self._seen[seen] = together(life, *(known,) if known else ())
+                self._seen[seen] = together(epoch, *(known,) if known else ())
         if self.counts(peer.name, answer.life) or peer.membership.refused(self._node):
             self._feed(Answered(peer.name, answer))
 
@@ -363,9 +365,9 @@ class Membership:
                 disk.enrolled[peer] = (number, "")
         founders = {uuid for _, record in self._heard.values() for uuid in record.founders}
         disk.member_record = MemberRecord(
-            MemberState.MEMBER, tuple(sorted({disk.life.journal, *founders})), tried=disk.member_record.tried
+            MemberState.MEMBER, tuple(sorted({disk.epoch.journal, *founders})), tried=disk.member_record.tried
         )
-        disk.life = replace(disk.life, incarnation=effect.incarnation)
+        disk.epoch = replace(disk.epoch, incarnation=effect.incarnation)
         disk.set_back = False
         self._feed(Cleared())
         assert self.machine is not None

@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from node.protocol.barrier import Barrier, barrier, fresh
+from node.protocol.epochs import JournalEpoch
 from node.protocol.events import SettleNow
 from node.protocol.ids import NodeId
 from node.protocol.incarnations import Incarnations
-from node.protocol.lives import Life
 from node.protocol.messages import Status
 from node.protocol.register import Register
 
@@ -68,27 +68,27 @@ class Reader:
             return
         for name in node.register.voters.nodes:
             if name != node.name and name not in node.suspected:
-                world.after(world.conditions.direct_delay(), self._asked, world.nodes[name], question, node.life)
+                world.after(world.conditions.direct_delay(), self._asked, world.nodes[name], question, node.epoch)
         node.after(ASK_TIMEOUT_S, self._give_up, question)
 
-    def _asked(self, peer: "Node", question: Question, life: int) -> None:
+    def _asked(self, peer: "Node", question: Question, epoch: int) -> None:
         node, world = self._node, self._node.world
         if question.closed or not node.reaches(peer):
             return
         if (left_s := peer.paused_until - world.now) > 0:
-            world.after(left_s, self._asked, peer, question, life)
+            world.after(left_s, self._asked, peer, question, epoch)
             return
         if not peer.disk.aside:
             delay_s = world.conditions.answer_delay()
-            said = (peer, question, peer.status(), peer.disk.life, peer.disk.incarnations)
-            world.after(delay_s, node.if_alive, life, self._answered, said)
+            said = (peer, question, peer.status(), peer.disk.epoch, peer.disk.incarnations)
+            world.after(delay_s, node.if_alive, epoch, self._answered, said)
 
-    def _answered(self, peer: "Node", question: Question, status: Status, life: Life, known: Incarnations) -> None:
+    def _answered(self, peer: "Node", question: Question, status: Status, epoch: JournalEpoch, known: Incarnations) -> None:
         self._node.membership.learn(known)
         if (
             not question.closed
             and peer.reaches(self._node)
-            and self._node.membership.counts(peer.name, life)
+            and self._node.membership.counts(peer.name, epoch)
             and status.voters == self._node.register.voters.digest
         ):
             question.answers[peer.name] = status
@@ -130,7 +130,7 @@ class Reader:
         wall = barrier(answers)
         if self._serve(reading, wall.applied):
             return
-        self._hasten(wall, answers)
+        self._prefetch(wall, answers)
         if wall.doubtful and world.now - reading.began_at > world.timing.prepare_s:
             node.feed(SettleNow(wall.applied - 1))
         reading.wanted = wall.applied
@@ -138,7 +138,7 @@ class Reader:
         self._later(reading, reading.pause_s if wall.doubtful else reading.until - world.now)
         reading.pause_s = min(reading.pause_s * 2, PAUSE_MAX_S)
 
-    def _hasten(self, wall: Barrier, answers: Answers) -> None:
+    def _prefetch(self, wall: Barrier, answers: Answers) -> None:
         committed = wall.applied - 1 if wall.doubtful else wall.applied
         known_committed = next((status.committed for status in answers if status.committed.version == committed), None)
         self._node.catch_up(committed, (), known_committed)

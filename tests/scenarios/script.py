@@ -31,14 +31,14 @@ from typing import Any
 
 from node.protocol.change import ChangeKind
 from node.protocol.effects import Effect, Reply, Send
+from node.protocol.epochs import MemberRecord, MemberState
 from node.protocol.events import Written
 from node.protocol.ids import NodeId, RefName, TxnId
-from node.protocol.lives import MemberRecord, MemberState
 from node.protocol.quorum import VoterSet
 from node.protocol.refs import Ref
 from node.protocol.register import Register
 from tests.scenarios.conditions import Conditions
-from tests.scenarios.disk import Disk, new_life
+from tests.scenarios.disk import Disk, new_epoch
 from tests.scenarios.envelope import Envelope
 from tests.scenarios.values import REPOSITORY, creation, oid, pack, update
 from tests.scenarios.words import describe, describe_record
@@ -67,7 +67,7 @@ class Stage(Conditions):
         self.crash_before: dict[NodeId, str] = {}
 
     def deliveries(self, world: World, sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
-        (message,) = envelope.letters
+        (message,) = envelope.messages
         kind = type(message).__name__.lower()
         for rule in self.rules:
             if (rule.kind, rule.sender, rule.to) == (kind, sender, to) and rule.left > 0:
@@ -162,8 +162,8 @@ class Script:
         if node.up:
             node.crash()
         world.laws.destroyed(node.name, node.disk)
-        life = new_life(f"{name} of {world.now}")
-        node.disk = Disk(Register(REPOSITORY, world.voters), life=life, member_record=MemberRecord(MemberState.NEW))
+        epoch = new_epoch(f"{name} of {world.now}")
+        node.disk = Disk(Register(REPOSITORY, world.voters), epoch=epoch, member_record=MemberRecord(MemberState.NEW))
         world.tell(node.name, "DISK LOST")
 
     def _do_snapshot(self, name: str) -> None:

@@ -33,7 +33,7 @@ class Uneven(Conditions):
         return time_s * self.random.lognormvariate(-0.125, 0.5)
 
     def deliveries(self, world: World, sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
-        self.sent.update(type(letter).__name__ for letter in envelope.letters)
+        self.sent.update(type(tagged).__name__ for tagged in envelope.messages)
         at = self._arrives_at[sender, to] = max(self._arrives_at.get((sender, to), 0.0), world.now + self.about(self.hop_s))
         return [at - world.now]
 

@@ -23,7 +23,7 @@ class Slow(Stage):
     kinds: tuple[type, ...] = (Prepare,)
 
     def deliveries(self, world: World, sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
-        (message,) = envelope.letters
+        (message,) = envelope.messages
         carrier = message.accepted if isinstance(message, Promise) else message if isinstance(message, Prepare) else None
         if isinstance(message, self.kinds) and carrier and carrier.change and carrier.change.update_count > 5:
             return [3.0]

@@ -40,18 +40,18 @@ def creation(voters: VoterSet) -> Change:
     return Change(REPOSITORY, origin, ChangeKind.CREATE, (request,), str(REPOSITORY), voters)
 
 
-def oid(letter: str) -> Oid:
+def oid(tagged: str) -> Oid:
     """``a`` stands for a git commit; ``-`` for no object."""
-    return ZERO_OID if letter == "-" else Oid(sha1(letter.encode()).hexdigest())
+    return ZERO_OID if tagged == "-" else Oid(sha1(tagged.encode()).hexdigest())
 
 
 def update(branch: str, old: str, new: str) -> RefUpdate:
     return RefUpdate(RefName(f"refs/heads/{branch}"), oid(old), oid(new))
 
 
-def pack(letter: str) -> PackRef:
-    digest = Digest(sha256(letter.encode()).hexdigest())
-    return PackRef(f"pack-{oid(letter)}", digest, 1000, digest, 1000)
+def pack(tagged: str) -> PackRef:
+    digest = Digest(sha256(tagged.encode()).hexdigest())
+    return PackRef(f"pack-{oid(tagged)}", digest, 1000, digest, 1000)
 
 
 def file(word: str) -> LargeFile:

@@ -14,8 +14,8 @@ from typing import Any
 from node.protocol.acceptor import CommitOp
 from node.protocol.certificate import Certificate
 from node.protocol.change import Change
+from node.protocol.epochs import MemberRecord, MemberState
 from node.protocol.ids import NodeId
-from node.protocol.lives import MemberRecord, MemberState
 from node.protocol.messages import HistoryEntry
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
@@ -69,7 +69,7 @@ class World:
                 node.disk.history.append(HistoryEntry(change, founding_certificate(change, self.voters), 0))
             self.laws.decided(change)
             self.laws.committed(change)
-        founders = tuple(sorted(node.disk.life.journal for node in self.nodes.values()))
+        founders = tuple(sorted(node.disk.epoch.journal for node in self.nodes.values()))
         for node in self.nodes.values():
             node.disk.member_record = MemberRecord(MemberState.MEMBER, founders)
             node.start()

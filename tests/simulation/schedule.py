@@ -15,16 +15,16 @@ from random import Random
 
 from node.protocol.change import ChangeKind
 from node.protocol.coordinator_states import State as Doing
+from node.protocol.epochs import MemberRecord, MemberState
 from node.protocol.ids import ZERO_OID, NodeId, RefName, TxnId
 from node.protocol.lfs import LfsUpdate, Lock
-from node.protocol.lives import MemberRecord, MemberState
 from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.protocol.timing import Timing
 from tests.scenarios.cluster_node import PATIENCE_S
 from tests.scenarios.conditions import Occasion
-from tests.scenarios.disk import Disk, new_life
+from tests.scenarios.disk import Disk, new_epoch
 from tests.scenarios.laws import Broken
 from tests.scenarios.values import FILES, REPOSITORY, creation, file, pack, update
 from tests.scenarios.world import World
@@ -165,7 +165,7 @@ class Schedule:
             return
         node = world.nodes[name]
         fault = Fault.SNAPSHOT if name in self._snapshots else rng.choice((Fault.WIPE, Fault.WIPE, Fault.FLIP))
-        if fault is Fault.SNAPSHOT and self._snapshots[name].life == node.disk.life:
+        if fault is Fault.SNAPSHOT and self._snapshots[name].epoch == node.disk.epoch:
             return  # nothing would be lost
         if node.up:
             node.crash()
@@ -176,17 +176,17 @@ class Schedule:
         else:
             disk = Disk(
                 Register(REPOSITORY, world.voters),
-                life=new_life(f"{name} of {world.now}"),
+                epoch=new_epoch(f"{name} of {world.now}"),
                 member_record=MemberRecord(MemberState.NEW),
             )
             if fault is Fault.FLIP:
-                # The damaged rows are forgotten and learned anew. The journal's identity is still known.
-                disk.life, disk.enrolled = node.disk.life, node.disk.enrolled
+                # The damaged rows are forgotten and learned again. The journal's identity is still known.
+                disk.epoch, disk.enrolled = node.disk.epoch, node.disk.enrolled
                 disk.member_record = replace(node.disk.member_record, state=MemberState.REJOINING, reason="a row is damaged")
             node.disk = disk
         weather.fired[fault] += 1
         world.tell(name, f"died: {fault.value}")
-        world.after(rng.choice((0.02, 0.5, 2.0)) * rng.random(), weather.restart, world, name, node.life)
+        world.after(rng.choice((0.02, 0.5, 2.0)) * rng.random(), weather.restart, world, name, node.epoch)
 
     def _fill(self) -> None:
         name = self._any()
@@ -306,7 +306,7 @@ class Schedule:
         if not node.open or node.paused_until > self.world.now:
             return
         txn = TxnId(f"t{len(self._asked) + 1}")
-        self._asked[txn] = (name, node.life, self.world.now)
+        self._asked[txn] = (name, node.epoch, self.world.now)
         draw = rng.random()
         if draw < 0.06 or not node.register.exists:
             node.submit(txn, ChangeKind.CREATE if draw < 0.95 else ChangeKind.DELETE, ())
@@ -328,7 +328,7 @@ class Schedule:
         node, rng = self.world.nodes[self._any()], self._rng
         if node.open and node.paused_until <= self.world.now and (listed := sorted(node.register.packs)):
             txn = TxnId(f"t{len(self._asked) + 1}")
-            self._asked[txn] = (node.name, node.life, self.world.now)
+            self._asked[txn] = (node.name, node.epoch, self.world.now)
             node.join(txn, rng.sample(listed, rng.choice((len(listed), rng.randint(1, len(listed))))))
 
     def _sweep(self) -> None:
@@ -336,7 +336,7 @@ class Schedule:
         node = self.world.nodes[self._any()]
         if node.open and node.paused_until <= self.world.now and node.register.exists:
             txn = TxnId(f"t{len(self._asked) + 1}")
-            self._asked[txn] = (node.name, node.life, self.world.now)
+            self._asked[txn] = (node.name, node.epoch, self.world.now)
             node.sweep(txn)
 
     def _revive(self) -> None:
@@ -345,7 +345,7 @@ class Schedule:
             unreached = truth.objects(node.register.packs) - truth.reached(node.register.refs)
             if words := [word for word in ("main", "topic", *self._asked) if pack(word).name in unreached]:
                 txn = TxnId(f"t{len(self._asked) + 1}")
-                self._asked[txn] = (node.name, node.life, self.world.now)
+                self._asked[txn] = (node.name, node.epoch, self.world.now)
                 self.world.occasions[Occasion.REVIVED] += 1
                 node.revive(txn, self._rng.choice(words))
 
@@ -358,7 +358,7 @@ class Schedule:
         if not (node.open and node.paused_until <= self.world.now and node.register.exists):
             return
         txn, word, draw = TxnId(f"t{len(self._asked) + 1}"), rng.choice(FILES), rng.random()
-        self._asked[txn] = (node.name, node.life, self.world.now)
+        self._asked[txn] = (node.name, node.epoch, self.world.now)
         if draw < 0.2:
             held = node.register.locks.get("a")
             node.submit(txn, ChangeKind.LOCK, (), lfs=LfsUpdate(unlocks=held, locks=None if held else Lock(txn, "a", "al", 0)))
@@ -448,9 +448,9 @@ class Schedule:
         return None
 
     def _check_answers(self) -> None:
-        for txn, (name, life, _) in self._asked.items():
+        for txn, (name, epoch, _) in self._asked.items():
             told = self.world.laws.told.get(txn, [])
-            if self.world.nodes[name].life == life and (not told or not (told[-1].settled or txn in self.world.laws.skipped)):
+            if self.world.nodes[name].epoch == epoch and (not told or not (told[-1].settled or txn in self.world.laws.skipped)):
                 raise Broken(f"{txn} of {name} has no settled answer: {told}")
         timing = self.world.timing
         for txn, at in self.world.laws.told_at.items():
@@ -468,7 +468,7 @@ class Schedule:
         for name in names:
             txn = TxnId(f"t{len(self._asked) + 1}")
             node = world.nodes[name]
-            self._asked[txn] = (name, node.life, world.now)
+            self._asked[txn] = (name, node.epoch, world.now)
             exists = node.register.exists
             made = (update(txn, "-", txn),) if exists else ()
             node.submit(txn, ChangeKind.UPDATE if exists else ChangeKind.CREATE, made, (pack(txn),) if exists else ())

@@ -103,14 +103,14 @@ class Weather(Conditions):
         self._backlog: dict[NodeId, list[tuple[Node, Envelope]]] = {}
         self._sample: list[tuple[NodeId, NodeId, Envelope]] = []
 
-    # ------------------------------------------------------------ mail
+    # ------------------------------------------------------------ messages
 
     def gathers(self, node: NodeId) -> float | None:
         return self._gather_s * self.rng.random() if self._gather_s else None
 
     def transmit(self, world: World, sender: Node, to: NodeId, envelope: Envelope) -> None:
         rng = self.rng
-        self.fired[Fault.GATHERED] += len(envelope.letters) > 1
+        self.fired[Fault.GATHERED] += len(envelope.messages) > 1
         if self.recording and len(self._sample) < SAMPLE_MAX:
             self._sample.append((sender.name, to, envelope))
         if self.calm:
@@ -208,7 +208,7 @@ class Weather(Conditions):
             self.fired[Fault.REPLAYED] += 1
             world.nodes[sender].deliver(to, envelope)
             return
-        forger, target, message = sender, to, envelope.letters[0]
+        forger, target, message = sender, to, envelope.messages[0]
         if isinstance(message, Vote):
             message = replace(message, kind=VoteKind.YES, signature=b"forged")
             forger = self.rng.choice([name for name in world.voters.nodes if name != to] or [sender])
@@ -224,7 +224,7 @@ class Weather(Conditions):
             if target == to:
                 return
         if self.believes(world, target):
-            world.nodes[forger].deliver(target, replace(envelope, letters=(message,)))
+            world.nodes[forger].deliver(target, replace(envelope, messages=(message,)))
         else:
             self.fired[Fault.FORGED] += 1
             world.tell(target, f"refuses a forged {type(message).__name__.lower()} of {forger}")
@@ -247,7 +247,7 @@ class Weather(Conditions):
         self._grudges.append(Grudge(*who, kind, rng.choice((-1.0, 0.5, 3.0)), begins_at, begins_at + lasts_s))
 
     def _grudge(self, now: float, sender: NodeId, to: NodeId, envelope: Envelope) -> float:
-        kinds = [type(letter) for letter in envelope.letters]
+        kinds = [type(tagged) for tagged in envelope.messages]
         for grudge in self._grudges:
             if (
                 grudge.kind in kinds
@@ -378,12 +378,12 @@ class Weather(Conditions):
                 fault = Fault.CRASH
         self.fired[fault] += 1
         world.tell(name, f"died: {fault.value}")
-        world.after(rng.uniform(0.01, self._down_s) if down_s is None else down_s, self.restart, world, name, node.life)
+        world.after(rng.uniform(0.01, self._down_s) if down_s is None else down_s, self.restart, world, name, node.epoch)
 
-    def restart(self, world: World, name: NodeId, life: int = 0) -> None:
+    def restart(self, world: World, name: NodeId, epoch: int = 0) -> None:
         """Does nothing if the node was started, or has died again, meanwhile (``life``)."""
         node = world.nodes[name]
-        if node.up or (life and node.life != life):
+        if node.up or (epoch and node.epoch != epoch):
             return
         world.tell(name, "STARTED")
         node.start()

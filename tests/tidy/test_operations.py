@@ -15,7 +15,7 @@ WRITTEN = {
     "log": ("info", "warning", "error", "exception"),
     "_log": ("warning", "error", "exception"),
 }
-"""Which levels are written (node/logs.py): structlog's ``log`` from info on, the standard library's from warning on."""
+"""Which levels are written (node/common/logs.py): structlog's ``log`` from info on, the standard library's from warning on."""
 
 
 def rows(part: str) -> Iterator[tuple[list[str], str]]:

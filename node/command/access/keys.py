@@ -12,7 +12,7 @@ from node.command.access.records import change, record
 from node.command.access.tokens import Holder
 from node.command.output import CommandError, Exit, Output, table
 from node.protocol.names import NameRefused, check_token_name
-from node.text_files import decode, read_limited
+from node.text.files import decode, read_limited
 
 
 def read(file: Path) -> str:

@@ -9,7 +9,7 @@ from node.command.access.records import Record, owner_name
 from node.command.client import get, refuse
 from node.command.output import Output, table
 from node.command.repos import next_page
-from node.printable import printable
+from node.text.printable import printable
 
 ONE_OF = {"keys": "key", "members": "member", "grants": "grant", "links": "login", "jobs": "job"}
 

@@ -19,7 +19,7 @@ from node.command.client import get, refuse
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repos import list_repos
 from node.protocol.names import NameRefused
-from node.text_files import InvalidFile, read_json
+from node.text.files import InvalidFile, read_json
 
 FILE_BYTES_MAX = 64 * 1024**2
 VALUE_LENGTH_MAX = 60
@@ -53,7 +53,7 @@ def import_(url: str, file: Path, output: Output, *, yes: bool) -> dict[str, Any
         output.result({"patch": {}, "changed": False}, "the cluster already matches the file")
         return {}
     steps = steps_of(patch, before)
-    _rehearse(steps, before)
+    _dry_run_steps(steps, before)
     rows = [(name, setting, _short(value)) for name, each in patch.items() for setting, value in _leaves(name, each)]
     if not yes:
         said = table(("record", "setting", "would be"), rows)
@@ -127,7 +127,7 @@ def _taken(patch: Record) -> Record:
     return taken
 
 
-def _rehearse(steps: list[Record], before: dict[str, Record]) -> None:
+def _dry_run_steps(steps: list[Record], before: dict[str, Record]) -> None:
     """On a copy, by the node's own rules: a mistake in the file must not stop an import halfway."""
     copy = Snapshot().updated({tag_of(name): json.dumps(each).encode() for name, each in before.items()})
     for step in steps:

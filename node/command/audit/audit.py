@@ -25,7 +25,7 @@ from node.command.journals import copied
 from node.command.local.home import Home, NodePlace
 from node.command.output import CommandError, Exit
 from node.config import Config
-from node.encryption import encrypted
+from node.platform.encryption import encrypted
 from node.ports.errors import StorageError
 from node.protocol.change import Change, ChangeKind, Request
 from node.protocol.ids import ZERO_OID, Oid

@@ -14,7 +14,7 @@ from itertools import count
 from nacl.signing import VerifyKey
 
 from node.config import Config
-from node.keys import read_public, verify_by
+from node.crypto.keys import read_public, verify_by
 from node.ports.errors import JournalRefused
 from node.protocol.change import Change
 from node.protocol.ids import Digest, NodeId, Position

@@ -14,7 +14,7 @@ from typing import Any
 
 from node.access.records import REGISTER, tag_of
 from node.command.backup.folder import Backup, Damaged, Folder, Saved, writing
-from node.command.backup.pace import Pace, megabytes
+from node.command.backup.progress import Progress, megabytes
 from node.command.backup.proof import saved_value
 from node.command.backup.prune import prune
 from node.command.backup.source import Source
@@ -80,7 +80,7 @@ class Run:
         self._source = source
         self._folder = folder
         self._output = output
-        self._pace = Pace(output)
+        self._pace = Progress(output)
         self._saved = dict(before)
         self._missed: dict[RepoId, str] = {}
 

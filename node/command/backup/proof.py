@@ -5,7 +5,7 @@ from collections.abc import Iterable
 import msgspec
 
 from node.command.backup.folder import Damaged, Folder, Saved, file_of
-from node.keys import read_public, verify_by
+from node.crypto.keys import read_public, verify_by
 from node.ports.snapshots import Signers
 from node.protocol.catch_up import HistoryRefused
 from node.protocol.ids import NodeId, RepoId

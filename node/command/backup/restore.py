@@ -16,12 +16,12 @@ from node.command import selfcheck
 from node.command.access.records import repository_key
 from node.command.backup.folder import Backup, Damaged, Folder, file_of, reading
 from node.command.backup.objects import objects_of
-from node.command.backup.pace import Pace
+from node.command.backup.progress import Progress
 from node.command.backup.proof import saved_value
 from node.command.backup.rights import Rights
 from node.command.backup.source import Source
 from node.command.client import request
-from node.command.importing.portions import portions, written
+from node.command.importing.ref_batches import portions, written
 from node.command.importing.report import listed
 from node.command.lfs import upload_all
 from node.command.output import CommandError, Exit, Output
@@ -108,7 +108,7 @@ class Run:
         return {name for name in names if name in self.existing or self._source.snapshot(name)}
 
     def all(self, names: Sequence[RepoId], rights: Rights) -> None:
-        pace = Pace(self._output)
+        pace = Progress(self._output)
         for done, name in enumerate(names):
             pace.tell(f"{done} of {len(names)} repositories")
             try:

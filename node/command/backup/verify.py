@@ -8,14 +8,14 @@ from pathlib import Path
 from typing import Any
 
 from node.command.backup.folder import Backup, Damaged, Folder, needed_by, reading
-from node.command.backup.pace import Pace, megabytes
+from node.command.backup.progress import Progress, megabytes
 from node.command.backup.proof import saved_value
 from node.command.output import CommandError, Output
 from node.protocol.ids import RepoId
 
 
 @dataclass(slots=True)
-class Harm:
+class Damage:
     """What is wrong with one file, and who needs it."""
 
     flaw: str
@@ -26,15 +26,15 @@ class Harm:
 def verify(path: Path, output: Output) -> dict[str, Any]:
     """Raises ``CommandError`` after the result, if anything is damaged."""
     with reading(path) as folder:
-        look = _Look(folder, Pace(output))
+        look = _Verification(folder, Progress(output))
         look.at_files()
         backups = [shown for number in folder.numbers() if (shown := look.at_backup(number))]
     damaged = [
-        {"file": file, "flaw": harm.flaw, "backups": sorted(harm.backups), "repositories": sorted(harm.repositories)}
-        for file, harm in sorted(look.harms.items())
+        {"file": file, "flaw": damage.flaw, "backups": sorted(damage.backups), "repositories": sorted(damage.repositories)}
+        for file, damage in sorted(look.harms.items())
     ]
     result = {"folder": str(path), "backups": backups, "files": len(look.good), "bytes": look.size_bytes, "damaged": damaged}
-    lines = [*map(_backup_line, backups), *(_harm_line(file, harm) for file, harm in sorted(look.harms.items()))]
+    lines = [*map(_backup_line, backups), *(_damage_line(file, damage) for file, damage in sorted(look.harms.items()))]
     whole = f"all is whole: {len(look.good)} files, {megabytes(look.size_bytes)}"
     output.result(result, "\n".join(lines if damaged else [*lines, whole]))
     if damaged:
@@ -43,11 +43,11 @@ def verify(path: Path, output: Output) -> dict[str, Any]:
     return result
 
 
-class _Look:
+class _Verification:
     """Reads each file once, however many back-ups name it."""
 
-    def __init__(self, folder: Folder, pace: Pace) -> None:
-        self.harms: dict[str, Harm] = {}
+    def __init__(self, folder: Folder, pace: Progress) -> None:
+        self.harms: dict[str, Damage] = {}
         self.good: set[str] = set()
         self.size_bytes = 0
         self._folder = folder
@@ -70,7 +70,7 @@ class _Look:
         try:
             backup = self._folder.backup(number)
         except Damaged as error:
-            self.harms[error.file] = Harm(error.flaw, {number}, {"all repositories"})
+            self.harms[error.file] = Damage(error.flaw, {number}, {"all repositories"})
             return None
         for name, saved in backup.repositories.items():
             self._pace.tell(f"back-up {number}: {name}")
@@ -97,7 +97,7 @@ class _Look:
         return [self._note(Damaged(file, "is missing")) for file in needed_by(register) if file not in self.good]
 
     def _note(self, error: Damaged) -> str:
-        self.harms.setdefault(error.file, Harm(error.flaw))
+        self.harms.setdefault(error.file, Damage(error.flaw))
         return error.file
 
 
@@ -106,9 +106,11 @@ def _backup_line(shown: dict[str, Any]) -> str:
     return f"back-up {shown['number']} of {shown['at']}: {shown['contents']}{missed}"
 
 
-def _harm_line(file: str, harm: Harm) -> str:
-    numbers = ", ".join(map(str, sorted(harm.backups)))
+def _damage_line(file: str, damage: Damage) -> str:
+    numbers = ", ".join(map(str, sorted(damage.backups)))
     hurts = (
-        f"it hurts {', '.join(sorted(harm.repositories))} in back-up {numbers}" if numbers else "no back-up is known to need it"
+        f"it hurts {', '.join(sorted(damage.repositories))} in back-up {numbers}"
+        if numbers
+        else "no back-up is known to need it"
     )
-    return f"{file} {harm.flaw}: {hurts}"
+    return f"{file} {damage.flaw}: {hurts}"

@@ -9,7 +9,7 @@ from node.command.observability import programs
 from node.command.observability.files import NOBODY
 from node.command.observability.receiver import names_a_receiver
 from node.config import Config
-from node.text_files import read_text
+from node.text.files import read_text
 
 
 def alerts_heard(home: Home) -> list[Check]:

@@ -7,11 +7,11 @@ from node.command.doctor.check import Check
 from node.command.journals import copied
 from node.command.local.home import Cluster
 from node.ports.errors import StorageError
+from node.protocol.epochs import MemberState
 from node.protocol.incarnations import FIRST
-from node.protocol.lives import MemberState
+from node.storage.journal.epochs import read_member_record
 from node.storage.journal.errors import check_pages
-from node.storage.journal.lives import read_member_record
-from node.storage.journal.lost import moved_aside
+from node.storage.journal.recovery import moved_aside
 from node.storage.journal.schema import FOLDER_NAME
 
 WAY_BACK = "docs/troubleshooting.md, A sound journal was moved aside"

@@ -5,9 +5,9 @@ from contextlib import suppress
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.local.home import Cluster, Home, NodePlace
 from node.config import Config, plain
-from node.host_keys import read_host_keys
-from node.keys import KeyRefused, read_hook_key, read_private
-from node.tls import ServerCertificate
+from node.crypto.host_keys import read_host_keys
+from node.crypto.keys import KeyRefused, read_hook_key, read_private
+from node.crypto.tls import ServerCertificate
 
 
 def configurations(home: Home, cluster: Cluster) -> list[Check]:

@@ -4,9 +4,9 @@ from contextlib import suppress
 
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.config import Config
+from node.crypto.keys import read_hook_key
 from node.hooks.signatures import fingerprint
-from node.keys import read_hook_key
-from node.text_files import decode
+from node.text.files import decode
 
 _COPY = "copy the hook.key that receivers accept (gitquorum hook test NAME --node N) to the others with scp, and restart them"
 

@@ -169,7 +169,7 @@ def _check_well(targets: Sequence[Target], timeout_s: float) -> None:
     if len(targets) < 3:
         raise CommandError("a drill needs at least three nodes: a smaller cluster does not survive a fault", Exit.USAGE)
     give_up_at = time.monotonic() + timeout_s
-    while problems := [problem for target in targets if (problem := _unwell(target, len(targets)))]:
+    while problems := [problem for target in targets if (problem := _unhealthy(target, len(targets)))]:
         if time.monotonic() >= give_up_at:
             word = (
                 "the cluster is not healthy" if not timeout_s else f"the cluster is not healthy {timeout_s:.0f} s after a round"
@@ -178,7 +178,7 @@ def _check_well(targets: Sequence[Target], timeout_s: float) -> None:
         time.sleep(0.2)
 
 
-def _unwell(target: Target, nodes: int) -> str:
+def _unhealthy(target: Target, nodes: int) -> str:
     try:
         ready = get(target.url, "/readyz?role=write", 5.0)
         health = get(target.url, "/health", 5.0).body

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from node.command.client import NodeSilent, get, request
-from node.command.importing.portions import portions, written
+from node.command.importing.ref_batches import portions, written
 from node.command.importing.report import listed
 from node.command.importing.selection import select
 from node.command.importing.source import branch_in, download, large_files, list_refs, shown

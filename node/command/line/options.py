@@ -8,13 +8,13 @@ from typing import Annotated
 import typer
 
 from node.command.client import first_alive
+from node.command.credential_store import CredentialStore
 from node.command.local.home import Home, NoCluster
 from node.command.output import CommandError, Exit
 from node.command.remote import store, trust
 from node.command.remote.cluster import RemoteHome
 from node.command.remote.urls import node_url
-from node.command.wallet import Wallet
-from node.printable import printable_lines
+from node.text.printable import printable_lines
 
 Json = Annotated[bool, typer.Option("--json", help="Print the result as JSON on stdout. Progress goes to stderr.")]
 NodeName = Annotated[str, typer.Argument(help="Id (node-2) or number (2) of a node.", metavar="NODE")]
@@ -35,7 +35,7 @@ class Settings:
     """Options given before the command's name."""
 
     home: Home
-    wallet: Wallet
+    wallet: CredentialStore
     home_is_named: bool
 
     @property

@@ -104,8 +104,8 @@ def revoke(
 def operator(context: typer.Context, as_json: Json = False) -> None:
     """Print an operator's password for git. It needs a node's private key, but no account and no majority."""
     from node.command.access import tokens
-    from node.command.wallet import Wallet
+    from node.command.credential_store import CredentialStore
 
     home = home_of(context)
     home.load()
-    tokens.operator(Wallet(home).operator(), Output(as_json))
+    tokens.operator(CredentialStore(home).operator(), Output(as_json))

@@ -1,7 +1,7 @@
 """The first account of a local cluster: that of the user who runs ``up``, an admin.
 
-``cluster.json`` remembers its name, so this happens once. Its token is in ``git-credentials`` (``stored.py``), and is made
-again if it is gone.
+``cluster.json`` remembers its name, so this happens once. Its token is in ``git-credentials`` (``git_credentials.py``), and is
+made again if it is gone.
 """
 
 import getpass
@@ -11,7 +11,7 @@ from node.access.records import RESERVED
 from node.command.access import tokens
 from node.command.access.records import change, owner_name
 from node.command.client import NodeSilent, first_alive, get, request
-from node.command.local import stored
+from node.command.local import git_credentials
 from node.command.local.home import Cluster, Home
 from node.command.output import CommandError, Exit
 from node.protocol.names import NameRefused, check_owner
@@ -46,7 +46,7 @@ def first(home: Home, cluster: Cluster, wanted: str | None) -> Cluster:
 
 def has_token(home: Home) -> bool:
     """Whether git finds one, and a node takes it. While no node answers, it counts as good."""
-    found = stored.secrets(home)
+    found = git_credentials.secrets(home)
     if "" in found:
         return False
     try:
@@ -61,7 +61,7 @@ def renew(home: Home) -> None:
     cluster = home.load()
     url = first_alive(node.url for node in cluster.nodes)
     token = tokens.issue(url, cluster.account, tokens.FIRST, "all", tokens.ACCOUNT_DAYS, replace=True)
-    stored.store(home, token["token"])
+    git_credentials.store(home, token["token"])
 
 
 def _own_name() -> str:

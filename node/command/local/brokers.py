@@ -27,7 +27,7 @@ from node.command.local.rabbitmq import PrivateRabbitmq, RabbitmqRefused, server
 from node.command.output import CommandError, Exit, Output
 from node.config import Config
 from node.protocol.ids import NodeId
-from node.text_files import read_json
+from node.text.files import read_json
 
 _WAITING = {
     "local": "starting rabbitmq-server privately …",

@@ -41,9 +41,9 @@ from node.command.observability import containers as watchers
 from node.command.observability.receiver import Receiver
 from node.command.output import CommandError, Exit, Output
 from node.config import Config
-from node.keys import KeyRefused, public_text, read_private, write_private
+from node.crypto.keys import KeyRefused, public_text, read_private, write_private
 from node.protocol.ids import NodeId
-from node.text_files import read_text, read_toml
+from node.text.files import read_text, read_toml
 
 FOLDER = ".gitquorum-compose"
 NODES = 3

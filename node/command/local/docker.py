@@ -24,7 +24,7 @@ COMMAND_TIMEOUT_S = 60
 PULL_TIMEOUT_S = 600
 START_TIMEOUT_S = 240
 """RabbitMQ starts in ten seconds, and in over a minute on a busy machine. A start that fails ends the container."""
-LOOK_S = 5.0
+POLL_S = 5.0
 """How often a waiting command asks Docker whether the container still runs."""
 
 _CONF = "management.load_definitions = /etc/rabbitmq/gitquorum.json\nload_definitions = /etc/rabbitmq/gitquorum.json\n"
@@ -96,7 +96,7 @@ class Container:
     def wait(self, amqp_port: int) -> None:
         """Returns once the broker answers. Raises ``CommandError`` if the container ends, or the time is over."""
         give_up_at = time.monotonic() + START_TIMEOUT_S
-        while not wait_for(lambda: speaks_amqp("127.0.0.1", amqp_port), LOOK_S):
+        while not wait_for(lambda: speaks_amqp("127.0.0.1", amqp_port), POLL_S):
             ended = _docker("inspect", "--format", "{{.State.Running}}", self.name).strip() != "true"
             if ended or time.monotonic() > give_up_at:
                 what = "ended at its start" if ended else f"does not answer after {START_TIMEOUT_S} s"

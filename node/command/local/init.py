@@ -14,8 +14,8 @@ from pathlib import Path
 from node.command.local import shared_keys
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, BrokerChoice, Cluster, Home, NodePlace, write_private_text
 from node.command.output import CommandError, Exit
-from node.keys import write_private
-from node.text_files import read_text, read_toml
+from node.crypto.keys import write_private
+from node.text.files import read_text, read_toml
 
 NODES_MAX = 15
 """More than any sensible voter set. Each node is a process on this machine."""

@@ -18,7 +18,7 @@ from typing import IO, Any
 
 from node.command.local.home import Home, NodePlace
 from node.command.output import CommandError, Exit, Output
-from node.printable import printable
+from node.text.printable import printable
 
 LINES = 100
 POLL_S = 0.2

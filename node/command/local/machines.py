@@ -21,7 +21,7 @@ from node.command.local.home import write_private_text
 from node.command.local.init import NODES_MAX, check_name, toml_string
 from node.command.output import CommandError, Exit, Output
 from node.config import Member
-from node.keys import write_private
+from node.crypto.keys import write_private
 
 PLACE = "/srv/gitquorum"
 """Of the folder on its machine."""

@@ -10,7 +10,7 @@ from node.config import plain
 from node.ports.errors import JournalRefused
 from node.storage.journal.migration import ACCESS_REPOSITORY_EXISTS, OLD_FORMAT
 from node.storage.journal.migration_settings import STAYS_OPEN, journal_format, keep_open
-from node.text_files import read_toml
+from node.text.files import read_toml
 
 
 def prepare_migration(cluster: Cluster, output: Output) -> None:

@@ -219,11 +219,11 @@ class PrivateRabbitmq:
 
         in_time = _wait(settled, timeout_s)
         if broker.poll() is not None:
-            raise RabbitmqRefused(f"rabbitmq-server ended with status {broker.returncode}: {self._last_words()}")
+            raise RabbitmqRefused(f"rabbitmq-server ended with status {broker.returncode}: {self._log_tail()}")
         if not in_time:
             raise RabbitmqRefused(f"rabbitmq-server was not ready within {timeout_s:.0f} s; see {self.log}")
 
-    def _last_words(self) -> str:
+    def _log_tail(self) -> str:
         for path in (self.log, self.folder / "log" / "console.log"):
             with suppress(FileNotFoundError):
                 lines = [line for line in path.read_text(errors="replace").splitlines() if "error" in line.lower()]

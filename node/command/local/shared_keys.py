@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from node.command.local.home import write_private_text
-from node.host_keys import new_pair
+from node.crypto.host_keys import new_pair
 
 FILES = {"hook.key": lambda: secrets.token_hex(32) + "\n", "ssh.key": new_pair}
 """The defaults of ``Config.hook_key`` and ``Config.ssh_host_keys``."""

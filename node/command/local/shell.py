@@ -1,7 +1,7 @@
 """``gitquorum env``: what a shell needs to use the cluster. The shell evaluates it.
 
 No secret is printed: every child process, and many a log of CI, can see the environment. Git finds the token in the cluster's
-folder (``stored.py``).
+folder (``git_credentials.py``).
 """
 
 import os
@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from node.command.client import NodeSilent
-from node.command.local import account, stored
+from node.command.local import account, git_credentials
 from node.command.local.home import Home
 from node.command.output import CommandError, Output
 
@@ -27,7 +27,7 @@ def env(home: Home, program: Path, output: Output) -> dict[str, Any]:
             output.warning(f"git has no token: {error}; run it again when the cluster is up")
     given = {"GITQUORUM_HOME": str(home.folder)}
     if cluster.account:
-        given |= stored.environment(stored.settings(home), os.environ)
+        given |= git_credentials.environment(git_credentials.settings(home), os.environ)
     folder = _folder_of(program)
     path = os.environ.get("PATH", "")
     if str(folder) not in path.split(os.pathsep):

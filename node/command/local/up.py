@@ -20,7 +20,7 @@ from node.command.output import CommandError, Exit, Output
 from node.command.repos import counted
 from node.ports.errors import UnsupportedEnvironment
 from node.storage.environment import check_environment
-from node.text_files import read_toml
+from node.text.files import read_toml
 
 READY_TIMEOUT_S = 60.0
 POLL_S = 0.1
@@ -172,7 +172,7 @@ def _ports(node: NodePlace) -> list[int]:
 
 
 def wait_ready(nodes: tuple[NodePlace, ...], timeout_s: float) -> None:
-    """Waits until all of ``nodes`` have a write quorum in reach.
+    """Waits until all of ``nodes`` have a reachable write quorum.
 
     Raises:
         CommandError: FAILED with the last words of a node that ended; UNAVAILABLE if it takes too long.
@@ -188,7 +188,7 @@ def wait_ready(nodes: tuple[NodePlace, ...], timeout_s: float) -> None:
                 continue
             reasons[node.id] = reason
             if processes.running(node) is None:
-                raise CommandError(f"{node.id} ended: {_last_words(node)} (log: {node.log})")
+                raise CommandError(f"{node.id} ended: {_log_tail(node)} (log: {node.log})")
         if waiting and time.monotonic() >= give_up_at:
             told = "; ".join(f"{name}: {reasons[name]}" for name in waiting)
             raise CommandError(f"not ready after {timeout_s:.0f} s: {told}; see: gitquorum status", Exit.UNAVAILABLE)
@@ -205,7 +205,7 @@ def why_not_ready(node: NodePlace) -> str | None:
     return None if answer.ok else answer.reason
 
 
-def _last_words(node: NodePlace) -> str:
+def _log_tail(node: NodePlace) -> str:
     lines = [line.strip() for line in processes.last_lines(node.log) if line.strip()]
     return lines[-1][:600] if lines else "no output"
 

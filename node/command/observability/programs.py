@@ -10,7 +10,7 @@ from node.command.observability.files import Folder
 from node.command.observability.receiver import Receiver
 from node.command.observability.scrape import prometheus_yml
 from node.command.output import CommandError, Output
-from node.text_files import read_toml
+from node.text.files import read_toml
 
 ALERTMANAGER = "alertmanager.yml"
 NAMES = ("prometheus.yml", "rules.yml", ALERTMANAGER, "dashboard.json")
@@ -32,7 +32,10 @@ def init_observability(home: Home, receiver: Receiver | None, output: Output) ->
     folder.add_alertmanager(ALERTMANAGER, receiver)
     made = [path.name for path in folder.made]
     output.progress(f"made {', '.join(made)} in {home.folder}" if made else "nothing is missing; nothing was changed")
-    for line in (*folder.notes, "next: start Prometheus and Alertmanager with these files. docs/monitoring.md has the commands"):
+    for line in (
+        *folder.notes,
+        "next: start Prometheus and Alertmanager with these files. docs/monitoring.md has the commands",
+    ):
         output.progress(line)
     return {"made": made}
 

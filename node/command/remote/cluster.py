@@ -5,9 +5,9 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from node.command.client import get, not_a_node, refuse
+from node.command.credential_store import CredentialStore
 from node.command.local.home import BrokerChoice, Cluster, Home, NodePlace
 from node.command.remote.urls import may_share_token
-from node.command.wallet import Wallet
 
 NO_FOLDER = Path("/nonexistent")
 
@@ -15,7 +15,7 @@ NO_FOLDER = Path("/nonexistent")
 class RemoteHome(Home):
     """Stands in for the cluster's folder, and has no files. The node lists the members, but only to cluster admins."""
 
-    def __init__(self, url: str, wallet: Wallet) -> None:
+    def __init__(self, url: str, wallet: CredentialStore) -> None:
         super().__init__(NO_FOLDER)
         self.url = url
         self._wallet = wallet

@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import Any
 
 from node.command.client import authorization, not_a_node, refuse, request
+from node.command.credential_store import TOKEN_VARIABLE, clean_token
 from node.command.output import CommandError, Exit, Output
 from node.command.remote import store, trust
 from node.command.remote.urls import is_loopback, node_url
-from node.command.wallet import TOKEN_VARIABLE, clean_token
-from node.text_files import decode, read_limited
+from node.text.files import decode, read_limited
 
 
 def login(given: Sequence[str], ca_file: Path | None, output: Output, *, plaintext: bool) -> None:

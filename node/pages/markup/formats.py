@@ -5,8 +5,8 @@ from pathlib import PurePosixPath
 
 from markupsafe import Markup
 
-from node.pages.colours import OutOfTime, in_time
 from node.pages.git import Git, Unreadable
+from node.pages.highlighting import OutOfTime, in_time
 from node.pages.jobs import Job
 from node.pages.markup.sanitize import linkified, sanitized
 from node.pages.markup.targets import Targets

@@ -7,7 +7,7 @@ from markdown_it.rules_core import StateCore
 from mdit_py_plugins.gfm import gfm_plugin
 from rich.emoji import Emoji
 
-from node.pages.colours import fenced
+from node.pages.highlighting import fenced
 
 _FRONT_MATTER = re.compile(r"\A---\n(?=[\w-]+:)(.*?\n)---\n", re.DOTALL)
 _EMOJI = re.compile(r"(?<!\w):[a-z0-9_+-]{1,40}:(?!\w)")

@@ -6,7 +6,7 @@ from docutils import nodes
 from docutils.core import publish_parts
 from docutils.writers.html5_polyglot import HTMLTranslator, Writer
 
-from node.pages.colours import fenced
+from node.pages.highlighting import fenced
 
 _SETTINGS = {
     "_disable_config": True,

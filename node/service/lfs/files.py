@@ -18,8 +18,8 @@ from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.relay import NoQuorum, Relays
 from node.service.access import Access
+from node.service.concurrency_limiter import ConcurrencyLimiter
 from node.service.disk import Disk
-from node.service.gates import Gate
 from node.service.lfs import in_bucket
 from node.service.write import Writes
 
@@ -44,7 +44,7 @@ class LargeFileService:
         self._disk = disk
         self._writes = writes
         self._access = access
-        self.gate = Gate(
+        self.limiter = ConcurrencyLimiter(
             "uploads",
             at_once=UPLOADS_MAX,
             at_once_each=UPLOADS_EACH_MAX,
@@ -97,7 +97,7 @@ class LargeFileService:
             raise refusal
         with context.store.files.kept([file]):
             try:
-                async with self.gate.turn(account):
+                async with self.limiter.turn(account):
                     if obstacle := self._relays.obstacle():
                         raise NoQuorum(obstacle)
                     if self._bucket is None:

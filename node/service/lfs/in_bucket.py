@@ -106,8 +106,8 @@ async def _checked(file: LargeFile, pieces: AsyncIterator[bytes]) -> AsyncIterat
 
 async def named(context: Context, prefix: str) -> tuple[str, ...]:
     """The uploads whose files this node's journal names. Raises ``NodeError``."""
-    found = await context.journal.care.named_files(prefix)
-    context.voice.check()
+    found = await context.journal.integrity.named_files(prefix)
+    context.fence.check()
     return tuple({file.upload for file in (*found.listed, *found.accepted) if file.upload})
 
 

@@ -1,7 +1,8 @@
 """K5: a bitmap beside the index over all packs. It tells git what each commit reaches, so a clone walks no history.
 
-git makes both at a bench, from the packs and refs of one version. The bitmap is named by the checksum of its index, so git
-never takes one that belongs to another. Only ``upload-pack`` reads it, and its client checks what it gets. Blocking.
+git makes both in a scratch repository, from the packs and refs of one version. The bitmap is named by the checksum of its
+index, so git never takes one that belongs to another. Only ``upload-pack`` reads it, and its client checks what it gets.
+Blocking.
 """
 
 import os
@@ -15,13 +16,13 @@ from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX
 from node.protocol.change import PackRef
 from node.protocol.ids import Oid
 from node.storage.files import fsync
-from node.storage.git.bench import Bench
 from node.storage.git.multi_pack_index import beside_index, bitmap_of, named_in_index, trailed
+from node.storage.git.scratch_repository import ScratchRepository
 
 
-def make_bitmap(bench: Bench, repository: Path, packs: Sequence[PackRef], tips: Collection[Oid]) -> list[Path]:
-    """Returns the new files at the bench, synced, the index last. ``packs`` have all that ``tips`` reach."""
-    source, linked = repository / "objects" / "pack", bench.folder / "pack"
+def make_bitmap(scratch: ScratchRepository, repository: Path, packs: Sequence[PackRef], tips: Collection[Oid]) -> list[Path]:
+    """Returns the new files in the scratch repository, synced, the index last. ``packs`` have all that ``tips`` reach."""
+    source, linked = repository / "objects" / "pack", scratch.folder / "pack"
     names = {pack.name for pack in packs}
     _link(source, linked, names)
     with suppress(FileNotFoundError):  # git takes over what the last bitmap says, and need not walk that history again
@@ -29,10 +30,10 @@ def make_bitmap(bench: Bench, repository: Path, packs: Sequence[PackRef], tips: 
             _link(source, linked, named_in_index(repository) - names)
             for file in (*beside_index(source), source / PART_INDEX):
                 os.link(file, linked / file.name)
-    (bench.folder / "tips").write_text("".join(f"{oid}\n" for oid in tips))
+    (scratch.folder / "tips").write_text("".join(f"{oid}\n" for oid in tips))
     largest = max(packs, key=lambda pack: pack.index_size_bytes)
     options = ["--bitmap", "--stdin-packs", "--refs-snapshot=tips", f"--preferred-pack={largest.name}.pack", "--no-progress"]
-    bench.git(["multi-pack-index", "write", *options], (f"{name}.idx" for name in names))
+    scratch.git(["multi-pack-index", "write", *options], (f"{name}.idx" for name in names))
     made = [*beside_index(linked), linked / PART_INDEX]
     if not any(file.suffix == ".bitmap" for file in made):
         raise PackRefused("git multi-pack-index wrote no bitmap")

@@ -8,20 +8,20 @@ from node.ports.object_checker import Finding, Spend, Suspicion
 from node.protocol.change import PackRef
 from node.protocol.register import Register
 from node.storage.git import verify
+from node.storage.git.obsolete_packs import DiskObsoletePacks
 from node.storage.git.process import Git
 from node.storage.git.repositories import Repositories
-from node.storage.git.strays import DiskStrays
 
 
 class DiskChecker:
     """Implements ``ports.IntegrityChecker``."""
 
-    def __init__(self, git: Git, repositories: Repositories, strays: DiskStrays) -> None:
+    def __init__(self, git: Git, repositories: Repositories, obsolete_packs: DiskObsoletePacks) -> None:
         self._git = git
         self._threads = git.threads
         self._locations = repositories.locations
         self._writes = repositories.writes
-        self._strays = strays
+        self._obsolete_packs = obsolete_packs
 
     async def suspicion(self, name: str) -> Suspicion:
         return await self._threads.run(self._writes.suspicion, name)
@@ -51,7 +51,7 @@ class DiskChecker:
         return await self._threads.run(verify.verify_index, self._locations, name)
 
     async def verify_objects(self, name: str) -> Finding | None:
-        async with self._strays.kept(name):
+        async with self._obsolete_packs.kept(name):
             return await self._threads.finish(verify.verify_objects, self._git, self._locations, name)
 
     async def _hashed(self, path: Path, spend: Spend) -> str:

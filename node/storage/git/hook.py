@@ -1,4 +1,4 @@
-"""An operator's own program judges a push, by git's contract for the hook ``pre-receive``.
+"""An operator's own program validates a push, by git's contract for the hook ``pre-receive``.
 
 It gets a line of old, new and ref for each update, and finds the pushed objects through its environment. What it prints goes to
 the client. Any exit code but 0 refuses the push.
@@ -22,7 +22,7 @@ _SHELL = '"$0" 2>&1; exit $?'
 """The shell waits for the program, so the output ends with it, and errors are a part of it."""
 
 
-async def judge(
+async def run_pre_receive(
     git: Git,
     program: Path,
     repository: Path,

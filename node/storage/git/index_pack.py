@@ -1,4 +1,4 @@
-"""``git index-pack`` in a quarantine: the process that judges a client's pack. Everything here blocks, and runs in threads.
+"""``git index-pack`` in a quarantine: the process that validates a client's pack. Everything here blocks, and runs in threads.
 
 One process, one quarantine folder, which is its object directory; the repository's objects are its alternates. It runs
 in a git directory of its own (``.git-home``), so that nothing in the repository but its objects can influence it.
@@ -45,8 +45,8 @@ in docs/git.md. git 2.31 knows all of these: it dies of a name that it does not 
 _STRICT = "--strict=" + ",".join(f"{name}=ignore" for name in IGNORED)
 
 OUTPUT_BYTES_MAX = 64 * 1024
-LOOK_MS = 100
-"""How often a thread that waits for git looks at the clock, and whether its push was called off."""
+POLL_MS = 100
+"""How often a thread that waits for git looks at the clock, and whether its push was interrupted."""
 
 WHOLE_FILES = "if a large file was changed, send it whole: git -c core.bigFileThreshold=16m push"
 """A change of a file costs git twice the file's size in memory, a whole one next to nothing."""
@@ -88,11 +88,11 @@ class Indexed:
 
 
 class IndexPack:
-    """One process and the folder that it writes to. G1: it judges one pack, for one repository."""
+    """One process and the folder that it writes to. G1: it validates one pack, for one repository."""
 
     def __init__(self, git: Git, folder: str) -> None:
         self.folder = folder
-        self._called_off = False
+        self._interrupted = False
         self.timeout_s = git.limits.cpu_s_max * 2.0
         self._git = git
         self._spawned: Spawned | None = None
@@ -146,8 +146,8 @@ class IndexPack:
         pipes, output, give_up_at = select.poll(), b"", time.monotonic() + self.timeout_s
         pipes.register(stdin, select.POLLOUT)
         pipes.register(stdout, select.POLLIN)
-        while not self._called_off and time.monotonic() < give_up_at:
-            for pipe, _ in pipes.poll(LOOK_MS):
+        while not self._interrupted and time.monotonic() < give_up_at:
+            for pipe, _ in pipes.poll(POLL_MS):
                 if pipe == stdout.fileno():
                     if not (piece := os.read(pipe, OUTPUT_BYTES_MAX)):
                         return self.verdict(output)
@@ -157,9 +157,9 @@ class IndexPack:
                     stdin.close()
         raise self.too_slow()
 
-    def call_off(self) -> None:
+    def interrupt(self) -> None:
         """Ends ``index``, from another thread."""
-        self._called_off = True
+        self._interrupted = True
 
     def too_slow(self) -> PackRefused:
         return PackRefused(f"index-pack took more than {self.timeout_s:.0f} s")

@@ -5,9 +5,9 @@ import shutil
 import stat
 from pathlib import Path
 
-from node.storage.files import write_anew
-from node.storage.git.imprint import FOREIGN
+from node.storage.files import rewrite_all
 from node.storage.git.refs import Touched
+from node.storage.git.stat_cache import FOREIGN
 
 CONFIG = b"""\
 [core]
@@ -39,7 +39,7 @@ def complete(folder: Path) -> None:
     """Creates everything that git needs except HEAD and refs, which are written from the register."""
     for part in ("objects/pack", "refs/heads"):
         (folder / part).mkdir(parents=True, exist_ok=True)
-    write_anew(folder / "config", folder / "config.lock", CONFIG)
+    rewrite_all(folder / "config", folder / "config.lock", CONFIG)
 
 
 def usable(folder: Path) -> bool:

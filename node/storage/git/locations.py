@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from functools import lru_cache
 from pathlib import Path
 
-from node.latest import Latest
+from node.common.bounded_dict import BoundedDict
 from node.ports.errors import RepositoryAbsent, WrongKind
 from node.protocol.change import PackRef
 from node.protocol.ids import RepoId
@@ -31,7 +31,7 @@ class Locations:
 
     def __init__(self, data_dir: Path) -> None:
         self.data_dir = data_dir
-        self.spelling = Latest[RepoId, str](REMEMBERED_MAX)
+        self.spelling = BoundedDict[RepoId, str](REMEMBERED_MAX)
         """Known names on disk, which save ``spelled`` a search."""
 
     def path(self, name: str) -> Path:

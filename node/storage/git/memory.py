@@ -2,7 +2,7 @@
 
 The kernel limits each process (``process.py``). A limit on their sum needs a cgroup, which a node may not be allowed to make.
 So a thread adds them up while any of them runs, and ends the largest if the sum is too much. Its client is told to try again.
-Between two looks the sum can exceed the limit by what git allocates in that time.
+Between two checks the sum can exceed the limit by what git allocates in that time.
 """
 
 import os
@@ -19,7 +19,7 @@ import structlog
 
 log = structlog.get_logger()
 
-LOOK_S = 0.2
+POLL_S = 0.2
 
 CONTAINER_LIMITS = (Path("/sys/fs/cgroup/memory.max"), Path("/sys/fs/cgroup/memory/memory.limit_in_bytes"))
 
@@ -50,7 +50,7 @@ class MemoryWatch:
 
     def _watch(self) -> None:
         while True:
-            time.sleep(LOOK_S)
+            time.sleep(POLL_S)
             with self._lock:
                 running = {group: process for process in self._watched if (group := process.group) is not None}
                 self._watched = list(running.values())
@@ -71,7 +71,7 @@ def _bytes_of(groups: Collection[int]) -> Counter[int]:
     held: Counter[int] = Counter()
     try:
         pids = psutil.pids()
-    except OSError:  # no descriptor is free; the next look tries again
+    except OSError:  # no descriptor is free; the next check tries again
         return held
     for pid in pids:
         with suppress(OSError, psutil.Error):  # it has ended, or is somebody else's

@@ -2,7 +2,7 @@
 
 Every push leaves a pack, and git opens the index of every pack when it looks for an object: 400 small pushes made the next push
 three times slower. ``git multi-pack-index write`` puts all object names into one file beside the packs. It helps until they are
-joined (K1), and changes none of them. For packs that are newer than the file, git uses their own index.
+repacked (K1), and changes none of them. For packs that are newer than the file, git uses their own index.
 The file may name a pack that is not synced yet. After a power cut, replay brings that pack back, or removes the file (F4).
 In a large repository it has a bitmap (``bitmap.py``), and is written only together with that.
 """

@@ -64,9 +64,9 @@ class PackIndexes:
     def _index_of(self, name: str, folder: Path) -> Iterator[None]:
         """One writer of the index over all packs at a time. Changes are placed meanwhile."""
         with self._indexing[stripe(name)]:
-            self._writes.imprints.writes(name, INDEX_OVER_PACKS)
+            self._writes.stat_cache.writes(name, INDEX_OVER_PACKS)
             try:
                 yield
             finally:
                 with self._writes.lock(name):
-                    self._writes.imprints.wrote(name, folder, [f"{folder}/{INDEX_OVER_PACKS}"])
+                    self._writes.stat_cache.wrote(name, folder, [f"{folder}/{INDEX_OVER_PACKS}"])

@@ -1,6 +1,6 @@
 """Reads packs and their indexes without git: checksums, names, types, and whether a small pack is a bomb.
 
-Reference: gitformat-pack(5). git judges the packs that clients send (``quarantine.py``). This module does only what must be
+Reference: gitformat-pack(5). git validates the packs that clients send (``quarantine.py``). This module does only what must be
 cheap (no process), or must be known *before* git gets the pack:
 
 - ``scan`` walks the entries of a small pack and adds up their inflated sizes. 317 bytes can hold a delta that makes

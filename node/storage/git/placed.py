@@ -11,7 +11,7 @@ from node.ports.errors import DiskRefused
 from node.protocol.change import PackRef
 from node.protocol.ids import Digest
 from node.protocol.messages import InlinePack
-from node.storage.files import write_anew
+from node.storage.files import rewrite_all
 from node.storage.git.refs import Touched
 
 HIDDEN = ".replaced"
@@ -77,7 +77,7 @@ def add_pack(folder: Path, pack: PackRef, sources: Sources, touched: Touched, *,
 
 def write_small(base: str, pack: InlinePack) -> None:
     for suffix, content in ((".pack", pack.pack), (".idx", pack.index)):
-        write_anew(base + suffix, f"{base.rpartition('/')[0]}/tmp_{os.urandom(8).hex()}", content, 0o444)
+        rewrite_all(base + suffix, f"{base.rpartition('/')[0]}/tmp_{os.urandom(8).hex()}", content, 0o444)
 
 
 def link_staged(base: str, pack: PackRef, stage: Path) -> None:

@@ -62,7 +62,7 @@ class _Read(NamedTuple):
 
 
 class PlainPacks:
-    """The plain packs of one node. It remembers the objects of recent packs, whoever judged them."""
+    """The plain packs of one node. It remembers the objects of recent packs, whoever validated them."""
 
     def __init__(self, bytes_max: int) -> None:
         """``bytes_max``: no larger pack is plain."""
@@ -73,7 +73,7 @@ class PlainPacks:
 
     @property
     def check_due(self) -> bool:
-        """Whether git has to judge the pack that was accepted last."""
+        """Whether git has to validate the pack that was accepted last."""
         return self.accepted % CHECK_EVERY == 0
 
     def accept(self, pack: bytes, recent: Sequence[Digest]) -> Indexed | None:

@@ -6,8 +6,8 @@ from typing import IO
 from node.ports.errors import PackRefused
 from node.protocol.ids import Digest, Oid
 from node.protocol.pointers import SIZES, file_named_by
-from node.storage.git.bench import Bench
 from node.storage.git.packfile import EntryKind, MalformedPack
+from node.storage.git.scratch_repository import ScratchRepository
 from node.storage.git.small_pack import SmallPack
 
 BLOBS_AT_ONCE = 10_000
@@ -23,13 +23,13 @@ def in_tiny(pack: bytes) -> dict[Oid, Digest] | None:
     return {Oid(name.hex()): file for name, content in blobs if (file := file_named_by(content))}
 
 
-def at_hand(bench: Bench) -> dict[Oid, Digest]:
-    """In all packs that the bench has, reachable or not."""
+def at_hand(scratch: ScratchRepository) -> dict[Oid, Digest]:
+    """In all packs that the scratch repository has, reachable or not."""
     listing = ["cat-file", "--batch-all-objects", "--unordered", "--buffer", "--batch-check"]
-    small, found = bench.read(listing, _small_blobs), dict[Oid, Digest]()
+    small, found = scratch.read(listing, _small_blobs), dict[Oid, Digest]()
     for first in range(0, len(small), BLOBS_AT_ONCE):
         oids = small[first : first + BLOBS_AT_ONCE]
-        output = bench.output(["cat-file", "--buffer", "--batch=%(objectsize)"], oids)
+        output = scratch.output(["cat-file", "--buffer", "--batch=%(objectsize)"], oids)
         found |= {oid: file for oid, blob in zip(oids, _contents(output), strict=True) if (file := file_named_by(blob))}
     return found
 

@@ -29,10 +29,10 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO, ParamSpec
 
-from node.counts import Histogram
+from node.common.counts import Histogram
 from node.ports.errors import ShortOfMemory, UnsupportedEnvironment
 from node.storage.git.memory import MemoryWatch, machine_bytes
-from node.storage.threads import Threads, outlast
+from node.storage.threads import Threads, wait_shielded
 
 P = ParamSpec("P")
 
@@ -41,7 +41,7 @@ READ_BYTES = 64 * 1024
 
 STDERR_BYTES_MAX = 16 * 1024
 END_GRACE_S = 2.0
-EXIT_LOOK_S = 0.002
+EXIT_POLL_S = 0.002
 
 REASON_LENGTH_MAX = 600
 _PATH = re.compile(r"(?:'|\")?/[^\s'\"]*/([^\s/'\"]+)(?:'|\")?")
@@ -169,7 +169,7 @@ class Git:
         try:
             spawned = await asyncio.shield(spawning)
         except asyncio.CancelledError:
-            await outlast(spawning)
+            await wait_shielded(spawning)
             if not spawning.cancelled() and spawning.exception() is None:
                 await self.threads.finish(spawning.result().end)
             raise
@@ -345,7 +345,7 @@ def _await_exit(pid: int, timeout_s: float) -> None:
     """Without reaping it."""
     give_up_at = time.monotonic() + timeout_s
     while os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None and time.monotonic() < give_up_at:
-        time.sleep(EXIT_LOOK_S)
+        time.sleep(EXIT_POLL_S)
 
 
 def find_git() -> tuple[str, str]:

@@ -1,9 +1,9 @@
-"""Receiving one push: git judges the pack in an isolated folder; then it is promoted, or gone.
+"""Receiving one push: git validates the pack in an isolated folder; then it is promoted, or gone.
 
-A small pack comes whole (``judge.py``) and ends up in memory, to ride in messages and in the journal; a plain one needs no git
-(``plain.py``). A larger one is fed to git while it streams, with the loop's back-pressure, bounded in size and by free disk;
-``promote`` makes it durable in the stage. Small and large packs take turns (``pushes_max``) apart from each other: large ones
-keep a pace while others wait.
+A small pack comes whole (``pack_validator.py``) and ends up in memory, to ride in messages and in the journal; a plain one
+needs no git (``plain.py``). A larger one is fed to git while it streams, with the loop's back-pressure, bounded in size and by
+free disk; ``promote`` makes it durable in the stage. Small and large packs take turns (``pushes_max``) apart from each other:
+large ones keep a pace while others wait.
 """
 
 import asyncio
@@ -15,25 +15,25 @@ from functools import partial
 from pathlib import Path
 from types import TracebackType
 
-from node.counts import Load
+from node.common.counts import Load
 from node.ports.errors import Busy, DiskFull, PackRefused
-from node.ports.objects import EMPTY_PACK, Ground
+from node.ports.objects import EMPTY_PACK, PushBase
 from node.protocol.change import PackRef, RefUpdate
 from node.protocol.ids import Digest, Oid, RefName, TxnId
 from node.protocol.messages import InlinePack
 from node.protocol.refs import RefTable
 from node.storage.git import pointers
 from node.storage.git.ancestry import descends, leads_to
-from node.storage.git.bench import Bench, at_bench
 from node.storage.git.completion import completed
-from node.storage.git.hook import judge
+from node.storage.git.hook import run_pre_receive
 from node.storage.git.index_pack import OUTPUT_BYTES_MAX, Indexed, IndexPack, remove
-from node.storage.git.judge import Judge
+from node.storage.git.pack_validator import PackValidator
 from node.storage.git.placed import pack_base
 from node.storage.git.plain import PlainPacks
 from node.storage.git.process import Git, GitProcess
 from node.storage.git.ref_targets import ObjectLookup
 from node.storage.git.refs import storable
+from node.storage.git.scratch_repository import ScratchRepository, in_scratch
 from node.storage.git.stage import DiskStage
 
 TURN_WAIT_S = 15.0
@@ -43,7 +43,7 @@ PACE_BYTES_PER_S = 32 * 1024
 PACE_GRACE_S = 5.0
 """While others wait, a large pack must come this fast, from this long after its turn began."""
 
-DISK_LOOK_BYTES = 16 * 1024**2
+DISK_CHECK_BYTES = 16 * 1024**2
 """Free disk is looked at again after so many bytes."""
 
 
@@ -53,7 +53,7 @@ class IntakeTurns:
     def __init__(self, quarantine: Path, git: Git, stage: DiskStage, spare_bytes: Callable[[], int]) -> None:
         self.quarantine = quarantine
         self.git = git
-        self.judge = Judge(quarantine, git)
+        self.validator = PackValidator(quarantine, git)
         self.stage = stage
         self.limits = limits = git.limits
         self.plain = PlainPacks(limits.pack_bytes_max if limits.plain else 0)
@@ -99,10 +99,10 @@ class IntakeTurns:
 class Intake:
     """Receives one pack for the repository at ``repository``, which need not exist."""
 
-    def __init__(self, shared: IntakeTurns, repository: Path, txn: TxnId, shallow: Sequence[Oid], ground: Ground) -> None:
+    def __init__(self, shared: IntakeTurns, repository: Path, txn: TxnId, shallow: Sequence[Oid], push_base: PushBase) -> None:
         self.shared = shared
         self.repository = repository
-        self.ground = ground
+        self.push_base = push_base
         self._txn = txn
         self._shallow = tuple(shallow)
 
@@ -113,7 +113,7 @@ class Intake:
             raise DiskFull("disk full")
         if rest is None and head == EMPTY_PACK:
             return ReceivedObjects(self, None)
-        if rest is None and (indexed := plain.accept(head, self.ground.recent)):
+        if rest is None and (indexed := plain.accept(head, self.push_base.recent)):
             return ReceivedObjects(self, await self.again_by_git(indexed) if plain.check_due else indexed)
         indexed = await self._by_git(head, rest)
         if indexed.inline is not None:
@@ -126,17 +126,17 @@ class Intake:
         try:
             indexed = await self._by_git(plain.inline.pack, None)
         except PackRefused as refused:
-            self.shared.plain.compare(plain, str(refused), self.ground.recent)
+            self.shared.plain.compare(plain, str(refused), self.push_base.recent)
             raise
-        self.shared.plain.compare(plain, indexed, self.ground.recent)
+        self.shared.plain.compare(plain, indexed, self.push_base.recent)
         return indexed
 
     async def _by_git(self, head: bytes, rest: AsyncIterator[bytes] | None) -> Indexed:
-        await self.ground.place()
+        await self.push_base.place()
         try:
             async with self.shared.turn(small=rest is None):
                 if rest is None:
-                    return await self.shared.judge.judge(head, self.repository, self._txn)
+                    return await self.shared.validator.validate(head, self.repository, self._txn)
                 return await self._streamed(head, rest)
         except PackRefused as refused:
             lacks = self._shallow and "did not receive expected object" in str(refused)
@@ -168,7 +168,7 @@ class Intake:
             spent_s = time.monotonic() - began_at
             if self.shared.crowded and spent_s > PACE_GRACE_S and fed < spent_s * PACE_BYTES_PER_S:
                 raise PackRefused("too slow while other pushes wait for their turn; try again later")
-            if fed - looked > DISK_LOOK_BYTES:
+            if fed - looked > DISK_CHECK_BYTES:
                 looked = fed
                 if self.shared.spare_bytes() <= 0:
                     raise DiskFull("disk full")
@@ -204,7 +204,7 @@ class ReceivedObjects:
         if self._plain is not None:
             self._take(await self._intake.again_by_git(self._plain))
         else:
-            await self._intake.ground.place()
+            await self._intake.push_base.place()
 
     async def examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
         if all(update.new in self._parents and update.peeled is None and storable(update.ref) for update in updates):
@@ -225,11 +225,11 @@ class ReceivedObjects:
         async with self._shared.turn(small=True):
             return await descends(self._shared.git, self._repository, self._folder, old, new)
 
-    async def judge(
+    async def run_pre_receive(
         self, program: Path, updates: Sequence[RefUpdate], environment: Mapping[str, str], say: Callable[[str], None]
     ) -> str:
         await self._on_disk()
-        return await judge(self._shared.git, program, self._repository, self._folder, updates, environment, say)
+        return await run_pre_receive(self._shared.git, program, self._repository, self._folder, updates, environment, say)
 
     @property
     def _source(self) -> InlinePack | Path | None:
@@ -245,19 +245,19 @@ class ReceivedObjects:
         if isinstance(source, InlinePack) and (found := pointers.in_tiny(source.pack)) is not None:  # bounded, as in G3
             return found
 
-        def search(bench: Bench) -> Mapping[Oid, Digest]:
-            bench.take(source)
-            return pointers.at_hand(bench)
+        def search(scratch: ScratchRepository) -> Mapping[Oid, Digest]:
+            scratch.take(source)
+            return pointers.at_hand(scratch)
 
         async with shared.turn(small=isinstance(source, InlinePack)):
-            return await at_bench(shared.git, shared.quarantine, 0, search)
+            return await in_scratch(shared.git, shared.quarantine, 0, search)
 
     async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
         def look() -> set[Oid]:
             with ObjectLookup([], [Path(pack_base(self._repository, pack)) for pack in packs]) as objects:
                 return {oid for oid in oids if objects.kind(oid)}
 
-        await self._intake.ground.place()
+        await self._intake.push_base.place()
         return await self._shared.threads.run(look)
 
     async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:
@@ -269,7 +269,7 @@ class ReceivedObjects:
         try:
             async with shared.turn(small=not isinstance(source, Path)):
                 work = partial(completed, source, self._repository, tips, refs, folder)
-                indexed = await at_bench(shared.git, shared.quarantine, 0, work) if tips else None
+                indexed = await in_scratch(shared.git, shared.quarantine, 0, work) if tips else None
         finally:
             if before is not None:
                 shared.threads.submit(remove, before)

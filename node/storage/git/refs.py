@@ -22,7 +22,7 @@ from dulwich.refs import write_packed_refs
 
 from node.protocol.ids import RefName
 from node.protocol.refs import Ref
-from node.storage.files import write_anew
+from node.storage.files import rewrite_all
 
 LOOSE_UPDATES_MAX = 16
 """More updates than this at once rewrite ``packed-refs``: one file instead of many."""
@@ -38,7 +38,7 @@ class Touched:
     def __init__(self) -> None:
         self.paths: set[str] = set()
         self.written: set[str] = set()
-        """Changed files that ``Imprints`` has not recorded yet."""
+        """Changed files that ``StatCache`` has not recorded yet."""
 
     def file(self, path: str | Path, *, written: bool = True) -> None:
         """``path`` was written and its directory entry changed. Or it was correct already, and is synced nevertheless."""
@@ -160,7 +160,7 @@ class RefFiles:
             self._touched.entry(parent)
 
     def _write(self, path: str, text: bytes) -> None:
-        write_anew(path, f"{path}.lock", text)
+        rewrite_all(path, f"{path}.lock", text)
         self._touched.file(path)
 
 

@@ -40,7 +40,7 @@ class DiskRepairer:
     async def restore_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         await self._threads.finish(self._repositories.restore_small, name, packs, self._stage.folder)
 
-    async def stage_anew(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
+    async def restage(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
         self._stage.keep(pack.sha256)  # a change may have released it a minute ago; it must not be removed now
         await self._threads.finish(self._stage.forget, pack)  # the staged file may be the damaged one, under another name
         await self._stage.download(pack, read)

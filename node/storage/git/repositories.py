@@ -19,7 +19,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from node.latest import Latest
+from node.common.bounded_dict import BoundedDict
 from node.protocol.change import Change, ChangeKind, PackRef
 from node.protocol.ids import RefName
 from node.protocol.messages import InlinePack
@@ -47,9 +47,9 @@ class Repositories:
         self.locations = Locations(data_dir)
         self.writes = WriteTracker(self.locations)
         self.indexes = PackIndexes(self.locations, self.writes)
-        self._loose = Latest[str, int](REMEMBERED_MAX)
-        self._packs = Latest[str, int](REMEMBERED_MAX)
-        self.newest_pack = Latest[str, str](REMEMBERED_MAX)
+        self._loose = BoundedDict[str, int](REMEMBERED_MAX)
+        self._packs = BoundedDict[str, int](REMEMBERED_MAX)
+        self.newest_pack = BoundedDict[str, str](REMEMBERED_MAX)
         """By repository: the ``pack_base`` of the last pack that was applied."""
 
     def apply(self, changes: Sequence[Change], after: Register, sources: Sources) -> None:
@@ -79,7 +79,7 @@ class Repositories:
             files.point_head(after.head)
 
     def lay(self, register: Register, packs: Sequence[PackRef], sources: Sources) -> None:
-        """Writes these packs anew."""
+        """Writes these packs again."""
         with self.writes.writing(register.name):
             folder = self._ensure(register.name, register.head)
             for pack in packs:
@@ -117,7 +117,7 @@ class Repositories:
                 self.writes.early.setdefault(name, set()).add(pack.sha256)
                 self.newest_pack[name] = base
 
-    def mend_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+    def rewrite_torn(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         """F4: writes again those of ``packs`` that are torn: a power cut may keep the name of a file, and not its bytes."""
         with self.writes.writing(name):
             if (folder := self.locations.find(name)) is None:

@@ -35,7 +35,7 @@ from node.protocol.messages import InlinePack
 from node.storage.files import fsync, write_all
 from node.storage.git.packfile import verify_files, verify_small
 from node.storage.git.placed import holds
-from node.storage.threads import Threads, outlast
+from node.storage.threads import Threads, wait_shielded
 
 MEMORY_BYTES_MAX = 64 * 1024**2
 HASHED_HERE_BYTES_MAX = 64 * 1024
@@ -332,7 +332,7 @@ class DiskStage:
             waiters.pop()
             if not waiters and not task.done():
                 task.cancel()
-                await outlast(task)
+                await wait_shielded(task)
         self.keep(pack.sha256)
 
     def _begin(self, pack: PackRef, read: Read) -> tuple[asyncio.Task[None], list[None]]:

@@ -1,11 +1,10 @@
 """``ports.ObjectStore`` on this node's disk: a thin layer over repositories, quarantine and stage.
 
     DATA_DIR/{owner}/{repo}.git     bare repositories that stock git reads        repositories.py, refs.py, multi_pack_index.py
-    DATA_DIR/.quarantine/{txn}/     packs being received and judged by git        quarantine.py, judge.py, index_pack.py
-    DATA_DIR/.stage/{sha256}.pack   large packs of changes not yet applied        stage.py
-    DATA_DIR/.lfs/                  large files of all repositories               ../lfs/disk.py
-    DATA_DIR/.trash/                deleted repositories, until they are removed
-    DATA_DIR/.git-home/             the empty home and git directory of index-pack
+    DATA_DIR/.quarantine/{txn}/     packs being received and validated by git        quarantine.py, pack_validator.py,
+    index_pack.py DATA_DIR/.stage/{sha256}.pack   large packs of changes not yet applied        stage.py DATA_DIR/.lfs/
+    large files of all repositories               ../lfs/disk.py DATA_DIR/.trash/                deleted repositories, until
+    they are removed DATA_DIR/.git-home/             the empty home and git directory of index-pack
 
 This layer decides nothing: only the journal knows what is committed. All work on files happens in threads.
 """
@@ -17,9 +16,9 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from node.counts import Histogram, Load
+from node.common.counts import Histogram, Load
 from node.ports.errors import StorageError
-from node.ports.objects import NEW_GROUND, Ground
+from node.ports.objects import EMPTY_BASE, PushBase
 from node.ports.packing import GIT_VERSION_MIN
 from node.protocol.change import Change, ChangeKind, Needs, PackRef
 from node.protocol.ids import Oid, TxnId
@@ -29,18 +28,18 @@ from node.protocol.register import Register
 from node.storage.git.checker import DiskChecker
 from node.storage.git.cleanup import DiskCleanup
 from node.storage.git.index_pack import HOME_PARTS, make_home
-from node.storage.git.joinery import DiskJoinery
 from node.storage.git.locations import HOME, QUARANTINE, RESCUED, STAGE, TRASH
 from node.storage.git.multi_pack_index import NEW_PACKS
+from node.storage.git.obsolete_packs import DiskObsoletePacks
 from node.storage.git.placed import Sources, pack_base
 from node.storage.git.process import Git, GitLimits, version_of
 from node.storage.git.quarantine import Intake, IntakeTurns, ReceivedObjects
 from node.storage.git.reader import DiskReader
+from node.storage.git.repacker import DiskRepacker
 from node.storage.git.repairer import DiskRepairer
 from node.storage.git.repositories import Repositories
 from node.storage.git.spool import DiskSpool
 from node.storage.git.stage import DiskStage
-from node.storage.git.strays import DiskStrays
 from node.storage.lfs.disk import DiskFiles
 from node.storage.threads import Threads
 
@@ -65,18 +64,20 @@ class DiskObjects:
         self._repositories = Repositories(self._data_dir)
         self._stage = DiskStage(self._data_dir / STAGE, self._threads, self._spare_bytes)
         self._shared = IntakeTurns(self._data_dir / QUARANTINE, self._git, self._stage, self._spare_bytes)
-        self.joinery = DiskJoinery(self._data_dir / QUARANTINE, self._git, self._repositories, self._stage)
+        self.repacker = DiskRepacker(self._data_dir / QUARANTINE, self._git, self._repositories, self._stage)
         self.files = DiskFiles(self._data_dir, self._data_dir / RESCUED / "large-files", self._spare_bytes)
-        self._strays = DiskStrays(self._git, self._repositories, self._stage)
-        self.strays = self._strays if (version_of(f"git version {self._git.version}") or ()) >= GIT_VERSION_MIN else None
+        self._obsolete_packs = DiskObsoletePacks(self._git, self._repositories, self._stage)
+        self.obsolete_packs = (
+            self._obsolete_packs if (version_of(f"git version {self._git.version}") or ()) >= GIT_VERSION_MIN else None
+        )
         self.reader = DiskReader(self._git, self._repositories, self._stage)
-        self.checker = DiskChecker(self._git, self._repositories, self._strays)
+        self.checker = DiskChecker(self._git, self._repositories, self._obsolete_packs)
         self.cleanup = DiskCleanup(self._threads, self._repositories, self._stage)
         self.repairer = DiskRepairer(self._git, self._repositories, self._stage, self.cleanup)
 
     @property
     def load(self) -> Load:
-        """The packs that git judges."""
+        """The packs that git validates."""
         return self._shared.load
 
     @property
@@ -106,9 +107,11 @@ class DiskObjects:
         shallow: Sequence[Oid] = (),
         *,
         urgent: bool = False,
-        ground: Ground = NEW_GROUND,
+        push_base: PushBase = EMPTY_BASE,
     ) -> ReceivedObjects:
-        return await Intake(self._shared, self.path(str(repository)), txn, shallow, ground).receive(head, rest, urgent=urgent)
+        return await Intake(self._shared, self.path(str(repository)), txn, shallow, push_base).receive(
+            head, rest, urgent=urgent
+        )
 
     async def missing(self, change: Change | Needs) -> tuple[PackRef, ...]:
         """Returns the packs that are absent. The others count as needed by ``change`` until it is applied or discarded."""
@@ -184,8 +187,8 @@ class DiskObjects:
     async def place_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         await self._threads.finish(self._repositories.place_small, name, packs)
 
-    async def mend_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        await self._threads.finish(self._repositories.mend_small, name, packs)
+    async def rewrite_torn(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+        await self._threads.finish(self._repositories.rewrite_torn, name, packs)
 
     async def materialise(self, register: Register) -> None:
         await self._threads.finish(self._repositories.materialise, register)
@@ -202,15 +205,15 @@ class DiskObjects:
     # ------------------------------------------------------------ the data directory
 
     def free_bytes(self) -> int:
-        """The result of the last look, normally at most a second old: every prepare asks, and a disk may be slow to answer. So
+        """The result of the last check, normally at most a second old: every prepare asks, and a disk may be slow to answer. So
         this returns at once, and a worker thread looks again."""
         now = time.monotonic()
         if now - self._free_at > FREE_S and not self._closed:
             self._free_at = now
-            self._threads.submit(self._look_at_room)
+            self._threads.submit(self._check_free_space)
         return self._free
 
-    def _look_at_room(self) -> None:
+    def _check_free_space(self) -> None:
         self._free = shutil.disk_usage(self._data_dir).free
         if not all(map(os.path.exists, self._own)):
             self._make_folders()
@@ -233,6 +236,6 @@ class DiskObjects:
         """Ends downloads, warm processes and threads. Work that already runs in a thread is finished."""
         self._closed = True
         await self._stage.close()
-        await self._shared.judge.close()
+        await self._shared.validator.close()
         self.files.close()
         self._threads.close()

@@ -109,7 +109,7 @@ async def _streamed(git: Git, spawn: Callable[[], Spawned], request: bytes, held
 
 
 def _failure(code: int, errors: str, held: bytes) -> FetchBroke:
-    """Whose doing it is (W1). upload-pack judges the request itself, and ends with ``DIED`` if it is wrong."""
+    """Whose doing it is (W1). upload-pack validates the request itself, and ends with ``DIED`` if it is wrong."""
     said, answer = git_words(errors) or f"git upload-pack failed ({code})", held if _says_why(held) else b""
     return (FetchRefused if code == DIED and not _OURS.match(errors) else FetchBroke)(said, answer)
 

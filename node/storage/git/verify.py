@@ -24,12 +24,12 @@ from node.protocol.refs import Ref
 from node.protocol.register import Register
 from node.storage.errors import is_environmental, mentions_environment
 from node.storage.files import fsync
-from node.storage.git.imprint import FOREIGN
 from node.storage.git.layout import CONFIG, usable
 from node.storage.git.locations import Locations
 from node.storage.git.multi_pack_index import beside_index, trailed
 from node.storage.git.placed import holds, pack_base
 from node.storage.git.process import Git
+from node.storage.git.stat_cache import FOREIGN
 
 READ_BYTES = 1024 * 1024
 SHOWN_MAX = 3

@@ -12,9 +12,9 @@ from node.ports.errors import WrongKind
 from node.ports.object_checker import Suspicion
 from node.protocol.ids import Digest
 from node.storage.files import fsync
-from node.storage.git.imprint import Imprints
 from node.storage.git.locations import Locations
 from node.storage.git.refs import Touched
+from node.storage.git.stat_cache import StatCache
 
 LOCKS = 64
 
@@ -30,7 +30,7 @@ class WriteTracker:
         self._locks = [threading.RLock() for _ in range(LOCKS)]
         self._syncs = [threading.Lock() for _ in range(LOCKS)]
         self._touched: dict[str, Touched] = {}
-        self.imprints = Imprints()
+        self.stat_cache = StatCache()
         self.early: dict[str, set[Digest]] = {}
         """Packs that ``Repositories.place_small`` has written, and ``apply`` need not write again."""
 
@@ -43,7 +43,7 @@ class WriteTracker:
             finally:
                 touched = self.touched_of(name)
                 written, touched.written = touched.written, set()
-                self.imprints.wrote(name, self._locations.path(name), written)
+                self.stat_cache.wrote(name, self._locations.path(name), written)
                 if not touched.paths:
                     del self._touched[name]
 
@@ -62,7 +62,7 @@ class WriteTracker:
     def removed(self, name: str) -> None:
         """The repository's folder is gone: only its parent is left to sync."""
         self.early.pop(name, None)
-        self.imprints.forget(name)
+        self.stat_cache.forget(name)
         touched = self._touched[name] = Touched()
         touched.entry(self._locations.path(name))
 
@@ -81,19 +81,19 @@ class WriteTracker:
                 raise
 
     def suspicion(self, name: str) -> Suspicion:
-        """See ``Imprints``. Looks without the lock first, so normally nothing waits."""
+        """See ``StatCache``. Looks without the lock first, so normally nothing waits."""
         try:
             folder = self._locations.find(name) or self._locations.path(name)
         except WrongKind:
             return Suspicion(True)
-        if not (found := self.imprints.suspicion(name, folder)):
+        if not (found := self.stat_cache.suspicion(name, folder)):
             return found
         with self.lock(name):
-            return self.imprints.suspicion(name, folder)
+            return self.stat_cache.suspicion(name, folder)
 
     def trust(self, name: str, suspicion: Suspicion) -> None:
         with self.lock(name):
-            self.imprints.trust(name, self._locations.path(name), suspicion)
+            self.stat_cache.trust(name, self._locations.path(name), suspicion)
 
 
 def stripe(name: str) -> int:

@@ -11,7 +11,7 @@ from node.ports.journal import TransactionRecord
 from node.protocol.acceptor import Accepted
 from node.protocol.certificate import Certificate
 from node.protocol.change import Change
-from node.protocol.lives import Life
+from node.protocol.epochs import JournalEpoch
 from node.protocol.quorum import VoterSet
 
 T = TypeVar("T")
@@ -46,17 +46,17 @@ def read_voters(text: str) -> VoterSet:
 
 
 _KEPT_AS = {"boot_id": "nonce", "writes_at_boot": "began"}
-"""Fields of a ``Life`` that have other names in the journal. They belong to its format."""
+"""Fields of a ``JournalEpoch`` that have other names in the journal. They belong to its format."""
 _READ_AS = {kept: name for name, kept in _KEPT_AS.items()}
 
 
-def life_to_text(life: Life) -> str:
-    return msgspec.json.encode({_KEPT_AS.get(name, name): value for name, value in asdict(life).items()}).decode()
+def epoch_to_text(epoch: JournalEpoch) -> str:
+    return msgspec.json.encode({_KEPT_AS.get(name, name): value for name, value in asdict(epoch).items()}).decode()
 
 
-def life_from_text(text: str) -> Life:
+def epoch_from_text(text: str) -> JournalEpoch:
     kept = msgspec.json.decode(text, type=dict[str, Any])
-    return msgspec.convert({_READ_AS.get(name, name): value for name, value in kept.items()}, Life)
+    return msgspec.convert({_READ_AS.get(name, name): value for name, value in kept.items()}, JournalEpoch)
 
 
 def _decode(decoder: "msgspec.json.Decoder[T]", text: str) -> T:

@@ -3,10 +3,10 @@
 import sqlite3
 from collections.abc import Sequence
 
-from node.ports.comparing import Bookmark
+from node.ports.anti_entropy import Bookmark
 from node.protocol.ids import NodeId
 from node.protocol.messages import Summary
-from node.storage.journal.lives import Run, Submit
+from node.storage.journal.epochs import Run, Submit
 from node.storage.journal.rows import row_sum
 
 

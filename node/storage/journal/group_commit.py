@@ -8,8 +8,8 @@ gather while a transaction is being synced. So the more writers there are, the f
     an I/O error, damage         as above, with ``StorageError``: it is *not known* whether they are on the disk. Every later
                                  write is refused: fsync reports lost writes once only, then calls the page clean
                                  (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020)
-    its files are gone           the same after a transaction that succeeded: it can never be read again (``place.py``,
-                                 ``beneath.py``)
+    its files are gone           the same after a transaction that succeeded: it can never be read again (``path_guard.py``,
+                                 ``wal_guard.py``)
 
 Every call into SQLite releases the interpreter lock, and a busy event loop may keep it for a whole switch interval. So a write
 has few statements (no savepoints unless one fails), and the process that opens a journal should set a short interval
@@ -37,7 +37,7 @@ from queue import Empty, SimpleQueue
 from threading import Lock, Thread
 from typing import Any, TypeVar
 
-from node.counts import Histogram
+from node.common.counts import Histogram
 from node.ports.errors import DiskRefused, StorageError
 from node.storage.journal.deferred import Deferred, Notes
 from node.storage.journal.errors import is_fatal, is_systemic, storage_error

@@ -2,17 +2,17 @@
 
 This file is the entrance. It turns the port's questions and writes into work for the threads behind it.
 
-    rows.py          rows and their checksums                    care.py      what scrub and repair use (verify, repair)
+    rows.py          rows and their checksums                    integrity.py      what scrub and repair use (verify, repair)
     schema.py        the file, its tables, its owner             writes.py    how a write changes the rows
     group_commit.py  the writer thread, one fsync for all        reads.py     all questions
-    deferred.py      notes that wait for another fsync           lives.py     incarnations, this node's and others'
-    lost.py          a journal that cannot be trusted at start   rebuild.py   a damaged file, written anew
-    place.py         whether its files still exist               beneath.py   and contain what was written
-    whole.py         whether they belong together, at start      followed.py  how far peers' journals were read
-    seal.py          whether a start has to check all of them    tree.py      the hash tree over all positions
+    deferred.py      notes that wait for another fsync           epochs.py     incarnations, this node's and others'
+    recovery.py          a journal that cannot be trusted at start   rebuild.py   a damaged file, written again
+    path_guard.py         whether its files still exist               wal_guard.py   and contain what was written
+    startup_check.py         whether they belong together, at start      followed.py  how far peers' journals were read
+    clean_shutdown.py          whether a start has to check all of them    tree.py      the hash tree over all positions
     lock.py          one process per data directory              values.py    refs and packs, as rows
     skipped.py       history that snapshots have skipped         versions.py  rows of history, plain or compressed
-    blocks.py        the format of old history                   aging.py     which rows are compressed
+    blocks.py        the format of old history                   compaction.py     which rows are compressed
 
 ``write`` and ``set_aside`` are durable when they return. Marks and records of transactions are visible to this process at once
 and durable soon (after ``LINGER_S``, or with the next write). Late certificates are visible when they are durable. A
@@ -29,36 +29,36 @@ from pathlib import Path
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
-from node.counts import Histogram
-from node.latest import Latest
+from node.common.bounded_dict import BoundedDict
+from node.common.counts import Histogram
 from node.ports.errors import DamagedPart, JournalDamaged, MembersChanged, OutOfResources, StorageError
 from node.ports.journal import Changed, Committed, Identity, Loaded, TransactionRecord
 from node.protocol.acceptor import AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import PackRef
+from node.protocol.epochs import MemberState
 from node.protocol.ids import NodeId, RepoId, TxnId
-from node.protocol.lives import MemberState
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.protocol.set_aside import SetAside
 from node.storage.journal import reads, skipped
-from node.storage.journal.beneath import Beneath
-from node.storage.journal.care import SqliteCare
+from node.storage.journal.clean_shutdown import is_sealed, seal
 from node.storage.journal.codec import to_text
 from node.storage.journal.deferred import Deferred, Notes
+from node.storage.journal.epochs import SqliteEpochs
 from node.storage.journal.errors import NO_MEMORY
 from node.storage.journal.followed import SqliteFollowed
 from node.storage.journal.group_commit import LINGER_S, WAITING_MAX, GroupCommit
+from node.storage.journal.integrity import SqliteIntegrity
 from node.storage.journal.levels import SqliteLevels
-from node.storage.journal.lives import SqliteLives
-from node.storage.journal.lost import check_access, open_or_lose
 from node.storage.journal.members import check_members
-from node.storage.journal.place import Place
+from node.storage.journal.path_guard import PathGuard
+from node.storage.journal.recovery import check_access, open_or_lose
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
-from node.storage.journal.seal import is_sealed, seal
+from node.storage.journal.startup_check import abandon, after_close
 from node.storage.journal.tree import SqliteTree
-from node.storage.journal.whole import abandon, after_close
+from node.storage.journal.wal_guard import WalGuard
 from node.storage.journal.writes import ACCEPTED_MAX, OpWrite, Remembered, keep_notes, set_aside, trim_transactions
 from node.storage.lock import DataDirectoryLock
 
@@ -87,7 +87,7 @@ class SqliteJournal:
     ) -> None:
         self._identity = identity
         self._lock = lock
-        self.lives = SqliteLives(identity.journal, connection)
+        self.epochs = SqliteEpochs(identity.journal, connection)
         self.levels = SqliteLevels(connection)
         self._sequence = reads.sequence(connection)
         self._transactions_max = transactions_max
@@ -96,28 +96,30 @@ class SqliteJournal:
         self._closed = False
         self._damages: dict[tuple[RepoId | None, DamagedPart, int], JournalDamaged] = {}
         self._deferred = Deferred(waiting_max)
-        self._accepted: Remembered = Latest(ACCEPTED_MAX)  # used by the writer thread only
+        self._accepted: Remembered = BoundedDict(ACCEPTED_MAX)  # used by the writer thread only
         self._queued: WeakValueDictionary[RepoId, asyncio.Future[Any]] = WeakValueDictionary()
         """The last commit of each repository that may come later."""
         self._file = data_dir / FOLDER_NAME / FILE_NAME
-        self.place = Place(data_dir, self._file)
-        self._beneath = Beneath(self._file, connection)
+        self.place = PathGuard(data_dir, self._file)
+        self._wal_guard = WalGuard(self._file, connection)
         self._reads = reads.ReadPool(self._file)
         self._writer = GroupCommit(
             connection,
             self._deferred,
             self._keep,
             self._committed,
-            self._beneath.mark_closed,
+            self._wal_guard.mark_closed,
             self._moved,
-            self._beneath.copy_back,
+            self._wal_guard.copy_back,
             waiting_max=waiting_max,
             linger_s=linger_s,
         )
         self.levels.begin(self._writer.submit)
-        self.lives.begin(self._writer.submit, self._ask_history)
+        self.epochs.begin(self._writer.submit, self._ask_history)
 
-        self._care = SqliteCare(self._file, self._writer.submit, self._alone, self._beneath.erase, untouched=untouched)
+        self._integrity = SqliteIntegrity(
+            self._file, self._writer.submit, self._alone, self._wal_guard.erase, untouched=untouched
+        )
         self.followed = SqliteFollowed(self._writer.submit, self._ask)
         self.tree = SqliteTree(self._writer.submit, self._ask)
 
@@ -140,7 +142,7 @@ class SqliteJournal:
         Raises:
             DataDirectoryInUse: another process uses it.
             JournalRefused: it belongs to another node or cluster, or has an unknown format. A damaged journal is moved aside
-                instead, and the node has to rejoin (``lost.py``).
+                instead, and the node has to rejoin (``recovery.py``).
             MembersChanged: its repositories have other voters than ``members``.
             StorageError: the disk or SQLite cannot be used.
         """
@@ -177,8 +179,8 @@ class SqliteJournal:
 
     @property
     def identity(self) -> Identity:
-        if self._identity.incarnation != self.lives.life.incarnation:
-            self._identity = replace(self._identity, incarnation=self.lives.life.incarnation)
+        if self._identity.incarnation != self.epochs.epoch.incarnation:
+            self._identity = replace(self._identity, incarnation=self.epochs.epoch.incarnation)
         return self._identity
 
     @property
@@ -222,7 +224,7 @@ class SqliteJournal:
         return self._moved()
 
     def _moved(self) -> str:
-        return self.place.moved() or self._beneath.overwritten()
+        return self.place.moved() or self._wal_guard.overwritten()
 
     def write(
         self,
@@ -243,7 +245,7 @@ class SqliteJournal:
                 self._damaged(error)
                 raise
             if answer[0] is WriteVerdict.DONE:
-                self.lives.count(db)
+                self.epochs.count(db)
             return answer
 
         try:
@@ -260,7 +262,7 @@ class SqliteJournal:
             await self._writer.submit(lambda db: set_aside(db, repository, aside))
 
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
-        await self.lives.mark_rejoining(reason, at_ms)
+        await self.epochs.mark_rejoining(reason, at_ms)
 
     async def add_certificate(self, certificate: Certificate) -> None:
         to_text(certificate)
@@ -335,8 +337,8 @@ class SqliteJournal:
         return self._deferred.transaction(txn) or await self._ask(lambda db: reads.transaction(db, txn))
 
     @property
-    def care(self) -> SqliteCare:
-        return self._care
+    def integrity(self) -> SqliteIntegrity:
+        return self._integrity
 
     @property
     def damages(self) -> Sequence[JournalDamaged]:
@@ -353,7 +355,7 @@ class SqliteJournal:
         if self._closed:
             return
         self._closed = True
-        self._care.close()
+        self._integrity.close()
         self._writer.finish()
         if self.gone:
             # SQLite's last connection copies the log back and removes the file that has its name now, unless it is read-only.
@@ -363,8 +365,8 @@ class SqliteJournal:
             self._reads.close()
             self._writer.close()
             after_close(self._file)
-            damaged = self.failed or self._damages or self._care.verdict
-            if not (damaged or self.lives.member_record.state is MemberState.REJOINING):
+            damaged = self.failed or self._damages or self._integrity.verdict
+            if not (damaged or self.epochs.member_record.state is MemberState.REJOINING):
                 seal(self._file)
         self._lock.release()
 
@@ -406,9 +408,9 @@ class SqliteJournal:
             self._damages[error.repository, error.part, error.version] = error
 
     def _committed(self, db: sqlite3.Connection) -> None:
-        self.lives.committed(db)
-        if self._grown or self.lives.forgot:
-            self._sequence, self._grown, self.lives.forgot = reads.sequence(db), False, False
+        self.epochs.committed(db)
+        if self._grown or self.epochs.forgot:
+            self._sequence, self._grown, self.epochs.forgot = reads.sequence(db), False, False
 
     def _alone(self, work: Callable[[sqlite3.Connection], T]) -> "asyncio.Future[T]":
         """The work may drop what was committed last, so the sequence is read again."""

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from node.ports.errors import DamagedPart, JournalDamaged
 from node.ports.levels import LevelState
 from node.protocol.levels import HIGHEST, LOWEST, Levels
-from node.storage.journal.lives import Submit
+from node.storage.journal.epochs import Submit
 from node.storage.journal.rows import row_sum
 
 

@@ -53,7 +53,7 @@ def stored_format(database: Path) -> int | None:
 def migrate(db: sqlite3.Connection, database: Path, stamp: int, owner: tuple[str, str], schema: Schema) -> None:
     """Does nothing unless the journal has format 4.
 
-    ``stamp`` is the file's (``whole.py``), ``owner`` the configured node and cluster, and ``schema`` that of format 10.
+    ``stamp`` is the file's (``startup_check.py``), ``owner`` the configured node and cluster, and ``schema`` that of format 10.
 
     Raises:
         JournalRefused: the operator has to act first.

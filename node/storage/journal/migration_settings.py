@@ -15,7 +15,7 @@ from node.ports.errors import JournalRefused
 from node.storage.files import fsync
 from node.storage.journal.migration import OLD_FORMAT, stored_format
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
-from node.text_files import read_text, read_toml
+from node.text.files import read_text, read_toml
 
 OPEN = 'access = "open"'
 STAYS_OPEN = (

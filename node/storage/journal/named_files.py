@@ -2,8 +2,8 @@
 
 import sqlite3
 
-from node.ports.care import NamedFiles
 from node.ports.errors import DamagedPart, JournalDamaged
+from node.ports.integrity import NamedFiles
 from node.protocol.lfs import LargeFile
 from node.storage.journal.codec import read_accepted
 from node.storage.journal.rows import row_sum

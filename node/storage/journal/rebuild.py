@@ -1,4 +1,4 @@
-"""Writes the journal's file anew while the node runs, if SQLite's pages are still damaged after its indexes were built again.
+"""Writes the journal's file again while the node runs, if SQLite's pages are still damaged after its indexes were built again.
 
 VACUUM copies what SQLite can read of each table into a new file, then over the old one, in one transaction of the log: a reader
 keeps its snapshot, and a crash leaves the old file or the new one. VACUUM copies rows as they are: rows in a wrong order stay
@@ -6,7 +6,7 @@ in it, and a wrong index stays wrong. Of 120 flipped bits that REINDEX had not r
 page are missing afterwards. So it runs only with the mark set (R4), and the result is checked.
 
 A file that cannot be repaired is marked as such before the attempt, because the next start may not detect the damage. The next
-start moves such a file aside (``lost.py``), like a file that is not a database.
+start moves such a file aside (``recovery.py``), like a file that is not a database.
 """
 
 import sqlite3
@@ -14,8 +14,8 @@ from contextlib import closing
 from pathlib import Path
 
 from node.ports.errors import DamagedPart, JournalDamaged
-from node.storage.journal import lives, repair
-from node.storage.journal.lost import drop_damaged
+from node.storage.journal import epochs, repair
+from node.storage.journal.recovery import drop_damaged
 from node.storage.journal.schema import connect_reader, has_its_tables
 from node.storage.journal.verify import verify_database
 
@@ -28,7 +28,7 @@ def rebuild(db: sqlite3.Connection, path: Path) -> None:
         sqlite3.Error: the file could not be written.
     """
     db.execute("BEGIN IMMEDIATE")
-    lives.mark_torn(db)
+    epochs.mark_torn(db)
     db.execute("COMMIT")
     db.execute("VACUUM")
     db.execute("BEGIN IMMEDIATE")
@@ -42,5 +42,5 @@ def rebuild(db: sqlite3.Connection, path: Path) -> None:
         if wrong := verify_database(anew, 0.0):
             raise JournalDamaged(None, DamagedPart.DATABASE, wrong)
     db.execute("BEGIN IMMEDIATE")
-    lives.mark_whole(db)
+    epochs.mark_whole(db)
     db.execute("COMMIT")

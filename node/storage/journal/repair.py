@@ -33,7 +33,7 @@ REPAIRED = SetAside(Cause.DAMAGED, "the journal was repaired, the repository is 
 
 def reindex(db: sqlite3.Connection) -> None:
     """Builds the indexes again from their tables. This repairs damage that is in the indexes only."""
-    drop_strays(db)
+    drop_obsolete(db)
     db.execute("REINDEX")
 
 
@@ -146,7 +146,7 @@ def drop_pack(db: sqlite3.Connection, sha256: str) -> None:
     db.execute("DELETE FROM inline_packs WHERE sha256 = ?", (sha256,))
 
 
-def drop_strays(db: sqlite3.Connection) -> None:
+def drop_obsolete(db: sqlite3.Connection) -> None:
     """Drops rows under unknown keys. The repository that they belonged to lacks them, and they are made again there."""
     for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
         db.execute(f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)")

@@ -18,7 +18,7 @@ from node.ports.errors import DamagedPart, JournalDamaged, JournalRefused, Stora
 from node.ports.journal import Identity
 from node.protocol.ids import NodeId
 from node.storage.files import fsync
-from node.storage.journal import lives, whole
+from node.storage.journal import epochs, startup_check
 from node.storage.journal.errors import DAMAGE, NO_MEMORY, check_pages, primary_code, storage_error
 from node.storage.journal.levels import FORMATS, apply_steps, format_of
 from node.storage.journal.migration import migrate
@@ -141,7 +141,7 @@ CREATE TABLE tree_leaves (
 
 def open_database(data_dir: Path, node: NodeId, cluster: str, untouched: bool = False) -> tuple[sqlite3.Connection, Identity]:
     """Returns the writer's connection after all checks; creates the journal if there is none. The caller holds the lock. The
-    pages of an ``untouched`` file (``seal.py``) are not checked.
+    pages of an ``untouched`` file (``clean_shutdown.py``) are not checked.
 
     Raises:
         JournalRefused: it belongs to another node or cluster, has an unknown format, or is damaged.
@@ -151,7 +151,7 @@ def open_database(data_dir: Path, node: NodeId, cluster: str, untouched: bool = 
     try:
         folder.mkdir(mode=0o700, exist_ok=True)
         fsync(folder / FILE_NAME)  # a checkpoint that a kill has ended: its stamp may be in memory only
-        stamp = whole.stamp_of(folder / FILE_NAME)
+        stamp = startup_check.stamp_of(folder / FILE_NAME)
         connection = connect(folder / FILE_NAME)
     except OSError as error:
         raise StorageError(f"{folder} cannot be made: {error.strerror}") from error
@@ -161,25 +161,25 @@ def open_database(data_dir: Path, node: NodeId, cluster: str, untouched: bool = 
         raise _no_text() from error
     try:
         migrate(connection, folder / FILE_NAME, stamp, (node, cluster), _expected())
-        whole.check_pair(connection, stamp)
+        startup_check.check_pair(connection, stamp)
         identity = _open(connection, node, cluster, untouched)
-        lives.count_start(connection)
+        epochs.count_start(connection)
         for directory in (folder, data_dir, data_dir.parent):
             sync_directory(directory)
-        whole.mark_in_use(connection, stamp)
+        startup_check.mark_in_use(connection, stamp)
     except sqlite3.Error as error:
-        whole.abandon(connection, folder / FILE_NAME)
+        startup_check.abandon(connection, folder / FILE_NAME)
         if primary_code(error) in DAMAGE:
             raise JournalDamaged(None, DamagedPart.DATABASE, f"{folder / FILE_NAME}: {error}") from error
         raise storage_error(error) from error
     except OSError as error:
-        whole.abandon(connection, folder / FILE_NAME)
+        startup_check.abandon(connection, folder / FILE_NAME)
         raise StorageError(f"{folder} cannot be made durable: {error.strerror}") from error
     except UnicodeDecodeError as error:
-        whole.abandon(connection, folder / FILE_NAME)
+        startup_check.abandon(connection, folder / FILE_NAME)
         raise _no_text() from error
     except (StorageError, MemoryError):
-        whole.abandon(connection, folder / FILE_NAME)
+        startup_check.abandon(connection, folder / FILE_NAME)
         raise
     return connection, identity
 
@@ -215,11 +215,11 @@ def connect(path: Path) -> sqlite3.Connection:
     connection.text_factory = _text
     try:
         connection.execute("PRAGMA synchronous = FULL")
-        connection.execute("PRAGMA wal_autocheckpoint = 0")  # see beneath.py
-        connection.execute(f"PRAGMA journal_size_limit = {whole.LOG_BYTES_KEPT}")
+        connection.execute("PRAGMA wal_autocheckpoint = 0")  # see wal_guard.py
+        connection.execute(f"PRAGMA journal_size_limit = {startup_check.LOG_BYTES_KEPT}")
         connection.execute("PRAGMA secure_delete = ON")  # K3: a small pack may hold what is swept later
     except BaseException:
-        whole.abandon(connection, path)  # at once: the file may be moved aside, and another one take its place
+        startup_check.abandon(connection, path)  # at once: the file may be moved aside, and another one take its place
         raise
     return connection
 
@@ -278,7 +278,7 @@ def _expected(number: int = SCHEMA) -> list[tuple[object, ...]]:
 def _make_tables(connection: sqlite3.Connection) -> None:
     for statement in TABLES.split(";\n"):
         connection.execute(statement)
-    lives.create(connection)
+    epochs.create(connection)
 
 
 def _create(connection: sqlite3.Connection, node: NodeId, cluster: str) -> None:

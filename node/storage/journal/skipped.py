@@ -1,7 +1,7 @@
 """History that snapshots have skipped (K10): which versions may be missing, and how they come back.
 
 A register's row has one range for them. A second snapshot widens it, so some rows within it may be there. None of them is
-in a block (``aging.py``).
+in a block (``compaction.py``).
 """
 
 import sqlite3
@@ -36,7 +36,7 @@ def fill(db: sqlite3.Connection, repository: RepoId, entries: Sequence[HistoryEn
     if row is None or last.version + 1 != row.skipped.stop or first not in row.skipped:
         return
     if db.execute(_BASE, (repository, row.skipped.stop)).fetchone() != (last.digest,):
-        return  # it was forgotten and learned anew meanwhile
+        return  # it was forgotten and learned again meanwhile
     for entry in reversed(entries):
         if db.execute(_HAS, (repository, entry.change.position.version)).fetchone() is None:
             add_history(db, entry.change, entry.certificate, entry.committed_at_ms, no_news(db))

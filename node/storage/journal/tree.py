@@ -12,7 +12,7 @@ from node.ports.errors import StorageError
 from node.protocol.hash_tree import Difference, HashTree, Subtree, Sum
 from node.protocol.ids import Digest, Position, RepoId
 from node.storage.journal import reads
-from node.storage.journal.lives import Run, Submit
+from node.storage.journal.epochs import Run, Submit
 from node.storage.journal.rows import row_sum
 
 

@@ -1,8 +1,8 @@
 """What the scrub checks in the journal: all rows of one repository, and the file as a whole.
 
-Each question uses a new connection (``fresh.py``). Rows are compared with their checksums, then with each other: history is one
-chain of digests that ends at the acceptor record's position, its transactions are found by their ids, and the packs that are
-still needed are named. ``repair.py`` repairs what is found here.
+Each question uses a new connection (``uncached_reads.py``). Rows are compared with their checksums, then with each other:
+history is one chain of digests that ends at the acceptor record's position, its transactions are found by their ids, and the
+packs that are still needed are named. ``repair.py`` repairs what is found here.
 """
 
 import sqlite3
@@ -79,7 +79,7 @@ def verify_database(db: sqlite3.Connection, rest_s: float) -> str:
 
     try:
         db.set_progress_handler(rest, PROGRESS_OPS)
-        return check_pages(db, "integrity_check") or _strays(db)
+        return check_pages(db, "integrity_check") or _obsolete_packs(db)
     except sqlite3.Error as error:
         if primary_code(error) in DAMAGE:
             return str(error)
@@ -88,7 +88,7 @@ def verify_database(db: sqlite3.Connection, rest_s: float) -> str:
         return NO_TEXT
 
 
-def _strays(db: sqlite3.Connection) -> str:
+def _obsolete_packs(db: sqlite3.Connection) -> str:
     """A row under an unknown key is missing from another repository."""
     for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
         query = f"SELECT repository FROM {table} WHERE repository NOT IN (SELECT repository FROM registers) LIMIT 1"

@@ -12,7 +12,7 @@ import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from node.latest import Latest
+from node.common.bounded_dict import BoundedDict
 from node.ports.errors import JournalDamaged, StorageError
 from node.protocol.acceptor import Accepted, AcceptOp, AcceptorRecord, CommitOp, Op, RejoinOp, SnapshotOp, WriteVerdict
 from node.protocol.certificate import Certificate
@@ -39,7 +39,7 @@ from node.storage.journal.rows import (
 
 Answer = tuple[WriteVerdict, AcceptorRecord]
 
-Remembered = Latest[str, Accepted]
+Remembered = BoundedDict[str, Accepted]
 """Accepted changes by their text in the journal. The next two writes find them there, and need not parse them."""
 ACCEPTED_MAX, ACCEPTED_LENGTH_MAX = 128, 16 * 1024
 

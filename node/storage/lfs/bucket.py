@@ -26,7 +26,7 @@ from node.config import Config
 from node.ports.errors import BucketFailed, BucketUnavailable
 from node.protocol.ids import Digest
 from node.protocol.lfs import LargeFile
-from node.storage.lfs.arriving import PIECE_BYTES
+from node.storage.lfs.incoming import PIECE_BYTES
 
 CONNECT_S = 5.0
 SILENCE_S = 25.0

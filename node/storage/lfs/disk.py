@@ -25,7 +25,7 @@ from typing import IO
 from node.ports.errors import DiskFull, FileRefused
 from node.protocol.lfs import LargeFile
 from node.storage.files import fsync
-from node.storage.lfs.arriving import PIECE_BYTES, ArrivingFile
+from node.storage.lfs.incoming import PIECE_BYTES, DiskIncomingFile
 from node.storage.threads import Threads
 
 FOLDER = ".lfs"
@@ -77,11 +77,11 @@ class DiskFiles:
         finally:
             self._kept -= names
 
-    async def begin(self, file: LargeFile) -> ArrivingFile:
+    async def begin(self, file: LargeFile) -> DiskIncomingFile:
         if file.size_bytes > self._spare_bytes():
             raise DiskFull("disk full")
         part = self._folder / "arriving" / f"{self._run}-{next(self._numbers)}"
-        return ArrivingFile(file, part, self._path(file.sha256), self._threads, self._spare_bytes)
+        return DiskIncomingFile(file, part, self._path(file.sha256), self._threads, self._spare_bytes)
 
     async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
         reading = _Reading(self._path(file.sha256), file, offset)

@@ -1,9 +1,9 @@
 """Copies of machines, and keys that identify equal machines.
 
 The machines are ordinary objects. A copy shares everything frozen (messages, changes, records) and creates everything else
-anew. It keeps aliases: a coordinator's ``Doubt`` contains the very ``Proposal`` that is being counted. A key consists of nested
-tuples of the same values. It notes aliases, sorts what has no order, and leaves out text for people. Two machines with one key
-behave alike for ever. Keys are compared in full, not by a hash, so two different states are never taken for one.
+again. It keeps aliases: a coordinator's ``Doubt`` contains the very ``Proposal`` that is being counted. A key consists of
+nested tuples of the same values. It notes aliases, sorts what has no order, and leaves out text for people. Two machines with
+one key behave alike for ever. Keys are compared in full, not by a hash, so two different states are never taken for one.
 
 **Time.** Every step is taken at ``NOW``. After it, every deadline is set to ``FAR``. When a timer fires, exactly its deadline
 is set to the past (``timers.py``). So keys contain no time, and any timer may fire at any moment, before or after any other

@@ -32,7 +32,7 @@ class Cost(Enum):
     SNAPSHOT = "snapshots"
 
 
-Letter = TransportRequest | TransportReply | Enrol | AcceptorRecords | Enrolment | AcceptorPage
+TaggedMessage = TransportRequest | TransportReply | Enrol | AcceptorRecords | Enrolment | AcceptorPage
 """Messages between nodes, as far as they are explored."""
 
 
@@ -42,7 +42,7 @@ class Parcel:
 
     sender: NodeId
     to: NodeId
-    message: Letter
+    message: TaggedMessage
     known: Incarnations = ()
     """R4: newer incarnations that its sender has granted."""
 

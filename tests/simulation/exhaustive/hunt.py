@@ -31,7 +31,7 @@ WAYS = (
 """Tried in this order, each for its share of the time."""
 
 _CORE = ("node.protocol.", "node.protocol")
-_ELSEWHERE = ("node.protocol.rejoin", "node.protocol.lives", "node.protocol.incarnations")
+_ELSEWHERE = ("node.protocol.rejoin", "node.protocol.epochs", "node.protocol.incarnations")
 
 
 @dataclass(frozen=True, slots=True)

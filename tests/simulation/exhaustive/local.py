@@ -308,7 +308,7 @@ class Step:
             case hp.Restored(entries, deleted_at_version):
                 self._restore(entries, deleted_at_version)
 
-    def _arrive(self, sender: NodeId, message: hp.Letter, known: Incarnations) -> None:
+    def _arrive(self, sender: NodeId, message: hp.TaggedMessage, known: Incarnations) -> None:
         if isinstance(message, Enrol | AcceptorRecords):
             self._answer_rejoining(sender, message)
             return
@@ -451,7 +451,7 @@ class Step:
     def _answer_rejoining(self, sender: NodeId, message: Enrol | AcceptorRecords) -> None:
         """Durable, and known to both machines, before it is granted. A question alone changes nothing."""
         local = self.local
-        table = {node: (number, life) for node, number, life in local.enrolled}
+        table = {node: (number, epoch) for node, number, epoch in local.enrolled}
         known = table.get(sender, (FIRST, ""))
         if message.incarnation > known[0]:
             known = table[sender] = (message.incarnation, message.life)
@@ -490,7 +490,7 @@ class Step:
 
     def _clear(self, effect: Clear) -> None:
         local = self.local
-        table = {node: (number, life) for node, number, life in local.enrolled}
+        table = {node: (number, epoch) for node, number, epoch in local.enrolled}
         for peer, number in effect.incarnations:
             if number > table.get(peer, (FIRST, ""))[0]:
                 table[peer] = (number, "")

@@ -116,8 +116,8 @@ def _lower_ballot() -> Iterator[None]:
         finally:
             self.record = record
 
-    right_look = Voter._look_at_prepare
-    with patch.object(AcceptOp, "on", on), patch.object(Voter, "_look_at_prepare", look):
+    right_look = Voter._check_prepare
+    with patch.object(AcceptOp, "on", on), patch.object(Voter, "_check_prepare", look):
         yield
 
 
@@ -133,7 +133,7 @@ def _abort_alone() -> Iterator[None]:
 
 @contextmanager
 def _vote_before_persist() -> Iterator[None]:
-    right = Voter._look_at_prepare
+    right = Voter._check_prepare
 
     def look(self: Voter, session: Any, message: Any) -> None:
         count = len(self._out)
@@ -144,7 +144,7 @@ def _vote_before_persist() -> Iterator[None]:
             self._out.remove(writes[0])
             self._out.append(writes[0])
 
-    with patch.object(Voter, "_look_at_prepare", look):
+    with patch.object(Voter, "_check_prepare", look):
         yield
 
 
@@ -167,7 +167,7 @@ def _read_what_is_committed() -> Iterator[None]:
 
 
 @contextmanager
-def _old_life_counted() -> Iterator[None]:
+def _old_epoch_counted() -> Iterator[None]:
     """Removes two rules: with three voters the coordinator is always among the sources, and either rule alone is enough."""
     right = Rejoin._gathered
 
@@ -207,7 +207,7 @@ _TABLE = (
     Plant("abort-alone", "C5: one vote less than a blocking set makes an abort certain", "push", _abort_alone),
     Plant("vote-before-persist", "V2: the vote is sent before the fsync", "crash", _vote_before_persist),
     Plant("promise-not-kept", "V1: a promise is given and not written", "push", _promise_lower),
-    Plant("old-life-counted", "R4: a vote of a lost disk is counted, and was not taken over", "wipe", _old_life_counted),
+    Plant("old-life-counted", "R4: a vote of a lost disk is counted, and was not taken over", "wipe", _old_epoch_counted),
     Plant("careless-read", "R5: a read looks at committed versions only", "push", _read_what_is_committed),
     Plant("skipped-doubt-stays", "K9: a later version settles a push that was skipped", "snapshot-apart", _skipped_doubt_stays),
     Plant("snapshot-forgets", "K9: a snapshot begins a new record", "snapshot-apart", _snapshot_forgets),

@@ -35,7 +35,7 @@ def _ending(space: Space, state: bytes) -> Iterator[str]:
         local = space.parts.locals[number]
         yield f"     {local.me} {'up' if local.up else 'down'}: {describe_record(local.record)}; {local.coordinator!r}"
     flying = [parts.parcels[parcel] for parcel in space.nets[net]]
-    yield from sorted(f"     on its way: {one.sender} → {one.to}: {_letter(one.message)}" for one in flying)
+    yield from sorted(f"     on its way: {one.sender} → {one.to}: {_tagged(one.message)}" for one in flying)
     if broken := space.law(row, said):
         yield f"     BROKEN: {broken}"
     elif space.at_rest(row) and (problem := Settling(space).problem(row, said)):
@@ -48,7 +48,7 @@ def _line(space: Space, state: bytes, move: Move) -> str:
     local = space.parts.locals[row[n]]
     happening = space.parts.parcels[what] if isinstance(what, int) else what
     left = [
-        f"→ {space.parts.parcels[p].to}: {_letter(space.parts.parcels[p].message)}{' (LOST)' if at == lost else ''}"
+        f"→ {space.parts.parcels[p].to}: {_tagged(space.parts.parcels[p].message)}{' (LOST)' if at == lost else ''}"
         for at, p in enumerate(result.parcels)
     ]
     left += [_fact(fact) for fact in result.facts]
@@ -61,7 +61,7 @@ def _line(space: Space, state: bytes, move: Move) -> str:
 def _words(happening: hp.Happening, op: Op | None) -> str:
     match happening:
         case hp.Parcel(sender, _, message):
-            return f"from {sender}: {_letter(message)}"
+            return f"from {sender}: {_tagged(message)}"
         case hp.Submit(txn):
             return f"client asks for {txn}"
         case hp.Hear(refused):
@@ -85,7 +85,7 @@ def _words(happening: hp.Happening, op: Op | None) -> str:
             return f"staging ended: {problem or 'objects are here'}"
 
 
-def _letter(message: hp.Letter) -> str:
+def _tagged(message: hp.TaggedMessage) -> str:
     if isinstance(message, Enrol | AcceptorRecords | Enrolment | AcceptorPage):
         return str(message)
     return describe(message)

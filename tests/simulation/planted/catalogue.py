@@ -13,8 +13,8 @@ from node.protocol.barrier import Barrier
 from node.protocol.batch import Pending
 from node.protocol.clients import Clients
 from node.protocol.coordinator import Coordinator
+from node.protocol.epochs import JournalEpoch
 from node.protocol.ids import NodeId
-from node.protocol.lives import Life
 from node.protocol.messages import Status
 from node.protocol.promises import Promises
 from node.protocol.proposal import Proposal
@@ -45,10 +45,10 @@ def _barrier_of_lowest(answers: list[Status]) -> Barrier:
     return Barrier(committed, doubtful=False)
 
 
-def _only_remember(self: Membership, peer: NodeId, life: Life | None) -> bool:
-    """Also counts answers of an older life than was seen: otherwise this second check catches what the first lets through."""
-    if life is not None:
-        self.counted(peer, life)
+def _only_remember(self: Membership, peer: NodeId, epoch: JournalEpoch | None) -> bool:
+    """Also counts answers of an older epoch than was seen: otherwise this second check catches what the first lets through."""
+    if epoch is not None:
+        self.counted(peer, epoch)
     return True
 
 
@@ -103,7 +103,7 @@ DISK = (
         (
             rewritten(
                 Voter,
-                "_look_at_prepare",
+                "_check_prepare",
                 (
                     "session.move(VoterTrigger.ACCEPT)\n        self._out.append(Write(AcceptOp(message.repository, ballot, base, change)))",
                     "self._vote(session, VoteKind.YES)\n        self._out.append(Write(AcceptOp(message.repository, ballot, base, change)))",
@@ -118,7 +118,7 @@ DISK = (
         (
             rewritten(
                 Voter,
-                "_look_at_claim",
+                "_check_claim",
                 (
                     "session.move(VoterTrigger.PROMISE)\n        self._out.append(Write(PromiseOp(claim.repository, claim.ballot)))",
                     "self._promise(session, claim.ballot, self.record)\n"
@@ -134,7 +134,7 @@ DISK = (
         (
             rewritten(
                 Voter,
-                "_look_at_claim",
+                "_check_claim",
                 (
                     "session.move(VoterTrigger.PROMISE)",
                     "session.move(VoterTrigger.PROMISE)\n        self._old[claim.ballot] = self.record",
@@ -164,7 +164,7 @@ DISK = (
         (
             rewritten(
                 Voter,
-                "_look_at_prepare",
+                "_check_prepare",
                 (
                     "(change.packs or change.files) and change.position.digest not in self._staged:",
                     "False:",
@@ -198,7 +198,7 @@ VOTER = (
         "V2",
         "a prepare below the promised ballot is refused",
         (
-            rewritten(Voter, "_look_at_prepare", ("if ballot < record.promised:", "if ballot < record.accepted_ballot:")),
+            rewritten(Voter, "_check_prepare", ("if ballot < record.promised:", "if ballot < record.accepted_ballot:")),
             rewritten(
                 AcceptOp,
                 "on",
@@ -275,7 +275,7 @@ VOTER = (
         (
             rewritten(
                 Voter,
-                "_look_at_commit",
+                "_check_commit",
                 ("own.base == position and own.position == commit.position", "own.base == position"),
             ),
         ),
@@ -302,7 +302,7 @@ VOTER = (
             rewritten(
                 AcceptOp, "on", ("if self.base != record.committed:", "if self.base.version > record.committed.version:")
             ),
-            rewritten(Voter, "_look_at_prepare", ("elif position.version > base.version:", "elif False:")),
+            rewritten(Voter, "_check_prepare", ("elif position.version > base.version:", "elif False:")),
         ),
     ),
     Mutation(
@@ -850,7 +850,7 @@ REJOINING = (
         "R4",
         "a node that a peer says is older than what it has seen of it rejoins",
         (
-            rewritten(Membership, "_met", ("(reason := disk.life.behind(seen))", "(reason := '')")),
+            rewritten(Membership, "_met", ("(reason := disk.epoch.behind(seen))", "(reason := '')")),
             rewritten(Membership, "_consider", ("elif disk.set_back:", "elif False:")),
         ),
         profile="amnesia",
@@ -859,7 +859,7 @@ REJOINING = (
         "no_new_incarnation",
         "R4.1",
         "who rejoins takes an incarnation that is newer than any known",
-        (rewritten(Membership, "_clear", ("incarnation=effect.incarnation)", "incarnation=disk.life.incarnation)")),),
+        (rewritten(Membership, "_clear", ("incarnation=effect.incarnation)", "incarnation=disk.epoch.incarnation)")),),
         profile="amnesia",
     ),
     Mutation(
@@ -895,7 +895,7 @@ REJOINING = (
             rewritten(
                 Node,
                 "_seal",
-                ("if self.world.amnesia else", "if self.world.amnesia and not isinstance(letters[0], TransportRequest) else"),
+                ("if self.world.amnesia else", "if self.world.amnesia and not isinstance(messages[0], TransportRequest) else"),
             ),
         ),
         profile="amnesia",

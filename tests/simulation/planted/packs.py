@@ -38,7 +38,7 @@ PACKS = (
         (
             rewritten(
                 Register,
-                "_refuses_upkeep",
+                "_refuses_maintenance",
                 ("if name not in self.packs", "if False"),
                 ("if self.packs[name].version < self.marked", "if False"),
             ),
@@ -68,7 +68,7 @@ PACKS = (
         "sweep_replaces_any_packs",
         "K3",
         "a sweep replaces exactly the marked packs",
-        (rewritten(Register, "_refuses_upkeep", ("request.replaces == self.marked_packs", "True")),),
+        (rewritten(Register, "_refuses_maintenance", ("request.replaces == self.marked_packs", "True")),),
         schedule="a marked pack is pushed again while the sweep is packing, and goes with the others",
         story="swept too late",
     ),
@@ -82,7 +82,7 @@ PACKS = (
         "other_value_gets_a_yes",
         "K6",
         "a voter that computes another value votes no",
-        (rewritten(Voter, "_look_at_prepare", ("change.value != self.register.value_after(change)", "False")),),
+        (rewritten(Voter, "_check_prepare", ("change.value != self.register.value_after(change)", "False")),),
         story="spoilt coordinator",
     ),
     Mutation(
@@ -184,7 +184,7 @@ PACKS = (
         "files_not_checked",
         "L1",
         "a yes says that the large files are here",
-        (rewritten(Voter, "_look_at_prepare", ("(change.packs or change.files)", "change.packs")),),
+        (rewritten(Voter, "_check_prepare", ("(change.packs or change.files)", "change.packs")),),
         profile="files",
     ),
     Mutation(

@@ -1,7 +1,7 @@
 """Removes a rule from the real core: a method is replaced while a context lasts.
 
 ``rewritten`` changes the text of a method and compiles it in its own module. The text must occur exactly once. So if the core
-changes, a mutation fails instead of silently doing nothing, and is written anew.
+changes, a mutation fails instead of silently doing nothing, and is written again.
 """
 
 import inspect

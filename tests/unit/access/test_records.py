@@ -109,7 +109,7 @@ def test_other_refs_are_no_records(tag: str) -> None:
 def test_no_owner_is_named_like_an_address_or_a_role() -> None:
     """Else ``/repos/web`` could be a page about a repository, or an answer of REST."""
     something: Any = object()
-    app = create_app(something, something, care=something, rejoins=something, isolation=something)
+    app = create_app(something, something, integrity=something, rejoins=something, isolation=something)
     first = {route.path.split("/")[1] for router in app.state.routers for route in router.routes} | {"openapi.json"}
     assert (first - {"-"}) | set(ROLES) <= RESERVED
     with pytest.raises(NameRefused):

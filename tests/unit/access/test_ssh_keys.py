@@ -12,7 +12,7 @@ from node.access.edit import KeyTaken, edited, stamped
 from node.access.records import RecordRefused, keys_of
 from node.access.rules import Credential, Right, Ruling, decide
 from node.access.ssh_keys import fingerprint_of_line, public_key
-from node.host_keys import new_pair
+from node.crypto.host_keys import new_pair
 from node.protocol.ids import RepoId
 from node.protocol.outcome import Outcome
 from tests.kit.access import TODAY, access, user

@@ -50,7 +50,7 @@ def test_nothing_new_inherits_old_rights() -> None:
             "acme/web": {"public": True, "grants": {"bob": "admin"}, "tokens": tokens("acme/web", "write")},
         }
     )
-    # The repository is deleted, its record is still there: bob cannot create it anew.
+    # The repository is deleted, its record is still there: bob cannot create it again.
     assert decide(world, shows("bob-all"), TODAY, Right.ADMIN, OwnerId("acme")).answer is Ruling.FORBIDDEN
     # Whoever creates it removes the record first.
     new = after(world, {"acme/web": None})

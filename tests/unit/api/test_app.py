@@ -10,9 +10,9 @@ from api.app import create_app
 from api.git.problems import GIT_KINDS
 from api.problems import KINDS, problem
 from api.replicate import ENVELOPE_BYTES_MAX
+from api.request_log import RequestLog
 from api.rest.idempotency import Content, KeyMemory
-from api.server.edge import Edge
-from api.visits import Visits
+from api.server.middleware import RequestMiddleware
 from node.ports.transport import DirectAnswer
 from node.protocol.change import ChangeKind
 from node.protocol.ids import RepoId
@@ -230,7 +230,7 @@ async def test_a_failure_in_smart_http_is_a_500_without_a_traceback() -> None:
     async def smart_http(scope: Any, receive: Any, send: Any) -> None:
         raise ValueError("secret")
 
-    answer = await ask(Edge(smart_http, Visits()), "GET", "/a/b.git/info/refs")
+    answer = await ask(RequestMiddleware(smart_http, RequestLog()), "GET", "/a/b.git/info/refs")
     assert (answer.status, answer.json["type"]) == (500, "/problems/internal-error")
     assert b"secret" not in answer.body
 
@@ -241,7 +241,7 @@ async def test_a_failure_after_the_answer_began_is_left_to_the_server_to_cut() -
         raise ValueError("half way")
 
     with pytest.raises(ValueError, match="half way"):
-        await ask(Edge(smart_http, Visits()), "GET", "/a/b.git/info/refs")
+        await ask(RequestMiddleware(smart_http, RequestLog()), "GET", "/a/b.git/info/refs")
 
 
 class FakeDirect:

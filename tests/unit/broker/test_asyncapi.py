@@ -7,14 +7,14 @@ from typing import Any
 import pytest
 from jsonschema_rs import Draft7Validator, ValidationError
 
-from broker.asyncapi import KINDS, document
 from broker.kinds import BY_MESSAGE, REPLIES, REQUESTS, TRANSPORT_REQUESTS
 from broker.topology import definitions
 from node.protocol.ids import NodeId
 from node.protocol.messages import Message
 from tests import ROOT
 from tests.kit.asyncapi_check import validator
-from tests.kit.broker_samples import EVERY_KIND, codec, keyrings, letters
+from tests.kit.broker_samples import EVERY_KIND, codec, keyrings, tag_all
+from tools.asyncapi import KINDS, document
 
 SCHEMA = ROOT / "tests" / "schemas" / "asyncapi-3.0.0.json"
 ONE, TWO = NodeId("node-1"), NodeId("node-2")
@@ -88,7 +88,7 @@ def test_a_dead_letter_may_be_anything() -> None:
 
 
 def envelope(*messages: Message) -> dict[str, Any]:
-    (sealed,) = codec(ONE, keyrings(ONE, TWO)).seal_all(TWO, letters(*messages))
+    (sealed,) = codec(ONE, keyrings(ONE, TWO)).seal_all(TWO, tag_all(*messages))
     read: dict[str, Any] = json.loads(sealed.data)
     return read
 
@@ -98,14 +98,14 @@ def test_a_sealed_message_is_what_the_document_says_and_a_spoilt_one_is_not(word
     payload = validator(word, "payload")
     good = envelope(SAMPLES[word])
     payload.validate(good)
-    (letter,) = good["letters"]
+    (tagged,) = good["letters"]
     (other,) = (kind.name for kind in KINDS if kind.word == ("vote" if word != "vote" else "claim"))
     spoilt_letters = (
-        {**letter, "kind": other},
-        {**letter, "id": 1},
-        {**letter, "more": 1},
-        {**letter, "body": {name: value for name, value in letter["body"].items() if name != "repository"}},
-        {**letter, "body": {**letter["body"], "repository": 5}},
+        {**tagged, "kind": other},
+        {**tagged, "id": 1},
+        {**tagged, "more": 1},
+        {**tagged, "body": {name: value for name, value in tagged["body"].items() if name != "repository"}},
+        {**tagged, "body": {**tagged["body"], "repository": 5}},
     )
     for spoilt in (
         {**good, "v": 1},
@@ -114,7 +114,7 @@ def test_a_sealed_message_is_what_the_document_says_and_a_spoilt_one_is_not(word
         {**good, "life": {**good["life"], "incarnation": "1"}},
         {**good, "incarnations": [["node-1", 1, 2]]},
         {**good, "letters": []},
-        {**good, "letters": [letter, letter]},
+        {**good, "letters": [tagged, tagged]},
         *({**good, "letters": [each]} for each in spoilt_letters),
     ):
         with pytest.raises(ValidationError):

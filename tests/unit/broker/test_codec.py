@@ -10,28 +10,28 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from broker.codec import LETTERS_BYTES_MAX, LETTERS_MAX, Codec, EnvelopeRefused, Sealed
+from broker.codec import MESSAGES_BYTES_MAX, MESSAGES_MAX, Codec, EnvelopeRefused, Sealed
 from broker.kinds import BY_MESSAGE, ENVELOPE_BYTES_MAX, KINDS, TRANSPORT_REPLIES, TRANSPORT_REQUESTS
-from node.ports.transport import Letter
+from node.ports.transport import TaggedMessage
 from node.protocol.change import Change, ChangeKind, RefUpdate, Request
+from node.protocol.epochs import JournalEpoch
 from node.protocol.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
-from node.protocol.lives import Life
 from node.protocol.messages import InlinePack, Message, Ping, Prepare, Query, TransportReply, TransportRequest
 from tests.kit import broker_samples
-from tests.kit.broker_samples import EVERY_KIND, VOTERS, claim, keyrings, letters, prepare, refused
+from tests.kit.broker_samples import EVERY_KIND, VOTERS, claim, keyrings, prepare, refused, tag_all
 
 RINGS = keyrings("node-1", "node-2", "node-3")
 ONE, TWO, THREE = (NodeId(f"node-{number}") for number in (1, 2, 3))
 QUERY = Query(RepoId("alice/project"))
 
 
-def codec(node: NodeId, cluster: str = "test", life: Life | None = None, **options: Any) -> Codec:
-    return broker_samples.codec(node, RINGS, cluster, life, wall_ms=lambda: 1_000_000, **options)
+def codec(node: NodeId, cluster: str = "test", epoch: JournalEpoch | None = None, **options: Any) -> Codec:
+    return broker_samples.codec(node, RINGS, cluster, epoch, wall_ms=lambda: 1_000_000, **options)
 
 
 def sealed(*messages: Message, by: Codec | None = None) -> bytes:
     """One envelope of node-1 to node-2."""
-    (envelope,) = (by or codec(ONE)).seal_all(TWO, letters(*messages))
+    (envelope,) = (by or codec(ONE)).seal_all(TWO, tag_all(*messages))
     return envelope.data
 
 
@@ -48,9 +48,9 @@ def changed(data: bytes, **fields: object) -> bytes:
 
 @pytest.mark.parametrize("message", EVERY_KIND, ids=lambda message: type(message).__name__)
 def test_every_kind_comes_back_equal(message: Message) -> None:
-    letter = Letter("an-id", message)
-    opened = codec(TWO).open(codec(ONE).seal(TWO, letter).data)
-    assert (opened.sender, opened.letters) == (ONE, (letter,))
+    tagged = TaggedMessage("an-id", message)
+    opened = codec(TWO).open(codec(ONE).seal(TWO, tagged).data)
+    assert (opened.sender, opened.messages) == (ONE, (tagged,))
 
 
 def test_the_samples_and_the_table_cover_every_message() -> None:
@@ -74,47 +74,47 @@ def test_an_envelope_is_json_that_a_person_can_read() -> None:
     assert first["body"]["change"]["requests"][0]["updates"][0]["ref"] == "refs/heads/main"
 
 
-# ---------------------------------------------------------------- several letters
+# ---------------------------------------------------------------- several messages
 
 
 def envelopes(*messages: Message) -> list[Sealed]:
-    found = list(codec(ONE).seal_all(TWO, letters(*messages)))
-    opened = [letter for each in found for letter in codec(TWO).open(each.data).letters]
-    assert opened == letters(*messages), "all of them, in their order"
-    assert opened == [letter for each in found for letter in each.letters]
+    found = list(codec(ONE).seal_all(TWO, tag_all(*messages)))
+    opened = [tagged for each in found for tagged in codec(TWO).open(each.data).messages]
+    assert opened == tag_all(*messages), "all of them, in their order"
+    assert opened == [tagged for each in found for tagged in each.messages]
     return found
 
 
 def test_letters_of_one_moment_are_one_envelope_with_one_signature() -> None:
-    assert len(envelopes(*(claim(round_=number) for number in range(LETTERS_MAX)))) == 1
+    assert len(envelopes(*(claim(round_=number) for number in range(MESSAGES_MAX)))) == 1
 
 
 def test_an_envelope_has_64_letters_at_most() -> None:
-    found = envelopes(*(claim(round_=number) for number in range(2 * LETTERS_MAX + 1)))
-    assert [len(each.letters) for each in found] == [64, 64, 1]
+    found = envelopes(*(claim(round_=number) for number in range(2 * MESSAGES_MAX + 1)))
+    assert [len(each.messages) for each in found] == [64, 64, 1]
 
 
 def test_an_envelope_has_a_mebibyte_at_most_and_a_larger_letter_travels_alone() -> None:
-    third, larger = prepare(pack_bytes=LETTERS_BYTES_MAX // 4), prepare(pack_bytes=LETTERS_BYTES_MAX)
+    third, larger = prepare(pack_bytes=MESSAGES_BYTES_MAX // 4), prepare(pack_bytes=MESSAGES_BYTES_MAX)
     found = envelopes(third, claim(), third, third, larger, claim(), claim())
-    assert [len(each.letters) for each in found] == [3, 1, 1, 2]
+    assert [len(each.messages) for each in found] == [3, 1, 1, 2]
     sizes = [len(each.data) for each in found]
-    assert [size < LETTERS_BYTES_MAX + 1000 for size in sizes] == [True, True, False, True]
+    assert [size < MESSAGES_BYTES_MAX + 1000 for size in sizes] == [True, True, False, True]
 
 
 def test_a_letter_that_cannot_be_sealed_is_left_out_and_the_others_are_sent(caplog: pytest.LogCaptureFixture) -> None:
     too_large = prepare(pack_bytes=12 * 1024 * 1024)
-    (envelope,) = codec(ONE).seal_all(TWO, letters(claim(), too_large, not_unicode(), refused()))
-    assert [letter.id for letter in codec(TWO).open(envelope.data).letters] == ["1", "4"]
+    (envelope,) = codec(ONE).seal_all(TWO, tag_all(claim(), too_large, not_unicode(), refused()))
+    assert [tagged.id for tagged in codec(TWO).open(envelope.data).messages] == ["1", "4"]
     assert "Prepare to node-2 not sent: oversize" in caplog.text
     assert "Prepare to node-2 not sent: not UTF-8" in caplog.text
 
 
 SPOILERS: dict[str, Callable[[dict[str, Any]], dict[str, Any]]] = {
-    "unknown kind": lambda letter: {**letter, "kind": "gitquorum.claim.v2"},
-    "bad body": lambda letter: {**letter, "body": {"repository": "../../etc/passwd"}},
-    "oversize": lambda letter: {**letter, "body": {**letter["body"], "more": "x" * 20_000}},
-    "malformed": lambda letter: {**letter, "id": "a\nb"},
+    "unknown kind": lambda tagged: {**tagged, "kind": "gitquorum.claim.v2"},
+    "bad body": lambda tagged: {**tagged, "body": {"repository": "../../etc/passwd"}},
+    "oversize": lambda tagged: {**tagged, "body": {**tagged["body"], "more": "x" * 20_000}},
+    "malformed": lambda tagged: {**tagged, "id": "a\nb"},
 }
 
 
@@ -124,14 +124,14 @@ def test_one_bad_letter_spoils_no_other(reason: str, caplog: pytest.LogCaptureFi
     envelope = json.loads(sealed(claim(round_=1), claim(round_=2), claim(round_=3)))
     envelope["letters"][1] = SPOILERS[reason](envelope["letters"][1])
     receiver = codec(TWO)
-    assert [letter.id for letter in receiver.open(signed(envelope)).letters] == ["1", "3"]
+    assert [tagged.id for tagged in receiver.open(signed(envelope)).messages] == ["1", "3"]
     assert receiver.refused == {reason: 1}
     assert f"1 of 3 letters of node-1 refused: {reason}" in caplog.text
 
 
 def test_an_envelope_without_one_good_letter_is_refused() -> None:
     envelope = json.loads(sealed(claim(round_=1), claim(round_=2)))
-    spoilt = [SPOILERS["bad body"](letter) for letter in envelope["letters"]]
+    spoilt = [SPOILERS["bad body"](tagged) for tagged in envelope["letters"]]
     receiver = codec(TWO)
     assert reason_of(receiver, signed({**envelope, "letters": spoilt})) == "bad body"
     assert receiver.refused == {"bad body": 2}
@@ -141,21 +141,21 @@ def test_an_envelope_without_one_good_letter_is_refused() -> None:
 
 def test_letters_from_an_older_life_of_their_sender_do_not_count_but_its_heartbeats_do() -> None:
     """R4."""
-    life = Life(1, "journal", 5, "fifth-start", 30, 30)
-    before, now = codec(ONE, life=replace(life, boot=4, boot_id="fourth-start", writes_at_boot=20)), codec(ONE, life=life)
+    epoch = JournalEpoch(1, "journal", 5, "fifth-start", 30, 30)
+    before, now = codec(ONE, epoch=replace(epoch, boot=4, boot_id="fourth-start", writes_at_boot=20)), codec(ONE, epoch=epoch)
     receiver = codec(TWO)
     assert receiver.open(sealed(claim(), by=before))
     assert receiver.open(sealed(claim(), by=now))
     assert reason_of(receiver, sealed(claim(), refused(), by=before)) == "outdated"
-    assert [type(letter.message) for letter in receiver.open(sealed(claim(), Ping(), by=before)).letters] == [Ping]
+    assert [type(tagged.message) for tagged in receiver.open(sealed(claim(), Ping(), by=before)).messages] == [Ping]
     assert receiver.open(sealed(claim(), by=now))
 
 
 def test_an_envelope_says_where_its_sender_stands_at_the_moment_of_sealing() -> None:
-    """M5: what a letter promises is written by then, and so is in the count."""
+    """M5: what a message promises is written by then, and so is in the count."""
     sender = codec(ONE)
     for writes in (2, 3):
-        sender.origins._lives.life = Life(1, "journal", 1, "start", writes)  # type: ignore[attr-defined]
+        sender.origins._epochs.epoch = JournalEpoch(1, "journal", 1, "start", writes)  # type: ignore[attr-defined]
         assert json.loads(sealed(claim(), by=sender))["life"]["writes"] == writes
 
 
@@ -222,8 +222,8 @@ def test_a_signature_has_one_spelling_and_one_place() -> None:
 def test_a_field_that_is_there_twice_helps_nobody() -> None:
     """Some parsers read the first one, some the last; all of them are signed."""
     data = sealed(QUERY)
-    letters = data[data.index(b'"letters":') : data.index(b',"signature"')]
-    for again in (b'"sender":"node-3"', letters, b'"signature":"x"', b'"signature":"' + b"A" * 86 + b'=="'):
+    messages = data[data.index(b'"letters":') : data.index(b',"signature"')]
+    for again in (b'"sender":"node-3"', messages, b'"signature":"x"', b'"signature":"' + b"A" * 86 + b'=="'):
         assert reason_of(codec(TWO), data.replace(b',"signature"', b"," + again + b',"signature"')) == "bad signature"
         assert reason_of(codec(TWO), data.replace(b'{"v":', b"{" + again + b',"v":')) == "bad signature"
 
@@ -292,7 +292,7 @@ def test_unknown_and_missing_fields_are_refused() -> None:
 )
 def test_a_signed_body_still_has_to_be_a_legal_message(body: bytes) -> None:
     before = sealed(QUERY).partition(b',"signature"')[0]
-    assert codec(TWO).open(signed_bytes(before)).letters == tuple(letters(QUERY))
+    assert codec(TWO).open(signed_bytes(before)).messages == tuple(tag_all(QUERY))
     changed_body = before.replace(b'{"repository":"alice/project"}', body)
     assert reason_of(codec(TWO), signed_bytes(changed_body)) in ("bad body", "malformed")
 
@@ -303,7 +303,7 @@ def test_oversize_is_refused_by_kind_on_both_sides() -> None:
     assert reason_of(codec(TWO), signed(envelope)) == "oversize"
     assert reason_of(codec(TWO), b" " * (ENVELOPE_BYTES_MAX + 1)) == "oversize"
     with pytest.raises(EnvelopeRefused, match="oversize"):
-        codec(ONE).seal(TWO, Letter("1", prepare(pack_bytes=12 * 1024 * 1024)))
+        codec(ONE).seal(TWO, TaggedMessage("1", prepare(pack_bytes=12 * 1024 * 1024)))
 
 
 def not_unicode() -> Prepare:
@@ -313,7 +313,7 @@ def not_unicode() -> Prepare:
 
 def test_text_that_is_no_unicode_cannot_be_sealed() -> None:
     with pytest.raises(EnvelopeRefused, match="not UTF-8"):
-        codec(ONE).seal(TWO, Letter("1", not_unicode()))
+        codec(ONE).seal(TWO, TaggedMessage("1", not_unicode()))
 
 
 SEALED = sealed(prepare(pack_bytes=64), claim())
@@ -374,7 +374,7 @@ prepares = st.builds(
 @given(st.lists(prepares, min_size=1, max_size=3))
 @settings(max_examples=150, deadline=None)
 def test_any_prepares_come_back_equal_and_keep_their_positions(messages: list[Prepare]) -> None:
-    opened = [letter.message for letter in codec(TWO).open(sealed(*messages)).letters]
+    opened = [tagged.message for tagged in codec(TWO).open(sealed(*messages)).messages]
     assert opened == messages
     assert [each.change.position for each in opened if isinstance(each, Prepare)] == [each.change.position for each in messages]
 

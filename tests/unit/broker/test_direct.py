@@ -10,10 +10,10 @@ from broker import direct
 from broker.codec import Opened, Sealed
 from broker.direct import HELD_MAX, HOLD_S, STOP_S, DirectTransport, HttpPeers
 from node.ports.errors import PeerUnreachable
-from node.ports.transport import Letter
+from node.ports.transport import TaggedMessage
 from node.protocol.ids import NodeId
 from node.protocol.messages import Download
-from tests.kit.broker_samples import claim, codec, keyrings, letters, refused
+from tests.kit.broker_samples import claim, codec, keyrings, refused, tag_all
 from tests.kit.journal_values import REPO, pack
 from tests.kit.runtime import simulated
 
@@ -58,7 +58,7 @@ async def test_a_fetch_does_not_wait_for_ever_for_a_connection(monkeypatch: pyte
         await runner.cleanup()
 
 
-# ---------------------------------------------------------------- mail
+# ---------------------------------------------------------------- messages
 
 
 class Line:
@@ -81,7 +81,7 @@ class Line:
 class Box:
     """``ports.Mailbox``."""
 
-    def deliver(self, sender: NodeId, letters: Sequence[Letter]) -> None:
+    def deliver(self, sender: NodeId, messages: Sequence[TaggedMessage]) -> None:
         """Nobody reads it."""
 
     def undeliverable(self, to: NodeId, reason: str, after_s: float = 0.0) -> None:
@@ -94,7 +94,7 @@ async def transport_over(line: Line) -> DirectTransport:
     return transport
 
 
-REQUEST = Opened(TWO, tuple(letters(claim("node-2"))))
+REQUEST = Opened(TWO, tuple(tag_all(claim("node-2"))))
 
 
 @simulated
@@ -104,7 +104,7 @@ async def test_a_response_waits_for_mail_up_to_a_second() -> None:
     began = loop.time()
     assert await transport.take(REQUEST) == b""
     assert loop.time() - began == pytest.approx(HOLD_S)
-    assert await transport.take(Opened(TWO, tuple(letters(refused())))) == b"", "a reply is not replied to"
+    assert await transport.take(Opened(TWO, tuple(tag_all(refused())))) == b"", "a reply is not replied to"
     assert loop.time() - began == pytest.approx(HOLD_S)
 
 
@@ -115,11 +115,11 @@ async def test_mail_of_the_moment_in_which_a_response_gives_up_is_not_lost() -> 
     transport, loop = await transport_over(line), asyncio.get_running_loop()
     for earlier in (True, False):
         if earlier:
-            loop.call_later(HOLD_S, transport.post, TWO, letters(refused()))
+            loop.call_later(HOLD_S, transport.post, TWO, tag_all(refused()))
         waiting = asyncio.create_task(transport.take(REQUEST))
         await asyncio.sleep(0)
         if not earlier:
-            loop.call_later(HOLD_S, transport.post, TWO, letters(refused()))
+            loop.call_later(HOLD_S, transport.post, TWO, tag_all(refused()))
         body = await waiting
         await asyncio.sleep(0.1)
         assert bool(body) + len(line.sent) == 1
@@ -134,7 +134,7 @@ async def test_a_response_that_was_cut_off_takes_no_mail() -> None:
     await asyncio.sleep(0.5)
     waiting.cancel()
     await asyncio.wait({waiting})
-    transport.post(TWO, letters(refused()))
+    transport.post(TWO, tag_all(refused()))
     await asyncio.sleep(0)
     assert len(line.sent) == 1
 
@@ -145,7 +145,7 @@ async def test_the_oldest_response_ends_when_too_many_wait() -> None:
     waiting = [asyncio.create_task(transport.take(REQUEST)) for _ in range(HELD_MAX + 2)]
     await asyncio.sleep(0.1)
     assert [task.done() for task in waiting] == [True] * 2 + [False] * HELD_MAX
-    transport.post(TWO, letters(refused()))
+    transport.post(TWO, tag_all(refused()))
     assert await waiting[2], "the next oldest takes the mail"
     await asyncio.gather(*waiting)
 
@@ -157,8 +157,8 @@ async def test_a_stopping_transport_sends_what_it_has_but_waits_for_nobody_long(
     transport, loop = await transport_over(line), asyncio.get_running_loop()
     waiting = asyncio.create_task(transport.take(REQUEST))
     await asyncio.sleep(0)
-    transport.post(TWO, letters(refused()))
-    transport.post(TWO, letters(refused()))
+    transport.post(TWO, tag_all(refused()))
+    transport.post(TWO, tag_all(refused()))
     began = loop.time()
     await transport.stop()
     assert loop.time() - began == pytest.approx(min(takes_s, STOP_S))

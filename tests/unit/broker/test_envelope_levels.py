@@ -8,7 +8,7 @@ from broker.codec import EnvelopeRefused
 from node.ports.levels import LevelState
 from node.protocol.levels import FINAL, INITIAL, Levels
 from node.protocol.messages import Ping
-from tests.kit.broker_samples import claim, codec, keyrings, letters
+from tests.kit.broker_samples import claim, codec, keyrings, tag_all
 
 RINGS = keyrings("node-1", "node-2")
 
@@ -18,13 +18,13 @@ def pair(first, second):
 
 
 def sealed(sender, *messages):
-    return next(sender.seal_all("node-2", letters(*messages))).data
+    return next(sender.seal_all("node-2", tag_all(*messages))).data
 
 
 @pytest.mark.parametrize("levels", [(INITIAL, FINAL), (FINAL, INITIAL)])
 def test_only_heartbeats_pass_between_levels(levels):
     sender, receiver = pair(*levels)
-    assert receiver.open(sealed(sender, Ping())).letters
+    assert receiver.open(sealed(sender, Ping())).messages
     with pytest.raises(EnvelopeRefused, match="node-1 is at cluster level"):
         receiver.open(sealed(sender, Ping(), claim()))
     assert receiver.refused == {"wrong version": 1}

@@ -11,7 +11,7 @@ import pytest
 
 from broker import http_exchange
 from broker.http_exchange import OVERHEAD_BYTES_MAX, REFUSAL_BYTES_MAX, Dropped, HttpPeer, MalformedAnswer, Unreachable
-from node.tls import ServerCertificate
+from node.crypto.tls import ServerCertificate
 from tests.kit.certificates import certify
 from tests.kit.runtime import until
 from tests.kit.stalls import ignore_stalls

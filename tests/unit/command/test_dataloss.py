@@ -136,7 +136,7 @@ async def test_whether_a_silent_nodes_journal_is_all_that_it_wrote_is_read_from_
     place.data.mkdir()
     journal = SqliteJournal.open(place.data, node=ME, cluster="test")
     assert _read(place)[1] == "it has forgotten what it held: it is new"
-    await journal.lives.found(("a",), 1)
+    await journal.epochs.found(("a",), 1)
     assert _read(place)[1] == ""
     await journal.mark_rejoining("its disk was lost", 2)
     assert _read(place)[1] == "it has forgotten what it held: its disk was lost"

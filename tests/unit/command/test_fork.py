@@ -7,7 +7,9 @@ from node.command.client import NodeAnswer
 from node.command.output import CommandError, Output
 
 
-@pytest.mark.parametrize(("parent", "said"), [(200, "^alice/copy is outside your namespace"), (404, "^alice/web was not found")])
+@pytest.mark.parametrize(
+    ("parent", "said"), [(200, "^alice/copy is outside your namespace"), (404, "^alice/web was not found")]
+)
 def test_a_refused_fork_names_one_cause(monkeypatch: pytest.MonkeyPatch, parent: int, said: str) -> None:
     monkeypatch.setattr(repos, "write", lambda *_, **__: NodeAnswer(404, {}))
     monkeypatch.setattr(repos, "get", lambda *_: NodeAnswer(parent, {}))

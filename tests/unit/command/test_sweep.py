@@ -24,4 +24,4 @@ def test_a_long_sweep_is_announced_and_does_not_fill_the_access_log(
     assert "324.5 MB, which takes minutes" in said.err
     assert "swept git/git: " in said.out
     assert len(pauses) < 100
-    assert sum(pauses) <= 600 + sweep.LOOK_S_MAX
+    assert sum(pauses) <= 600 + sweep.POLL_S_MAX

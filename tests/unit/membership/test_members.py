@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from node.ports.errors import MembersChanged
-from node.protocol.lives import MemberState
+from node.protocol.epochs import MemberState
 from node.protocol.quorum import VoterSet
 from node.storage.journal.journal import SqliteJournal
 from tests.kit.journal_values import ME, MEMBERS, commit, create
@@ -32,7 +32,7 @@ async def test_an_edited_list_is_refused_until_it_is_restored(tmp_path, edited):
         await start(tmp_path, edited)
     journal = await start(tmp_path, MEMBERS)
     assert journal.sequence == 1
-    assert journal.lives.member_record.state is not MemberState.REJOINING
+    assert journal.epochs.member_record.state is not MemberState.REJOINING
 
 
 @pytest.mark.parametrize("members", [MEMBERS, FIVE])

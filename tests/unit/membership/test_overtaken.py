@@ -44,7 +44,7 @@ async def test_an_abandoned_attempt_ends_its_restoring_before_the_next_one_asks(
 
         async def restored(self: Restoring) -> str:
             if self._repository == OTHER.key:
-                if box.journal.lives.member_record.tried == 2:
+                if box.journal.epochs.member_record.tried == 2:
                     return "not now"  # so often that the first attempt is given up
                 await asyncio.sleep(15)  # the second one goes on for a while
             return await restore(self)
@@ -91,8 +91,8 @@ async def test_an_operators_word_writes_the_mark_again_after_the_attempt_that_it
         await cluster.create(A)
         await cluster.settle(2)
         box, told = cluster[B], list[str]()
-        lives, runtime = box.journal.lives, box.runtime
-        mark = lives.mark_rejoining
+        epochs, runtime = box.journal.epochs, box.runtime
+        mark = epochs.mark_rejoining
 
         async def marked(reason: str, at_ms: int) -> None:
             await mark(reason, at_ms)
@@ -104,7 +104,7 @@ async def test_an_operators_word_writes_the_mark_again_after_the_attempt_that_it
             finally:
                 told.append("clearing ended")
 
-        lives.mark_rejoining, lives.clear_rejoining = marked, cleared  # type: ignore[method-assign, assignment]
+        epochs.mark_rejoining, epochs.clear_rejoining = marked, cleared  # type: ignore[method-assign, assignment]
         runtime.membership.lose("a test says so")
         await cluster.settle(10)
         assert told == ["marked"]
@@ -131,7 +131,7 @@ async def test_where_that_mark_cannot_be_written_the_node_goes_on_by_itself() ->
 
 @simulated
 async def test_an_operators_word_is_refused_until_the_node_is_ready_to_learn() -> None:
-    """[a damaged journal was being written anew, and the node learned into it]"""
+    """[a damaged journal was being written again, and the node learned into it]"""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -140,13 +140,13 @@ async def test_an_operators_word_is_refused_until_the_node_is_ready_to_learn() -
         async def first() -> None:
             await done.wait()
 
-        tried = journal.lives.member_record.tried
+        tried = journal.epochs.member_record.tried
         runtime.membership.lose("its journal is damaged", first)
         for _ in range(2):  # before the mark is durable, and after
             with pytest.raises(RejoinRefused, match="before anything is learned"):
                 await runtime.membership.take(frozenset({A}))
             await cluster.settle(5)
-        assert journal.lives.member_record.tried == tried
+        assert journal.epochs.member_record.tried == tried
         cluster.network.rule = lambda sender, to, message: None if sender == B else 0.001
         done.set()
         await cluster.settle(2)
@@ -180,7 +180,7 @@ async def test_a_replica_that_was_read_before_a_rejoin_is_read_again_after_it() 
         runtime.membership.lose("a test says so")
         assert (await cluster.push(A, 1)).kind is COMMITTED
         await until(lambda: not runtime.membership.refusal)
-        assert box.journal.lives.life.incarnation == 2
+        assert box.journal.epochs.epoch.incarnation == 2
         read.set()
         assert (await getting).register.position.version == 2
         assert await getting is await box.replica()

@@ -6,16 +6,15 @@ from dataclasses import replace
 
 import pytest
 
-from node.fakes.journal import MemoryJournal
 from node.membership.restore import Restoring
+from node.ports.epochs import Origin
 from node.ports.errors import NotAMember, ReadUnavailable, StorageError
-from node.ports.lives import Origin
 from node.ports.service import Consistency
-from node.ports.transport import Letter
+from node.ports.transport import TaggedMessage
 from node.protocol.acceptor import CommitOp
 from node.protocol.change import Change, ChangeKind, Request
+from node.protocol.epochs import MemberState
 from node.protocol.ids import Ballot, NodeId, TxnId
-from node.protocol.lives import MemberState
 from node.protocol.messages import (
     AcceptorPage,
     AcceptorRecords,
@@ -31,6 +30,7 @@ from node.protocol.messages import (
 from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
 from node.protocol.set_aside import Cause, SetAside
+from tests.fakes.journal import MemoryJournal
 from tests.kit.insides import peers, registry
 from tests.kit.runtime import NAME, A, B, C, Cluster, simulated, until
 
@@ -61,7 +61,7 @@ async def test_a_cluster_is_founded_when_all_its_nodes_are_there() -> None:
     await until(lambda: all(standing(cluster, node) == "member" for node in (A, B, C)), 2.0)
     await cluster.settle(0.2)
     assert (await cluster.create(A)).kind is COMMITTED
-    founders = {cluster[node].journal.lives.member_record.founders for node in (A, B, C)}
+    founders = {cluster[node].journal.epochs.member_record.founders for node in (A, B, C)}
     assert founders == {tuple(sorted(cluster[node].journal.identity.journal for node in (A, B, C)))}
     await cluster.__aexit__()
 
@@ -77,7 +77,7 @@ async def test_a_wiped_node_learns_everything_again_and_votes() -> None:
         await cluster[B].start()
         await until(lambda: standing(cluster, B) == "member", 20.0)
         assert cluster[B].journal.identity.incarnation == 2
-        assert cluster[A].journal.lives.incarnations == cluster[C].journal.lives.incarnations == ((B, 2),)
+        assert cluster[A].journal.epochs.incarnations == cluster[C].journal.epochs.incarnations == ((B, 2),)
         await cluster.settle(3)
         assert len(await cluster.positions()) == 1
         assert await cluster.main(B) == 5
@@ -222,7 +222,7 @@ async def _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster: Cluster)
     await cluster.settle(2)
     await cluster[B].crash()
     old = cluster[B].copy_disk()
-    old[0].lives.life = replace(old[0].lives.life, boot_id="of a start on the copy")
+    old[0].epochs.epoch = replace(old[0].epochs.epoch, boot_id="of a start on the copy")
     await cluster[B].start()
     await cluster.settle(2)
     cluster.network.rule = lambda sender, to, message: None if {sender, to} & {A, D} and _protocol(message) else 0.001
@@ -262,9 +262,9 @@ async def test_a_rejoined_node_and_its_disk_know_what_the_sources_had_seen_of_ot
         await cluster[B].crash()  # only to come back when node-3 is a member
         await cluster[E].start()
         await until(lambda: standing(cluster, C) == "member", 60.0)
-        behind = cluster[B].journal.lives.life
-        assert behind.behind(cluster[C].journal.lives.seen[B])
-        assert not peers(cluster[C].runtime).lives.counts(B, Origin(behind)), "as a coordinator it does not count its promise"
+        behind = cluster[B].journal.epochs.epoch
+        assert behind.behind(cluster[C].journal.epochs.seen[B])
+        assert not peers(cluster[C].runtime).epochs.counts(B, Origin(behind)), "as a coordinator it does not count its promise"
         cluster.network.rule = lambda sender, to, message: 0.001
 
 
@@ -273,13 +273,13 @@ async def test_a_source_names_its_own_life_and_what_it_has_seen_of_all_but_the_a
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
-        serving, lives = cluster[A].runtime.serving, cluster[A].journal.lives
+        serving, epochs = cluster[A].runtime.serving, cluster[A].journal.epochs
         granted = await serving.on_question(B, Enrol(2, "life"))
         assert isinstance(granted, Enrolment)
-        assert (granted.granted, granted.life) == (True, lives.life)
+        assert (granted.granted, granted.life) == (True, epochs.epoch)
         page = await serving.on_question(B, AcceptorRecords(2, "life"))
         assert isinstance(page, AcceptorPage)
-        assert page.life == lives.life
+        assert page.life == epochs.epoch
         assert [node for node, _ in page.seen] == [C]
         refused = await serving.on_question(B, AcceptorRecords(2, "another life"))
         assert isinstance(refused, AcceptorPage)
@@ -292,15 +292,15 @@ async def test_a_request_of_a_disk_set_back_changes_nothing() -> None:
         await cluster.create(A)
         await pushed(cluster, 2)
         await cluster.settle(2)
-        life = replace(cluster[B].journal.lives.life, writes=1, boot=0)
+        epoch = replace(cluster[B].journal.epochs.epoch, writes=1, boot=0)
         voters = VoterSet.of((A, B, C)).digest
-        claim = Letter("1", Claim(NAME.key, voters, Ballot(99, B, 0), 1.0))
+        claim = TaggedMessage("1", Claim(NAME.key, voters, Ballot(99, B, 0), 1.0))
         transport, promised = cluster.network.places[A].transport, (await cluster[A].replica()).voter.record.promised
         assert transport is not None
-        transport.arrive(B, claim, Origin(life))
+        transport.arrive(B, claim, Origin(epoch))
         await cluster.settle(1)
         assert (await cluster[A].replica()).voter.record.promised == promised
-        transport.arrive(B, claim, Origin(cluster[B].journal.lives.life))
+        transport.arrive(B, claim, Origin(cluster[B].journal.epochs.epoch))
         await cluster.settle(1)
         assert (await cluster[A].replica()).voter.record.promised == Ballot(99, B, 0)
 
@@ -335,9 +335,9 @@ async def test_of_two_processes_with_one_identity_exactly_one_survives() -> None
         await cluster[B].crash()
         clone = Cluster((A, B, C))
         clone.network, clone.signers, clone.members = cluster.network, cluster.signers, cluster.members
-        clone.lives = 100
+        clone.epochs = 100
         clone[B].journal, clone[B].store = cluster[B].copy_disk()
-        clone[B].journal.lives.life = type(clone[B].journal.lives.life)(1, "journal-of-node-2", 2, "the clone", 9)
+        clone[B].journal.epochs.epoch = type(clone[B].journal.epochs.epoch)(1, "journal-of-node-2", 2, "the clone", 9)
         await cluster[B].start()
         await cluster.settle(1)
         await clone[B].start()  # from here on both ask; peers reach the second one
@@ -360,10 +360,10 @@ async def test_an_interrupted_rejoin_begins_anew_with_a_higher_incarnation() -> 
         cluster[B].wipe()
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, AcceptorRecords) else 0.001
         await cluster[B].start()
-        await until(lambda: cluster[B].journal.lives.member_record.tried == 2, 20.0)
+        await until(lambda: cluster[B].journal.epochs.member_record.tried == 2, 20.0)
         await asyncio.sleep(0.5)
         await cluster[B].crash()
-        assert cluster[B].journal.lives.member_record.state is MemberState.REJOINING
+        assert cluster[B].journal.epochs.member_record.state is MemberState.REJOINING
         cluster.network.rule = lambda sender, to, message: 0.001
         await cluster[B].start()
         assert standing(cluster, B) == "rejoining"
@@ -432,7 +432,7 @@ def test_a_fault_of_ours_in_a_step_of_rejoining_begins_it_anew(broken: str, monk
             holder, name = {
                 "place_all": (registry(runtime), "place_all"),
                 "restore": (Restoring, "restore"),
-            }.get(broken, (cluster[B].journal.lives, broken))
+            }.get(broken, (cluster[B].journal.epochs, broken))
             monkeypatch.setattr(holder, name, failing(getattr(holder, name)))
             runtime.rejoin("its journal is damaged")
             await until(lambda: standing(cluster, B) == "member", 60.0)

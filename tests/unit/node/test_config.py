@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from pydantic import ValidationError
 
+from node.common.fault_points import FaultPoint
 from node.config import Config, plain
-from node.faults import FaultPoint
-from node.keys import KeyRefused, read_private, write_private
+from node.crypto.keys import KeyRefused, read_private, write_private
 
 CORP = '{name = "corp", url = "https://login.example.org/", audience = "git"}'
 

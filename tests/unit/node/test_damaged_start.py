@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
+from node.maintenance.leftovers import scan_folders
 from node.ports.errors import DamagedPart
-from node.protocol.lives import MemberState
+from node.protocol.epochs import MemberState
 from node.storage.git.locations import RESCUED
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
-from node.upkeep.leftovers import look_at_folders
 from tests.crash.scripts import all_scripts
 from tests.crash.subject import Subject
 from tests.crash.values import MAIN, NAME, A, packed
@@ -20,8 +20,8 @@ from tests.kit.insides import context, registry
 from tests.kit.storage import git
 
 
-def subject(tmp_path: Path, life: str) -> Subject:
-    return Subject(tmp_path / "data", (A,), lambda kind, **facts: None, None, [], life)
+def subject(tmp_path: Path, epoch: str) -> Subject:
+    return Subject(tmp_path / "data", (A,), lambda kind, **facts: None, None, [], epoch)
 
 
 async def lived(tmp_path: Path) -> Path:
@@ -51,7 +51,7 @@ async def test_a_repository_whose_row_is_damaged_is_not_removed_from_the_disk(tm
     node = subject(tmp_path, "second")
     await node.start()
     try:
-        await look_at_folders(context(node.runtime), registry(node.runtime))
+        await scan_folders(context(node.runtime), registry(node.runtime))
         assert folder.is_dir(), "what is on the disk may be all there is"
         assert git("-C", folder, "for-each-ref") == before
         assert any(found.part is DamagedPart.VALUE for found in node.journal.damages)
@@ -86,7 +86,7 @@ async def test_what_a_lost_journal_does_not_name_is_kept_where_an_operator_accep
     node = subject(tmp_path, "second")
     await node.start()
     try:
-        assert node.journal.lives.member_record.state is MemberState.REJOINING
+        assert node.journal.epochs.member_record.state is MemberState.REJOINING
         await node.runtime.membership.take(frozenset())
         async with asyncio.timeout(20):
             while node.runtime.membership.refusal:  # noqa: ASYNC110
@@ -105,8 +105,8 @@ async def test_f4_a_pack_that_was_placed_before_its_commit_is_whole_after_a_powe
     script = next(script for script in all_scripts() if script.name == "commit-small")
     script.make(tmp_path / "packs")
 
-    def voter(life: str) -> Subject:
-        return Subject(tmp_path / "data", script.nodes, lambda kind, **facts: None, None, script.packs, life)
+    def voter(epoch: str) -> Subject:
+        return Subject(tmp_path / "data", script.nodes, lambda kind, **facts: None, None, script.packs, epoch)
 
     node, pack = voter("first"), script.packs[0]
     await node.start()

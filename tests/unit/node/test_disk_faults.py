@@ -8,10 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from node.fakes.fakes import FakePeers, Network
-from node.fakes.journal import MemoryJournal
+from node.peers.epochs import SeenEpochs
 from node.peers.heartbeats import Heartbeats
-from node.peers.lives import SeenLives
+from node.platform.system import SystemClock
 from node.ports.errors import DiskFailed, DiskFull, DiskRefused
 from node.protocol.change import Needs
 from node.protocol.ids import NodeId, RefName
@@ -21,13 +20,14 @@ from node.protocol.outcome import OutcomeKind
 from node.protocol.register import Register
 from node.storage import files
 from node.storage.errors import refusal
-from node.storage.files import write_all, write_anew
+from node.storage.files import rewrite_all, write_all
 from node.storage.git import stage as stage_module
 from node.storage.git import store as store_module
 from node.storage.git.packfile import describe
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
-from node.system import SystemClock
+from tests.fakes.fakes import FakePeers, Network
+from tests.fakes.journal import MemoryJournal
 from tests.kit.runtime import A, B, C, Cluster, simulated
 from tests.kit.storage import MAIN, NAME, change_of, created, git, history, moved, pack_of, pushed, receive
 
@@ -161,7 +161,7 @@ async def test_the_failure_detector_ends_when_it_is_told_to_even_while_somebody_
         FakePeers(Network(), A),
         SystemClock(),
         journal,
-        SeenLives(journal.lives),
+        SeenEpochs(journal.epochs),
         [(peer, "http://node-2.example")],
         heartbeat_s=30.0,
         suspect_after_s=60.0,
@@ -266,7 +266,7 @@ def test_a_write_that_is_taken_in_part_goes_on_and_one_that_fails_leaves_no_file
 ) -> None:
     real = os.write
     monkeypatch.setattr(os, "write", lambda descriptor, content: real(descriptor, content[:3]))
-    write_anew(tmp_path / "whole", tmp_path / "whole.lock", b"0123456789")
+    rewrite_all(tmp_path / "whole", tmp_path / "whole.lock", b"0123456789")
     assert (tmp_path / "whole").read_bytes() == b"0123456789"
     taken = [4]
 
@@ -277,7 +277,7 @@ def test_a_write_that_is_taken_in_part_goes_on_and_one_that_fails_leaves_no_file
 
     monkeypatch.setattr(os, "write", full)
     with pytest.raises(OSError, match="No space"):
-        write_anew(tmp_path / "whole", tmp_path / "whole.lock", b"abcdefghij")
+        rewrite_all(tmp_path / "whole", tmp_path / "whole.lock", b"abcdefghij")
     assert [path.name for path in tmp_path.iterdir()] == ["whole"]
     assert (tmp_path / "whole").read_bytes() == b"0123456789"
     with (tmp_path / "rest").open("wb") as file, pytest.raises(OSError, match="No space"):

@@ -91,8 +91,8 @@ async def test_the_scrub_removes_old_locks_and_keeps_unknown_folders_aside(tmp_p
     async with running(data_dir) as node:
         assert all(path.exists() for path in (old, *strangers)), "the start has not looked"
         young.touch()
-        node.runtime.care.begin(None)
-        await until(lambda: node.runtime.care.state().ended_at_ms > 0, every_s=0.01)
-        assert node.runtime.care.state().found == 0
+        node.runtime.integrity.begin(None)
+        await until(lambda: node.runtime.integrity.state().ended_at_ms > 0, every_s=0.01)
+        assert node.runtime.integrity.state().found == 0
     assert [path.exists() for path in (old, *strangers, young, first, second)] == [False] * 3 + [True] * 3
     assert len(list((data_dir / RESCUED).iterdir())) == 2

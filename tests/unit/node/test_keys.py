@@ -5,8 +5,8 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from broker.codec import EnvelopeRefused
 from node.access import operators
-from node.keys import Keyring, public_text
-from node.ports.transport import Letter
+from node.crypto.keys import Keyring, public_text
+from node.ports.transport import TaggedMessage
 from node.protocol.ids import NodeId
 from node.protocol.messages import Ping
 from tests.kit.broker_samples import codec
@@ -19,7 +19,7 @@ def test_a_retired_key_signs_nothing_new() -> None:
     ring = Keyring(A, own, {A: [public_text(own)], B: [public_text(new)]}, {B: [public_text(old)]})
     thief = Keyring(B, old, {B: [public_text(old)]})
     with pytest.raises(EnvelopeRefused, match="bad signature"):
-        codec(A, {A: ring}).open(codec(B, {B: thief}).seal(A, Letter("1", Ping())).data)
+        codec(A, {A: ring}).open(codec(B, {B: thief}).seal(A, TaggedMessage("1", Ping())).data)
     assert not operators.credential(operators.secret("test", B, 0, thief.sign), "test", B, 0, ring.verify).operator
     assert ring.verify_history(B, b"a vote of last year", thief.sign(b"a vote of last year"))
 

@@ -5,7 +5,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-PRELUDE = "import logging, sys, structlog; from pathlib import Path; from node import logs; log = structlog.get_logger()\n"
+PRELUDE = (
+    "import logging, sys, structlog; from pathlib import Path; from node.common import logs; log = structlog.get_logger()\n"
+)
 
 
 def run(script: str, *, to: str = "") -> subprocess.CompletedProcess[str]:

@@ -12,7 +12,7 @@ from node.__main__ import main
 from node.command.audit.writers import FIELDS, Csv
 from node.command.output import Output, facts, table
 from node.ports.errors import NodeError
-from node.printable import printable
+from node.text.printable import printable
 from tests.kit.answers import Server, answering
 
 RAW = "\x1b[2J\x9b1m\u202e\x07[/bold]:key:"

@@ -6,7 +6,6 @@ import random
 
 import pytest
 
-from node.fakes.fakes import pack_of
 from node.ports.errors import DamagedPart, DiskRefused, JournalDamaged, StorageError
 from node.ports.journal import Loaded
 from node.protocol.ids import Ballot, NodeId, RefName, RepoId
@@ -16,8 +15,9 @@ from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
 from node.protocol.set_aside import Cause, SetAside
 from node.replica import registry as registry_module
+from tests.fakes.fakes import pack_of
 from tests.kit.insides import loaded, peers, registry, rows
-from tests.kit.mail import reply_to
+from tests.kit.messaging import reply_to
 from tests.kit.runtime import NAME, A, B, C, Cluster, oid, simulated
 from tests.kit.storage import moved
 
@@ -462,4 +462,4 @@ async def test_whatever_crashes_nothing_acknowledged_is_lost_and_nothing_aborted
             replica = await cluster[node].replica()
             assert not replica.aside
             assert not replica.in_doubt
-            assert not replica.busy, f"{replica!r} {replica._tasks} {replica._letters.owed} {replica._answers}"
+            assert not replica.busy, f"{replica!r} {replica._tasks} {replica._messages.owed} {replica._answers}"

@@ -9,12 +9,12 @@ from structlog.testing import capture_logs
 
 from broker import connection
 from broker.connection import Link
-from node.fakes.fakes import LoopClock
+from node.common.tasks import LOG_EVERY_S, SHOWN_S, Supervisor
 from node.ports.errors import StorageError
 from node.protocol.events import Suspected
 from node.protocol.ids import NodeId
 from node.protocol.messages import Ping
-from node.tasks import LOG_EVERY_S, SHOWN_S, Lasting
+from tests.fakes.fakes import LoopClock
 from tests.kit.insides import peers
 from tests.kit.runtime import A, B, C, Cluster, simulated, until
 
@@ -27,7 +27,7 @@ def _logs() -> Iterator[None]:
 
 @simulated
 async def test_a_task_for_life_goes_on_and_its_traceback_is_logged_at_a_bounded_rate() -> None:
-    lasting, rounds = Lasting(LoopClock()), 0
+    supervisor, rounds = Supervisor(LoopClock()), 0
 
     async def work() -> None:
         nonlocal rounds
@@ -36,14 +36,14 @@ async def test_a_task_for_life_goes_on_and_its_traceback_is_logged_at_a_bounded_
             raise KeyError("a bug")
 
     with capture_logs() as logs:
-        await lasting.run("a test", work)
+        await supervisor.run("a test", work)
     assert rounds == 201
     assert 200 / LOG_EVERY_S <= len(logs) <= 200 / LOG_EVERY_S + 1
     assert all(line["event"] == "task failed" and isinstance(line["exc_info"], KeyError) for line in logs)
-    assert "a test, 200 times" in lasting.problem
-    assert "KeyError('a bug')" in lasting.problem
+    assert "a test, 200 times" in supervisor.problem
+    assert "KeyError('a bug')" in supervisor.problem
     await asyncio.sleep(SHOWN_S)
-    assert lasting.problem == ""
+    assert supervisor.problem == ""
 
 
 @simulated
@@ -117,9 +117,9 @@ async def _outlasts(what: str) -> None:
                 case "disk":
                     patch.setattr("node.service.disk.Disk.short", property(faulty))
                 case "scrub":
-                    patch.setattr(type(box.journal.care), "aside", faulty)
+                    patch.setattr(type(box.journal.integrity), "aside", faulty)
                 case _:
-                    patch.setattr(type(box.journal.lives), "keep_seen", faulty)
+                    patch.setattr(type(box.journal.epochs), "keep_seen", faulty)
             await box.start()
             await cluster.settle(20)
             assert rounds > (10 if what == "disk" else 2)

@@ -9,8 +9,8 @@ from unittest.mock import patch
 
 import pytest
 
-from node import tls
-from node.tls import CertificateRefused, ServerCertificate
+from node.crypto import tls
+from node.crypto.tls import CertificateRefused, ServerCertificate
 from tests.kit.certificates import certify
 from tests.kit.runtime import A, Cluster, simulated
 
@@ -47,7 +47,7 @@ def test_files_that_cannot_be_used_are_named(tmp_path: Path, damage: Callable[[P
 
 
 def test_while_only_the_key_is_new_the_old_certificate_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tls, "LOOK_S", 0.0)
+    monkeypatch.setattr(tls, "POLL_S", 0.0)
     served = ServerCertificate(*certify(tmp_path))
     before: ssl.SSLContext = served.context
     other_key(tmp_path)
@@ -59,7 +59,7 @@ def test_while_only_the_key_is_new_the_old_certificate_stays(tmp_path: Path, mon
 
 
 def test_a_key_that_could_not_be_read_is_tried_again_after_chmod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tls, "LOOK_S", 0.0)
+    monkeypatch.setattr(tls, "POLL_S", 0.0)
     served = ServerCertificate(*certify(tmp_path))
     _, key = certify(tmp_path)
     with patch.object(ssl.SSLContext, "load_cert_chain", side_effect=PermissionError(13, "Permission denied")):

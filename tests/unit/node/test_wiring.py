@@ -15,7 +15,7 @@ def room(module: str) -> str:
 def kept(thing: object, seen: set[int]) -> Iterator[str]:
     """Attributes, of ``thing`` and of all that it holds, that are functions of another room."""
     module = type(thing).__module__
-    if id(thing) in seen or module.startswith("node.fakes"):
+    if id(thing) in seen or module.startswith("tests.fakes"):
         return
     seen.add(id(thing))
     if isinstance(thing, dict | list | tuple | set):

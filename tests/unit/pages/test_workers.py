@@ -82,7 +82,7 @@ async def test_strangers_share_one_process_and_leave_the_other(workers: Workers,
 async def test_twenty_who_wait_leave_room_for_one_more(workers: Workers, job: Job, tmp_path: Path) -> None:
     (tmp_path / "hold").touch()
     crowd = asyncio.gather(*(workers.make(replace(job, version=number), f"reader-{number}") for number in range(21)))
-    await until(lambda: workers.gate.load.waiting == 19 or crowd.done(), every_s=0.01)
+    await until(lambda: workers.limiter.load.waiting == 19 or crowd.done(), every_s=0.01)
     (tmp_path / "hold").unlink()
     assert {made.status for made in await crowd} == {200}
 

@@ -8,11 +8,11 @@ import pytest
 from node.access.rules import Credential
 from node.command.doctor.clocks import clocks_agree
 from node.command.local.home import NodePlace
+from node.maintenance import history_compaction, pack_scheduler
 from node.protocol.messages import History, Ping
 from node.protocol.outcome import OutcomeKind
-from node.upkeep import old_history, packing
-from tests.kit.joined import push
 from tests.kit.lfs import upload
+from tests.kit.repacked import push
 from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, simulated, until
 from tests.kit.storage import git, history
 
@@ -52,7 +52,7 @@ async def sweep(cluster, node=C):
     ],
 )
 async def test_a_sweep_removes_only_what_a_majority_finds_old(tmp_path, monkeypatch, at_push, at_sweep, down, kept):
-    monkeypatch.setattr(packing, "TICK_S", 0.02)
+    monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
     async with Cluster(disks=tmp_path) as cluster:
         set_clocks(cluster, *at_push)
         commit = await deleted_branch(cluster)
@@ -101,12 +101,12 @@ async def test_history_is_compressed_by_the_time_of_a_majority_and_not_while_cut
     async def compress(repository, before_ms):
         cutoffs.append(before_ms)
 
-    monkeypatch.setattr(old_history, "PAUSE_S_MAX", 1.0)
+    monkeypatch.setattr(history_compaction, "PAUSE_S_MAX", 1.0)
     async with Cluster(history_days=30) as cluster:
         set_clocks(cluster, 0, 0, 60)
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
-        monkeypatch.setattr(cluster[C].journal.care, "compressible", compressible)
-        monkeypatch.setattr(cluster[C].journal.care, "compress", compress)
+        monkeypatch.setattr(cluster[C].journal.integrity, "compressible", compressible)
+        monkeypatch.setattr(cluster[C].journal.integrity, "compress", compress)
         await asyncio.sleep(10)
         assert not cutoffs
         cluster.network.cut = set()

@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from api.app import create_app
-from node.fakes.fakes import FakePeers, Network, pack_of
 from node.peers.partition import ISOLATION_S_MAX, GatedEndpoint, GatedPeers, GatedTransport, Isolation
 from node.ports.errors import NoAnswer
 from node.ports.transport import DirectAnswer
 from node.protocol.ids import Ballot, NodeId
 from node.protocol.messages import Claim, DirectReply, DirectRequest, Download, Ping, Pong, Query
+from tests.fakes.fakes import FakePeers, Network, pack_of
 from tests.kit.asgi import ask
 from tests.kit.fake_service import FakeService, make_config
 from tests.kit.insides import peers
@@ -127,10 +127,10 @@ async def test_votes_are_lost_at_the_gate_in_both_directions() -> None:
         theirs = peers(runtime)
         transport = theirs.transport = GatedTransport(theirs.transport, gate)
         theirs.router._transport = transport
-        await theirs.mail.start(runtime.serving)
+        await theirs.outbox.start(runtime.serving)
         gate.begin(30)
         claim = Claim(NAME.key, replica.register.voters.digest, Ballot(9, B, 0), 1.0)
-        theirs.mail.send(A, claim, 1.0)
+        theirs.outbox.send(A, claim, 1.0)
         await asyncio.sleep(1)
         assert not [message for sender, _, message in cluster.network.log if sender == B and message is claim]
         outcome = await cluster.push(A, 1, content=b"x")

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from node.fakes.fakes import LATENCY_S, Network
 from node.peers.router import HEDGE_S
 from node.protocol.messages import Prepare, TransportReply, TransportRequest, Vote
+from tests.fakes.fakes import LATENCY_S, Network
 from tests.kit.runtime import A, B, C, Cluster, simulated
 
 NODES = (A, B, C)

@@ -28,11 +28,11 @@ class Pair(HttpPeers):
         super().__init__(codec(ONE, RINGS), {TWO: "http://nowhere"})
         self.version = 0
         self.queries = SharedQueries(self, TWO, timeout_s)
-        self.letters: list[int] = []
+        self.messages: list[int] = []
         self._server = DirectServer(codec(TWO, RINGS), self, transport=None)  # type: ignore[arg-type]
 
     async def _post(self, sealed: Sealed, word: str, answer_bytes_max: int) -> Any:
-        self.letters.append(len(sealed.letters))
+        self.messages.append(len(sealed.messages))
         answer = await self._server.serve(word, sealed.data)
         await asyncio.sleep(WAY_BACK_S)
         if answer.status != 200:
@@ -55,7 +55,7 @@ async def test_a_crowd_shares_requests_and_each_gets_its_own_answer() -> None:
     pair, names = Pair(), ["first", *["same"] * 20, *range(TOGETHER_MAX + 5)]
     answers = await asyncio.gather(*pair.reads(names))
     assert [answer.repository for answer in answers] == [f"a/{name}" for name in names]
-    assert pair.letters == [1, TOGETHER_MAX, 6]
+    assert pair.messages == [1, TOGETHER_MAX, 6]
 
 
 @simulated
@@ -65,7 +65,7 @@ async def test_no_read_gets_an_answer_from_before_it_arrived() -> None:
         reads += pair.reads(["same"])
         await asyncio.sleep(GATHER_S / 4)
     assert all(answer.applied >= arrived for arrived, answer in enumerate(await asyncio.gather(*reads)))
-    assert len(pair.letters) < 100
+    assert len(pair.messages) < 100
 
 
 @simulated
@@ -86,7 +86,7 @@ async def test_a_query_that_was_left_out_is_asked_again_once_for_all_its_reads()
     pair = Pair()
     _, _, *errors = await asyncio.gather(*pair.reads(["first", "good", *["broken"] * 16]), return_exceptions=True)
     assert all("it is broken" in str(error) for error in errors)
-    assert pair.letters == [1, 2, 1]
+    assert pair.messages == [1, 2, 1]
 
 
 @simulated
@@ -94,7 +94,7 @@ async def test_all_hear_why_there_is_no_answer() -> None:
     pair = Pair()
     for error in await asyncio.gather(*pair.reads(f"broken{number}" for number in range(3)), return_exceptions=True):
         assert "it is broken" in str(error)
-    assert pair.letters == [1, 2], "the request has failed, and nobody asks again"
+    assert pair.messages == [1, 2], "the request has failed, and nobody asks again"
     for error in await asyncio.gather(*Pair(timeout_s=WAY_BACK_S / 2).reads(range(3)), return_exceptions=True):
         assert isinstance(error, NoAnswer)
 

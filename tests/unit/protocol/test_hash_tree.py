@@ -1,4 +1,4 @@
-"""The tree of hashes: kept incrementally it is the tree made anew; equal ones cost no question, a difference a few."""
+"""The tree of hashes: kept incrementally it is the tree made again; equal ones cost no question, a difference a few."""
 
 from hypothesis import given, settings
 from hypothesis import strategies as st

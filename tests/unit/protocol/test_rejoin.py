@@ -8,10 +8,10 @@ import pytest
 
 from node.protocol.acceptor import Accepted
 from node.protocol.effects import Wake
+from node.protocol.epochs import JournalEpoch
 from node.protocol.events import Tick
 from node.protocol.ids import NO_BALLOT, ORIGIN, Digest, NodeId, Position, RepoId
 from node.protocol.incarnations import Incarnations
-from node.protocol.lives import Life
 from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrol, Enrolment, HeldRecord
 from node.protocol.quorum import VoterSet
 from node.protocol.rejoin import (
@@ -75,10 +75,10 @@ class Bench:
         incarnation: int = 1,
         table: Incarnations = (),
         granted: bool = True,
-        life: Life | None = None,
-        seen: Mapping[NodeId, Life] = MappingProxyType({}),
+        epoch: JournalEpoch | None = None,
+        seen: Mapping[NodeId, JournalEpoch] = MappingProxyType({}),
     ) -> list[RejoinEffect]:
-        page = AcceptorPage(granted, records, more, incarnation, table, life, tuple(seen.items()))
+        page = AcceptorPage(granted, records, more, incarnation, table, epoch, tuple(seen.items()))
         return self.feed(Answered(node, page))
 
     @property
@@ -211,26 +211,28 @@ def test_lists_count_only_while_no_source_knows_a_newer_incarnation_of_another()
     assert len(only(Restore, other.page(C, HELD, incarnation=2))) == 1
 
 
-LIFE = Life(1, "journal", 3, "boot id", 90, writes_at_boot=90)
+EPOCH = JournalEpoch(1, "journal", 3, "boot id", 90, writes_at_boot=90)
 
 
 @pytest.mark.parametrize(
     ("seen", "counts"),
     [
-        (LIFE, True),
-        (replace(LIFE, writes=95), True),  # seen a moment after it had answered
-        (replace(LIFE, boot=2, boot_id="before", writes=90), True),
-        (replace(LIFE, boot=2, boot_id="before", writes=91), False),
-        (replace(LIFE, boot_id="of the true disk"), False),
-        (replace(LIFE, incarnation=2, writes=0, writes_at_boot=0), False),
+        (EPOCH, True),
+        (replace(EPOCH, writes=95), True),  # seen a moment after it had answered
+        (replace(EPOCH, boot=2, boot_id="before", writes=90), True),
+        (replace(EPOCH, boot=2, boot_id="before", writes=91), False),
+        (replace(EPOCH, boot_id="of the true disk"), False),
+        (replace(EPOCH, incarnation=2, writes=0, writes_at_boot=0), False),
     ],
 )
 @pytest.mark.parametrize("reverse", [False, True])
-def test_lists_count_only_while_no_source_has_seen_a_newer_life_of_another(seen: Life, counts: bool, reverse: bool) -> None:
+def test_lists_count_only_while_no_source_has_seen_a_newer_life_of_another(
+    seen: JournalEpoch, counts: bool, reverse: bool
+) -> None:
     """[node-3 was set back and is not told yet: node-1 refuses its messages, this node has forgotten what it had seen of it]"""
     bench = Bench()
     bench.enrolled(A, C)
-    answers = [lambda: bench.page(A, HELD, seen={C: seen}), lambda: bench.page(C, HELD, life=LIFE)]
+    answers = [lambda: bench.page(A, HELD, seen={C: seen}), lambda: bench.page(C, HELD, epoch=EPOCH)]
     first, second = reversed(answers) if reverse else answers
     first()
     assert bool(only(Restore, second())) is counts
@@ -241,10 +243,10 @@ def test_two_sources_that_disagree_show_together_that_a_third_was_set_back() -> 
     four = NodeId("node-4")
     bench = Bench(FIVE)
     bench.enrolled(A, C, four)
-    now = replace(LIFE, boot=5, boot_id="now", writes_at_boot=200, writes=210)
-    bench.page(A, HELD, seen={C: replace(LIFE, writes=100)})
-    bench.page(four, HELD, seen={C: replace(LIFE, boot=4, boot_id="set back", writes_at_boot=95)})
-    assert only(Restore, bench.page(C, HELD, life=now)) == []
+    now = replace(EPOCH, boot=5, boot_id="now", writes_at_boot=200, writes=210)
+    bench.page(A, HELD, seen={C: replace(EPOCH, writes=100)})
+    bench.page(four, HELD, seen={C: replace(EPOCH, boot=4, boot_id="set back", writes_at_boot=95)})
+    assert only(Restore, bench.page(C, HELD, epoch=now)) == []
     assert bench.step is RejoinStep.WAITING
 
 
@@ -255,8 +257,8 @@ def test_an_operator_takes_also_what_a_disk_that_was_set_back_still_holds() -> N
         for node in (A, C):
             bench.told(node, 2 if granted else 1, granted=granted)
         bench.feed(Tick(), ANSWER_S)
-    bench.page(A, HELD, seen={C: replace(LIFE, writes=100, boot=2, boot_id="before")})
-    assert len(only(Restore, bench.page(C, HELD, life=LIFE))) == 1
+    bench.page(A, HELD, seen={C: replace(EPOCH, writes=100, boot=2, boot_id="before")})
+    assert len(only(Restore, bench.page(C, HELD, epoch=EPOCH))) == 1
 
 
 def test_a_source_that_does_not_know_the_attempt_interrupts_it() -> None:

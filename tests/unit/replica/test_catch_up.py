@@ -7,7 +7,6 @@ from unittest.mock import AsyncMock
 import pytest
 from structlog.testing import capture_logs
 
-from node.fakes.fakes import pack_of
 from node.ports.errors import DiskRefused
 from node.protocol.change import Change, PackRef
 from node.protocol.ids import NodeId
@@ -17,6 +16,7 @@ from node.protocol.register import Register
 from node.replica import applier as applying
 from node.replica.catch_up import HISTORY_PAGE
 from node.replica.packs import Packs
+from tests.fakes.fakes import pack_of
 from tests.kit.runtime import NAME, A, B, C, Cluster, simulated
 
 BEHIND = 150

@@ -10,14 +10,14 @@ from node.ports.errors import DamagedPart, DiskFailed, DiskFull, JournalDamaged,
 from node.ports.service import Consistency
 from node.protocol.acceptor import CommitOp
 from node.protocol.change import Change, Needs
-from node.protocol.lives import MemberState
+from node.protocol.epochs import MemberState
 from node.protocol.messages import InlinePack
 from node.protocol.outcome import OutcomeKind
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
 from tests.kit.insides import registry, repair, rows
+from tests.kit.maintenance import FAST, KEY
 from tests.kit.runtime import NAME, A, B, C, Cluster, simulated
-from tests.kit.upkeep import FAST, KEY
 
 COMMITTED = OutcomeKind.COMMITTED
 
@@ -54,7 +54,7 @@ async def test_an_idle_repository_with_such_a_change_is_made_whole_by_the_scrub(
     async with Cluster(**FAST) as cluster:
         await gapped(cluster)
         await cluster[B].start()
-        cluster[B].runtime.care.begin(None)
+        cluster[B].runtime.integrity.begin(None)
         await cluster.settle(30)
         assert cluster[B].store.repositories[str(NAME)].packs
         assert len(await cluster.positions()) == 1
@@ -153,8 +153,8 @@ async def test_who_rejoins_with_a_gap_has_it_still_and_closes_it_as_a_member() -
             assert (await cluster.push(A, number, number - 1)).kind is COMMITTED
         await cluster.settle(2)
         box = cluster[B]
-        box.journal.lives.member_record = replace(
-            box.journal.lives.member_record, state=MemberState.REJOINING, reason="a test says so"
+        box.journal.epochs.member_record = replace(
+            box.journal.epochs.member_record, state=MemberState.REJOINING, reason="a test says so"
         )
         await box.start()
         await cluster.settle(30)
@@ -322,13 +322,13 @@ async def test_what_a_repairs_fsync_had_no_room_for_is_written_anew_before_the_n
         box.store.materialise, box.store.sync = written, synced  # type: ignore[method-assign]
         box.store.repositories[str(NAME)].refs.clear()
         box.store.failures["sync"] = DiskFull("disk full")
-        box.runtime.care.begin(None)
+        box.runtime.integrity.begin(None)
         await cluster.settle(5)
-        assert box.runtime.care.state().repaired == 0
+        assert box.runtime.integrity.state().repaired == 0
         calls.clear()
         box.store.failures.clear()
         await cluster.settle(60)
-        assert box.runtime.care.state().repaired == 1
+        assert box.runtime.integrity.state().repaired == 1
         assert calls[-2:] == ["write", "sync"]
         assert not box.journal.failed
 
@@ -342,12 +342,12 @@ async def test_a_failed_fsync_in_a_repair_ends_this_nodes_votes_and_is_not_tried
         box = cluster[B]
         box.store.repositories[str(NAME)].refs.clear()
         box.store.failures["sync"] = DiskFailed("disk failure: Input/output error")
-        box.runtime.care.begin(None)
+        box.runtime.integrity.begin(None)
         await cluster.settle(5)
         box.store.failures.clear()
         assert "could not be made durable" in box.journal.failed
         await cluster.settle(60)
-        assert box.runtime.care.state().repaired == 0
+        assert box.runtime.integrity.state().repaired == 0
         await box.crash()
 
 
@@ -367,8 +367,8 @@ async def test_repairing_a_value_does_not_delete_a_repository_that_was_created_a
         before = dict(box.store.repositories[str(NAME)].packs)
         assert before
         assert not await box.journal.unsynced()
-        care = box.journal.care
-        repair_value = care.repair_value
+        integrity = box.journal.integrity
+        repair_value = integrity.repair_value
 
         async def repaired(value: Register) -> bool:
             row = rows(box.journal)[KEY]
@@ -376,7 +376,7 @@ async def test_repairing_a_value_does_not_delete_a_repository_that_was_created_a
             row.aside = SetAside(Cause.DAMAGED, "the journal was repaired, the repository is looked at")
             return await repair_value(value)
 
-        care.repair_value = repaired  # type: ignore[method-assign]
+        integrity.repair_value = repaired  # type: ignore[method-assign]
         if alone:
             await cluster[A].crash()
             await cluster[C].crash()

@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from node.access.rules import Credential
-from node.fakes.fakes import pack_of
 from node.ports.errors import Busy, DiskRefused, StorageError
 from node.ports.service import Command, Wanted
 from node.protocol.ids import ZERO_OID, NodeId, RefName
@@ -16,6 +15,7 @@ from node.protocol.outcome import OutcomeKind
 from node.storage.git import stage as stage_module
 from node.storage.git.stage import DiskStage
 from node.storage.threads import Threads
+from tests.fakes.fakes import pack_of
 from tests.kit.insides import transfers, unanswered
 from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated, stream, until
 

@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from node.fakes.fakes import LoopClock
 from node.membership.restore import Restoring
 from node.ports.errors import DamagedPart
 from node.protocol.acceptor import CommitOp
@@ -18,12 +17,13 @@ from node.protocol.names import RepositoryName
 from node.protocol.register import Register
 from node.protocol.rejoin import Restore
 from node.protocol.set_aside import Cause
+from node.replica.dirty_set import DirtySet
 from node.replica.materialise import place
-from node.replica.moves import Moves
 from node.replica.replay import replay
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.journal.journal import SqliteJournal
+from tests.fakes.fakes import LoopClock
 from tests.kit.insides import damage, forget_small_packs
 from tests.kit.runtime import A, Cluster
 from tests.kit.storage import (
@@ -244,14 +244,14 @@ async def test_a_deletion_is_not_applied_again_where_packs_of_what_came_after_it
 
 
 async def test_an_accepted_loss_keeps_a_copy_of_packs_that_no_journal_knows(journal: SqliteJournal, store: DiskObjects) -> None:
-    """[they were strays, and went ten minutes later]"""
+    """[they were obsolete packs, and went ten minutes later]"""
     value = await pushed(journal, store, NAME)
-    context: Any = SimpleNamespace(config=CONFIG, journal=journal, store=store, clock=LoopClock(), moves=Moves(128))
+    context: Any = SimpleNamespace(config=CONFIG, journal=journal, store=store, clock=LoopClock(), moves=DirtySet(128))
     wanted = Restore(NAME.key, CONFIG.voters, NO_BALLOT, None, value.position, ())
     rescued = store.path(str(NAME)).parents[1] / ".rescued"
     assert await Restoring(context, wanted, lossy=True).restore() == ""
     assert not rescued.exists()
-    await journal.lives.forget(NAME.key)
+    await journal.epochs.forget(NAME.key)
     for _ in range(2):
         assert await Restoring(context, replace(wanted, committed=ORIGIN), lossy=True).restore() == ""
     (copy,) = rescued.iterdir()

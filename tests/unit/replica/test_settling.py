@@ -198,8 +198,8 @@ async def test_a_crowd_of_questions_costs_few_proposals() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         began_at = cluster[B].clock.now()
-        for wave in range(5):
-            asked = [Outcome(UNKNOWN, TxnId(f"t{wave}-{number}"), base=Base(NAME.key, 1)) for number in range(20)]
+        for batch in range(5):
+            asked = [Outcome(UNKNOWN, TxnId(f"t{batch}-{number}"), base=Base(NAME.key, 1)) for number in range(20)]
             assert {record.outcome for record in await asyncio.gather(*(ask(cluster, B, told) for told in asked))} == {ABORTED}
         assert cluster.network.sent[B, "Abort"] / 2 <= 1 + (cluster[B].clock.now() - began_at) / SETTLE_EVERY_S
 

@@ -6,6 +6,8 @@ from typing import Any
 
 import pytest
 
+from node.maintenance import backfill
+from node.maintenance.repair_sources import Unrepaired
 from node.ports.errors import HistorySkipped
 from node.protocol import snapshot
 from node.protocol.acceptor import Op, SnapshotOp
@@ -20,8 +22,6 @@ from node.replica import catch_up
 from node.replica.context import Context
 from node.service.peer_history import PeerHistory
 from node.service.peers import PeerService
-from node.upkeep import backfill
-from node.upkeep.repair_sources import Unrepaired
 from tests.kit.figures import Figures
 from tests.kit.runtime import NAME, A, B, C, Cluster, simulated, until
 

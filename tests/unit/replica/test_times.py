@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 
 from api.rest.transactions import state_of
-from node import story
 from node.access.rules import Credential
+from node.common import timeline
 from node.ports.service import Command
 from node.protocol.ids import ZERO_OID, NodeId
 from node.protocol.messages import Message, Prepare, Vote
 from node.protocol.outcome import Outcome, OutcomeKind
-from node.replica.letters import Letters
+from node.replica.messaging import Messaging
 from node.replica.times import PHASES
 from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated
 
@@ -40,7 +40,7 @@ async def test_a_slow_disk_is_named_for_each_of_twenty_pushes(slow: NodeId) -> N
         cluster[slow].journal.write_s = 0.05
         for number in range(20):
             body = await shown(cluster, await cluster.push(A, number + 1, number, content=b"%d" % number))
-            assert story.causes(body) == [f"It waited {50 if slow == A else 52} ms for {slow}: its disk took 50 ms."]
+            assert timeline.causes(body) == [f"It waited {50 if slow == A else 52} ms for {slow}: its disk took 50 ms."]
 
 
 @simulated
@@ -50,7 +50,7 @@ async def test_a_slow_line_is_named_for_each_of_twenty_pushes() -> None:
         cluster.network.rule = lambda sender, to, message: 0.025 if C in (sender, to) else QUICK
         for number in range(20):
             body = await shown(cluster, await cluster.push(A, number + 1, number, content=b"%d" % number))
-            (cause,) = story.causes(body)
+            (cause,) = timeline.causes(body)
             assert cause.startswith("It waited 50 ms for node-3: the way to node-3 and back took 50 ms")
 
 
@@ -64,7 +64,7 @@ async def test_the_picture_has_every_phase_and_they_add_up_to_the_clients_wait()
         assert cluster[A].clock.now() - began_at == pytest.approx(0.030)
         body = await shown(cluster, outcome)
         assert list(body["phases_ms"]) == list(PHASES[:-1])
-        assert list(story.picture(body))[3:] == [
+        assert list(timeline.picture(body))[3:] == [
             ("prepare", "10.0 ms", "█" * 10, ""),
             ("  node-1", "3.0 ms", "█" * 3, "disk 3.0 ms, work 0.0 ms"),
             ("  node-2", "7.0 ms", " " * 3 + "█" * 7, "way 2.0 ms, disk 5.0 ms, work 0.0 ms"),
@@ -83,8 +83,8 @@ async def test_of_two_slow_voters_the_one_that_made_the_quorum_is_named() -> Non
         outcome = await cluster.push(A, 1, content=b"x")
         await cluster.settle(2)
         body = await shown(cluster, outcome)
-        assert story.causes(body) == ["It waited 402 ms for node-2: its disk took 400 ms."]
-        assert [step.name for step in story.steps(body) if step.remark.endswith("decided without it")] == ["node-3"]
+        assert timeline.causes(body) == ["It waited 402 ms for node-2: its disk took 400 ms."]
+        assert [step.name for step in timeline.steps(body) if step.remark.endswith("decided without it")] == ["node-3"]
 
 
 @simulated
@@ -94,9 +94,9 @@ async def test_a_vote_that_comes_after_the_answer_is_added_to_the_record() -> No
         cluster[C].journal.write_s = 0.3
         outcome = await cluster.push(A, 1, content=b"x")
         assert outcome.confirmed == 2
-        assert story.causes(await shown(cluster, outcome)) == ["It waited 102 ms for node-3, and got no answer."]
+        assert timeline.causes(await shown(cluster, outcome)) == ["It waited 102 ms for node-3, and got no answer."]
         await cluster.settle(1)
-        assert story.causes(await shown(cluster, outcome)) == ["It waited 102 ms for node-3: its disk took 300 ms."]
+        assert timeline.causes(await shown(cluster, outcome)) == ["It waited 102 ms for node-3: its disk took 300 ms."]
 
 
 @pytest.mark.parametrize("way_s", [QUICK / 2, QUICK * 4])
@@ -108,7 +108,7 @@ async def test_a_full_disk_is_named_also_if_its_no_comes_after_the_decision(way_
         cluster.network.rule = lambda sender, to, message: way_s if C in (sender, to) else QUICK
         body = await shown(cluster, await cluster.push(A, 1, content=b"x"))
         assert body["votes"][2]["after_decision"] == (way_s > QUICK)
-        assert story.causes(body) == [
+        assert timeline.causes(body) == [
             "node-3 refused it: disk full.",
             *["The answer waited 100 ms for a yes from node-3."] * (way_s > QUICK),
         ]
@@ -123,7 +123,7 @@ async def test_an_aborted_push_has_the_time_of_its_prepare_and_of_its_abort() ->
         assert outcome.kind is OutcomeKind.ABORTED
         body = await shown(cluster, outcome)
         assert body["phases_ms"] == {"judge": 0, "stage": 0, "queue": 0, "prepare": 2000, "abort": 2}
-        assert story.causes(body) == ["It waited 2000 ms for node-2 and node-3, and got no answer."]
+        assert timeline.causes(body) == ["It waited 2000 ms for node-2 and node-3, and got no answer."]
 
 
 @simulated
@@ -139,24 +139,24 @@ async def test_a_prepare_that_is_lost_counts_as_the_way() -> None:
             return QUICK
 
         cluster.network.rule = rule
-        (cause,) = story.causes(await shown(cluster, await cluster.push(A, 1, content=b"x")))
+        (cause,) = timeline.causes(await shown(cluster, await cluster.push(A, 1, content=b"x")))
         assert cause.startswith("It waited 502 ms for node-3: the way to node-3 and back took 502 ms")
 
 
 @simulated
 async def test_a_voter_of_an_older_version_has_one_number(monkeypatch: pytest.MonkeyPatch) -> None:
-    complete = Letters._complete_vote
+    complete = Messaging._complete_vote
 
-    def older(letters: Letters, vote: Vote, request: Any) -> Vote:
-        return replace(complete(letters, vote, request), held_ms=None, disk_ms=None)
+    def older(messages: Messaging, vote: Vote, request: Any) -> Vote:
+        return replace(complete(messages, vote, request), held_ms=None, disk_ms=None)
 
-    monkeypatch.setattr(Letters, "_complete_vote", older)
+    monkeypatch.setattr(Messaging, "_complete_vote", older)
     async with Cluster() as cluster:
         await ready(cluster)
         cluster[C].journal.write_s = 0.05
         body = await shown(cluster, await cluster.push(A, 1, content=b"x"))
-        assert story.causes(body) == ["It waited 52 ms for node-3, which does not say where its time went."]
-        assert ("  node-3", "52.0 ms", "█" * 30, "only the answer waited for it") in story.picture(body)
+        assert timeline.causes(body) == ["It waited 52 ms for node-3, which does not say where its time went."]
+        assert ("  node-3", "52.0 ms", "█" * 30, "only the answer waited for it") in timeline.picture(body)
 
 
 @pytest.mark.parametrize("size", [10, 100_000])

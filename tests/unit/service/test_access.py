@@ -17,7 +17,7 @@ from node.access.records import REGISTER, RecordRefused, User
 from node.access.rules import CLUSTER, Credential, Right, Ruling
 from node.config import Issuer
 from node.ports.errors import AccessRefused, Busy, DiskFull, PackRefused, ReadUnavailable, RepositoryAbsent
-from node.ports.service import Command, Consistency, TokenWish
+from node.ports.service import Command, Consistency, TokenRequest
 from node.protocol.ids import OwnerId
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.names import RepositoryName
@@ -271,7 +271,7 @@ async def test_nobody_prevents_being_locked_out() -> None:
                 try:
                     if number % 2:
                         await node.create_token(
-                            Credential.of("eve-all"), TokenWish("eve", f"t{number}", "write", 1, rotate=True)
+                            Credential.of("eve-all"), TokenRequest("eve", f"t{number}", "write", 1, rotate=True)
                         )
                     else:
                         await node.edit_access(Credential.of("mallory-read"), {"eve": {"disabled": False}})
@@ -390,8 +390,8 @@ async def test_a_record_that_cannot_be_read_is_an_alarm_until_it_is_gone() -> No
 async def test_a_rotated_token_allows_what_it_did_unless_told_otherwise() -> None:
     async with closed() as cluster:
         await edit(cluster, ADA)
-        wishes = [TokenWish("ada", name, None, 1, rotate=True) for name in ("read", "new")]
-        wishes.append(TokenWish("ada", "all", "read", 1, rotate=True))
+        wishes = [TokenRequest("ada", name, None, 1, rotate=True) for name in ("read", "new")]
+        wishes.append(TokenRequest("ada", "all", "read", 1, rotate=True))
         made = [await cluster[A].service.create_token(OPERATOR, wish) for wish in wishes]
         assert [each.token.may for each in made] == ["read", "write", "read"]
 
@@ -461,7 +461,7 @@ async def test_a_token_that_is_replaced_while_it_waits_does_not_revoke_the_new_o
         await edit(cluster, ADA)
         await cluster[A].service.access.ask()
         rotating = asyncio.create_task(
-            cluster[A].service.create_token(OPERATOR, TokenWish("ada", "read", None, 1, rotate=True))
+            cluster[A].service.create_token(OPERATOR, TokenRequest("ada", "read", None, 1, rotate=True))
         )
         await asyncio.sleep(0)
         with pytest.raises(AccessRefused, match="ada/read~ allows only read"):

@@ -13,8 +13,8 @@ from node.protocol.messages import Download, Prepare, Stage
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
 from node.service import fork as forks
-from tests.kit.joined import push
 from tests.kit.lfs import download, upload
+from tests.kit.repacked import push
 from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, simulated, stream
 from tests.kit.storage import git, history, pack_of
 

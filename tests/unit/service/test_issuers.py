@@ -12,10 +12,10 @@ from aiohttp import web
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from node.access.rules import Credential, Right, Ruling, decide
+from node.common.tasks import Tasks
 from node.config import Issuer
 from node.protocol.ids import OwnerId
 from node.service.issuers import AGAIN_S, KEPT_S, REFRESH_S, Issuers
-from node.tasks import Tasks
 from tests.kit.access import TODAY, access, user
 from tests.kit.issuer import KEY, NOW_S, FakeIssuer, issuer, jwk, other_key
 

@@ -1,4 +1,4 @@
-"""A read that waited: for its turn, or for a version. Meanwhile its replica was made anew, or set aside."""
+"""A read that waited: for its turn, or for a version. Meanwhile its replica was made again, or set aside."""
 
 import asyncio
 
@@ -17,7 +17,7 @@ COMMITTED = OutcomeKind.COMMITTED
 
 @pytest.mark.parametrize("look", [False, True])
 def test_a_read_that_waited_for_its_turn_reads_what_is_there_then(look: bool) -> None:
-    """[its replica was repaired and loaded anew meanwhile: a healthy node answered that it is set aside]"""
+    """[its replica was repaired and loaded again meanwhile: a healthy node answered that it is set aside]"""
 
     @simulated
     async def reads() -> None:

@@ -115,7 +115,7 @@ async def test_a_push_that_misses_what_this_node_has_lost_is_judged_again_after_
         await node.read(NAME, Consistency.LINEARIZABLE)
         return True
 
-    monkeypatch.setattr(node.cluster[C].runtime.healing, "failed", repaired)
+    monkeypatch.setattr(node.cluster[C].runtime.read_repair, "failed", repaired)
     assert TAKEN in (await node.push(*node.thin_pack())).body
     assert node.questions == 0, "the push itself asks nobody"
 
@@ -136,7 +136,7 @@ async def test_a_plain_pack_that_git_refuses_late_is_judged_again_after_the_repa
 
     await node.read(NAME, Consistency.LINEARIZABLE)
     monkeypatch.setattr(ReceivedObjects, "examine", late)
-    monkeypatch.setattr(node.cluster[C].runtime.healing, "failed", repaired)
+    monkeypatch.setattr(node.cluster[C].runtime.read_repair, "failed", repaired)
     assert TAKEN in (await node.push(*node.thin_pack())).body
     assert not refusals
 
@@ -147,7 +147,7 @@ async def test_a_push_to_a_node_that_is_being_repaired_hears_so(node: Behind, mo
     async def repairing(register: Register, words: str, repairs: int) -> bool:
         raise ReadUnavailable(said)
 
-    monkeypatch.setattr(node.cluster[C].runtime.healing, "failed", repairing)
+    monkeypatch.setattr(node.cluster[C].runtime.read_repair, "failed", repairing)
     answer = await node.push(*node.thin_pack())
     assert answer.status == 200, "git shows no other answer's words"
     assert f"unpack {said}".encode() in answer.body
@@ -186,8 +186,10 @@ async def test_what_is_missing_everywhere_is_refused_after_one_question_each(nod
 async def test_a_node_whose_disk_is_behind_says_so(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.replica.host.PLACE_S", 0.05)
     monkeypatch.setattr(revalidation, "CATCH_UP_S", 30.0)
-    monkeypatch.setattr(node.cluster[C].runtime.healing, "failed", lambda *_: asyncio.sleep(0, False))
-    monkeypatch.setattr(node.cluster[C].runtime.healing, "whole", lambda *_, **__: asyncio.sleep(0))  # it may wait for still()
+    monkeypatch.setattr(node.cluster[C].runtime.read_repair, "failed", lambda *_: asyncio.sleep(0, False))
+    monkeypatch.setattr(
+        node.cluster[C].runtime.read_repair, "whole", lambda *_, **__: asyncio.sleep(0)
+    )  # it may wait for still()
     async with (await node.cluster[C].replica()).still():
         answer = await node.push(node.seen, EMPTY_PACK)
     assert b"missing necessary objects (this node has not written the latest pushes to its disk yet; try again)" in answer.body
@@ -227,7 +229,7 @@ async def test_peers_that_say_nothing_cost_one_look_in_all() -> None:
         register = await cluster.read(A)
         cluster.network.rule = lambda sender, to, message: None
         runtime = cluster[A].runtime
-        check = Revalidation(runtime.service.reads, runtime.healing, NAME, register)
+        check = Revalidation(runtime.service.reads, runtime.read_repair, NAME, register)
         began_at = asyncio.get_running_loop().time()
         assert not await check.moved()
         assert not await check.moved()

@@ -5,21 +5,21 @@ from collections.abc import AsyncGenerator, Callable, Hashable
 
 import pytest
 
-from node.fakes.fakes import FakeObjects, FakeSpool, LoopClock
 from node.ports.errors import Busy, DiskFull, FetchBroke
 from node.ports.service import Waiting
 from node.service import shared_fetches
 from node.service.shared_answer import (
     GRACE_S,
-    LOOK_S,
     MEMORY_BYTES,
     PACE_BYTES_PER_S,
+    POLL_S,
     QUICK_BYTES_PER_S,
     READ_BYTES,
     WORD_S,
     AnswerReader,
 )
 from node.service.shared_fetches import KEEP_S, WAIT_S, Fetches
+from tests.fakes.fakes import FakeObjects, FakeSpool, LoopClock
 from tests.kit.runtime import simulated
 
 PIECE_BYTES = 64 * 1024
@@ -358,7 +358,7 @@ async def test_the_slow_give_way_and_who_keeps_the_pace_does_not() -> None:
     began_at = LoopClock().now()
     other = Git()
     assert await read(node.fetch("other", other)) == whole(other)
-    assert LoopClock().now() - began_at < 3 * LOOK_S
+    assert LoopClock().now() - began_at < 3 * POLL_S
     with pytest.raises(Busy, match="read too slowly"):
         await anext(unread)
     with pytest.raises(Busy, match="read too slowly"):
@@ -418,7 +418,7 @@ async def test_who_has_just_stopped_counts_as_slow_soon() -> None:
         await anext(quick_at_first)
     began_at = LoopClock().now()
     await read(node.fetch("b", Git()))
-    assert GRACE_S < LoopClock().now() - began_at < GRACE_S + PIECE_BYTES / PACE_BYTES_PER_S + 3 * LOOK_S
+    assert GRACE_S < LoopClock().now() - began_at < GRACE_S + PIECE_BYTES / PACE_BYTES_PER_S + 3 * POLL_S
 
 
 @simulated

@@ -16,7 +16,7 @@ from node.protocol.messages import Claim, Message, Prepare, Refused
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
 from tests.kit.insides import registry, unanswered
-from tests.kit.mail import reply_to
+from tests.kit.messaging import reply_to
 from tests.kit.runtime import NAME, A, B, Cluster, simulated
 
 LIMITS = {"writes_max": 8, "repository_writes_max": 4, "writes_waiting_max": 40, "turn_wait_s": 1.0}
@@ -75,7 +75,7 @@ async def test_a_storm_of_pushes_is_answered_to_the_last_one_and_leaves_nothing(
 
         cluster.network.rule = lambda sender, to, message: 0.001
         service = cluster[A].service
-        assert repr(service.writes.gate).startswith("<Gate writes: 0/8 work, 0 wait")
+        assert repr(service.writes.limiter).startswith("<Gate writes: 0/8 work, 0 wait")
         shown = {ref for name in names for ref in (await cluster.read(A, name)).refs}
         for number, answer in enumerate(answers, start=1):
             committed = isinstance(answer, Outcome) and answer.kind is OutcomeKind.COMMITTED
@@ -161,7 +161,7 @@ async def test_a_push_whose_replica_is_reloaded_while_it_waits_for_its_turn_is_a
             answers = await asyncio.gather(first, second)
         assert all(isinstance(answer, Outcome) for answer in answers)
         assert answers[1].kind is OutcomeKind.COMMITTED  # type: ignore[union-attr]
-        assert repr(cluster[A].service.writes.gate).startswith("<Gate writes: 0/")
+        assert repr(cluster[A].service.writes.limiter).startswith("<Gate writes: 0/")
 
 
 @simulated

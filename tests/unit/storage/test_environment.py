@@ -11,7 +11,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from node.ports.errors import DiskFailed, OutOfResources, PermissionDenied, UnsupportedEnvironment
-from node.protocol.lives import MemberState
+from node.protocol.epochs import MemberState
 from node.storage.environment import check_environment
 from node.storage.errors import refusal
 from node.storage.git import verify
@@ -30,7 +30,7 @@ def contents(folder):
 @pytest.fixture
 async def data(tmp_path):
     journal = SqliteJournal.open(tmp_path, node=ME, cluster="test")
-    await journal.lives.found([journal.identity.journal], 1)
+    await journal.epochs.found([journal.identity.journal], 1)
     await journal.write(commit(create()), at_ms=1)
     await journal.close()
     return tmp_path
@@ -85,7 +85,7 @@ async def test_starts_that_run_out_of_a_resource_keep_the_journal(data, resource
     assert int(refused) > 2
     journal = SqliteJournal.open(data, node=ME, cluster="test")
     await journal.close()
-    assert (journal.lives.member_record.state, journal.sequence) == (MemberState.MEMBER, 1)
+    assert (journal.epochs.member_record.state, journal.sequence) == (MemberState.MEMBER, 1)
 
 
 def test_a_page_that_sqlite_had_no_memory_for_is_not_damaged():

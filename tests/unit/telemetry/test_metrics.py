@@ -4,9 +4,9 @@ import re
 from pathlib import Path
 from typing import get_args
 
-from api.visits import TIMED, Told
+from api.request_log import TIMED, Told
 from broker.codec import OUTDATED
-from node.counts import Histogram
+from node.common.counts import Histogram
 from node.telemetry.metrics import GIT_COMMANDS, METRICS, REFUSALS, TIMED_ROUTES
 from node.telemetry.text import Reading, Text
 from tests.kit.figures import Figures

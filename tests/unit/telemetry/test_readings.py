@@ -6,10 +6,10 @@ from pathlib import Path
 from cryptography import x509
 from structlog.testing import capture_logs
 
+from node.maintenance import usage
 from node.protocol.ids import NodeId, RefName
 from node.protocol.messages import Commit, History, Message, Ping, Prepare, Query, Vote
 from node.protocol.names import RepositoryName
-from node.upkeep import usage
 from tests.kit.certificates import certify
 from tests.kit.figures import Figures
 from tests.kit.runtime import NAME, A, B, C, Cluster, simulated

@@ -12,14 +12,14 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from node.fakes.fakes import SeededEntropy
-from node.fakes.journal import MemoryJournal
 from node.ports.journal import TransactionRecord
 from node.protocol.ids import RepoId, TxnId
 from node.protocol.outcome import OutcomeKind, VoterReport
 from node.telemetry import traces
 from node.telemetry.spans import export, link_of, spans_of, trace_id
 from node.telemetry.traces import BATCH_MAX, WAITING_MAX, Traces
+from tests.fakes.fakes import SeededEntropy
+from tests.fakes.journal import MemoryJournal
 from tests.kit.otlp import Receiver, attributes, parsed, receiver
 from tests.kit.runtime import A, B, C, until
 

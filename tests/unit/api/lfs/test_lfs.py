@@ -13,7 +13,7 @@ from api.git.smart_http import SmartHttp
 from api.lfs.app import ROUTES
 from node.access import tickets
 from node.access.rules import Credential
-from node.ports.service import TokenWish
+from node.ports.service import TokenRequest
 from tests.kit.asgi import Answer, ask
 from tests.kit.git_node import git_node
 from tests.kit.lfs import file_of
@@ -63,7 +63,7 @@ async def site(tmp_path: Path) -> AsyncIterator[Site]:
             await node.make(name)
             await node.edit_access(OPERATOR, {name: {"grants": grants}})
         made = {
-            who: await node.create_token(OPERATOR, TokenWish(who, "t", "all", None, False)) for who in ("ada", "bob", "eve")
+            who: await node.create_token(OPERATOR, TokenRequest(who, "t", "all", None, False)) for who in ("ada", "bob", "eve")
         }
         service = node.cluster[A].service
         app = create_app(service, node.config, smart_http=SmartHttp(service, node.config))

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from api.app import create_app
-from node.machine import Sampler, take
+from node.platform.machine import Sampler, take
 from node.ports.service import PeerState
 from tests.kit.asgi import ask
 from tests.kit.fake_service import SECOND, FakeService, make_config

@@ -10,7 +10,7 @@ import pytest
 
 from api.server import tls
 from api.server.tls import TlsLayer
-from node.tls import LOOK_S, ServerCertificate
+from node.crypto.tls import POLL_S, ServerCertificate
 from tests.kit.certificates import certify
 from tests.kit.front_end import QUICK, Client, serving
 
@@ -23,7 +23,7 @@ async def test_a_new_certificate_serves_new_connections_and_old_ones_stay(tmp_pa
         await old.send(ASK)
         assert (await old.answer())[0] == 200
         public, _ = certify(tmp_path, timedelta(days=91))
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_S)
         with pytest.raises(ssl.SSLCertVerificationError):
             await server.connect()
         server.tls = ssl.create_default_context(cafile=public)

@@ -4,7 +4,7 @@ from pathlib import Path
 import pytest
 
 from tests.kit.ssh import need
-from tests.kit.ssh_door import SshSite, ssh_site
+from tests.kit.ssh_listener import SshSite, ssh_site
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from api.git.smart_http import SmartHttp
 from node.protocol.ids import ZERO_OID
 from tests.kit.asgi import ask
 from tests.kit.git_node import git_node
-from tests.kit.ssh_door import started
+from tests.kit.ssh_listener import started
 from tests.kit.storage import pack_of
 from tests.kit.wire import PUSH_TYPE
 

@@ -8,13 +8,14 @@ from pathlib import Path
 import pytest
 
 from api.git.pkt import FLUSH_PKT, pkt
-from api.ssh import fetch, guest
+from api.ssh import connection as ssh_connection
+from api.ssh import fetch
 from api.ssh.channel import Channel
 from node.protocol.ids import ZERO_OID
 from node.protocol.names import RepositoryName
 from tests.cluster.harness import git
 from tests.kit.runtime import A
-from tests.kit.ssh_door import WEB, SshSite, children, ssh_site, started, until
+from tests.kit.ssh_listener import WEB, SshSite, children, ssh_site, started, until
 from tests.kit.storage import history, pack_of
 
 V0 = ("-c", "protocol.version=0")
@@ -48,7 +49,7 @@ async def test_a_push_may_be_silent_before_its_commands_and_its_pack_but_not_wit
         cut.stdin.write(command(here.tip, "cut") + pack_of()[:15])
         assert b"nothing of the request body came for 1 s" in (await cut.wait()).stderr
         await asyncio.sleep(0.5)
-        assert not here.house.requests
+        assert not here.ssh_context.requests
         hook.stdin.write(command(here.tip, "hook") + pack_of())
         packing.stdin.write(pack_of())
         assert b"ok refs/heads/hook" in (await hook.wait()).stdout
@@ -128,7 +129,7 @@ async def test_a_key_has_the_rights_of_its_holder_and_its_own_limits(here: SshSi
 
 async def test_a_node_that_stops_finishes_the_push_that_is_under_way(tmp_path: Path) -> None:
     async def finish() -> bytes:
-        await until(lambda: not here.door._listener)
+        await until(lambda: not here.listener._listener)
         process.stdin.write(pack_of()[15:])
         said: bytes = (await process.wait()).stdout
         return said
@@ -137,9 +138,9 @@ async def test_a_node_that_stops_finishes_the_push_that_is_under_way(tmp_path: P
         connection = await here.connect("ada")
         process = await started(connection, "receive-pack")
         process.stdin.write(command(here.tip, "late") + pack_of()[:15])
-        await until(lambda: here.visits.told["refs", "ok"] == 2 and here.house.requests)
+        await until(lambda: here.request_log.told["refs", "ok"] == 2 and here.ssh_context.requests)
         finishing = asyncio.create_task(finish())
-        here.door.drain(60)
+        here.listener.drain(60)
     assert b"ok refs/heads/late" in await finishing
     await asyncio.wait_for(connection.wait_closed(), 60)
 
@@ -149,9 +150,9 @@ async def test_a_connection_is_not_idle_while_its_client_still_reads(here: SshSi
     tip = await here.site.commit(WEB, {"some": os.urandom(40_000)})
     async with here.connect("ada") as connection:
         process = await started(connection, "upload-pack", window=4096)
-        monkeypatch.setattr(guest, "IDLE_S", 0.05)
+        monkeypatch.setattr(ssh_connection, "IDLE_S", 0.05)
         process.stdin.write(pkt(f"want {tip}".encode()) + FLUSH_PKT + pkt(b"done"))
-        await until(lambda: here.visits.told["clone", "ok"])
+        await until(lambda: here.request_log.told["clone", "ok"])
         await asyncio.sleep(0.5)
         ran = await process.wait()
     assert (ran.exit_status, len(ran.stdout) > 40_000) == (0, True)
@@ -159,7 +160,7 @@ async def test_a_connection_is_not_idle_while_its_client_still_reads(here: SshSi
 
 async def test_a_fetch_that_git_refuses_is_not_counted_as_the_nodes_failure(here: SshSite) -> None:
     await here.git(*V0, "clone", "--shallow-since=2090-01-01", here.url, ok=False)
-    assert (here.visits.told["clone", "refused"], here.visits.told["clone", "failed"]) == (1, 0)
+    assert (here.request_log.told["clone", "refused"], here.request_log.told["clone", "failed"]) == (1, 0)
 
 
 async def test_a_client_that_is_faster_than_the_node_fills_no_memory(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:

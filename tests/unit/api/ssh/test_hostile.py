@@ -17,12 +17,13 @@ from asyncssh.packet import String, UInt32
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from api.git.pkt import FLUSH_PKT, pkt
-from api.ssh import door, guest, negotiation
-from api.ssh.seats import Seats, network_of
+from api.ssh import connection as ssh_connection
+from api.ssh import listener, negotiation
+from api.ssh.connection_limiter import ConnectionLimiter, network_of
 from node.protocol.ids import ZERO_OID, NodeId
-from node.ssh import words
+from node.ssh import ipc
 from tests.kit.ssh import new_key
-from tests.kit.ssh_door import WEB, SshSite, children, ssh_site, started, until
+from tests.kit.ssh_listener import WEB, SshSite, children, ssh_site, started, until
 from tests.kit.storage import pack_of
 
 V2 = {"GIT_PROTOCOL": "version=2"}
@@ -109,7 +110,7 @@ async def test_only_gits_commands_run_and_no_environment_reaches_them(here: SshS
             with pytest.raises((asyncssh.ChannelOpenError, asyncssh.ChannelListenError)):
                 await refused
     assert not mark.exists()
-    assert not here.visits.told["clone", "failed"]
+    assert not here.request_log.told["clone", "failed"]
 
 
 async def test_weak_or_costly_algorithms_are_not_offered(here: SshSite) -> None:
@@ -133,7 +134,7 @@ async def test_weak_or_costly_algorithms_are_not_offered(here: SshSite) -> None:
 
 
 async def test_an_agent_offers_twenty_keys_and_a_majority_is_asked_once(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
-    strangers = [asyncssh.generate_private_key("ssh-ed25519") for _ in range(words.KEYS_MAX + 1)]
+    strangers = [asyncssh.generate_private_key("ssh-ed25519") for _ in range(ipc.KEYS_MAX + 1)]
     access, asked, answers = here.site.service.access, [], [True]
 
     async def ask() -> bool:
@@ -141,9 +142,9 @@ async def test_an_agent_offers_twenty_keys_and_a_majority_is_asked_once(here: Ss
         return answers[0]
 
     monkeypatch.setattr(access, "ask", ask)
-    async with here.connect(*strangers[: words.KEYS_MAX - 1], "ada") as connection:
+    async with here.connect(*strangers[: ipc.KEYS_MAX - 1], "ada") as connection:
         assert await greeting(connection) == b"Hello ada"
-    assert sum("Guest" in repr(task) for task in asked) == 1
+    assert sum("SshConnection" in repr(task) for task in asked) == 1
     with pytest.raises(asyncssh.DisconnectError):
         await here.connect(*strangers, "ada")
     answers[0] = False
@@ -153,8 +154,8 @@ async def test_an_agent_offers_twenty_keys_and_a_majority_is_asked_once(here: Ss
 
 
 async def test_connections_that_never_sign_in_keep_nobody_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(door, "SIGNING_IN_MAX", 4)
-    monkeypatch.setattr(door, "SIGN_IN_SURE_S", 600)
+    monkeypatch.setattr(listener, "SIGNING_IN_MAX", 4)
+    monkeypatch.setattr(listener, "SIGN_IN_SURE_S", 600)
     async with ssh_site(tmp_path) as here, AsyncExitStack() as stack:
 
         async def knock() -> asyncio.StreamReader:
@@ -169,14 +170,14 @@ async def test_connections_that_never_sign_in_keep_nobody_out(tmp_path: Path, mo
         assert here.tip in (await here.git("ls-remote", here.url)).out
         await closed(silent[0])
         assert not any(reader.at_eof() for reader in silent[1:])
-        await until(lambda: here.door.load.waiting == 3)
-        monkeypatch.setattr(words, "SIGN_IN_S", 0.1)
+        await until(lambda: here.listener.load.waiting == 3)
+        monkeypatch.setattr(ipc, "SIGN_IN_S", 0.1)
         await closed(await knock())
-        assert here.door.load.refused == 2
+        assert here.listener.load.refused == 2
 
 
 async def test_one_account_cannot_keep_all_connections(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(door, "SIGNED_IN_MAX", 3)
+    monkeypatch.setattr(listener, "SIGNED_IN_MAX", 3)
     async with ssh_site(tmp_path) as here, AsyncExitStack() as stack:
         await here.site.create("bob/own")
         for key in ("one", "two"):
@@ -184,7 +185,7 @@ async def test_one_account_cannot_keep_all_connections(tmp_path: Path, monkeypat
         bobs = []
         for key in ("one", "bob", "two"):
             bobs.append(await stack.enter_async_context(here.connect(key)))
-            await until(lambda: here.door.load.running == len(bobs))
+            await until(lambda: here.listener.load.running == len(bobs))
         with suppress(asyncssh.Error):
             await asyncio.wait_for((await stack.enter_async_context(here.connect("bob"))).wait_closed(), 60)
         assert here.tip in (await here.git("ls-remote", here.url)).out
@@ -194,17 +195,17 @@ async def test_one_account_cannot_keep_all_connections(tmp_path: Path, monkeypat
 
 async def test_a_connection_has_ten_commands_and_ends_without_any(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
     async with here.connect("ada") as connection:
-        running = [await started(connection, "receive-pack") for _ in range(words.COMMANDS_MAX)]
+        running = [await started(connection, "receive-pack") for _ in range(ipc.COMMANDS_MAX)]
         with pytest.raises(asyncssh.ChannelOpenError):
             await connection.run()
-        monkeypatch.setattr(guest, "IDLE_S", 0.1)
+        monkeypatch.setattr(ssh_connection, "IDLE_S", 0.1)
         for process in running[1:]:
             process.close()
         await asyncio.sleep(0.3)
         running[0].stdin.write(FLUSH_PKT)
         assert (await running[0].wait()).exit_status == 0
         await asyncio.wait_for(connection.wait_closed(), 30)
-    await until(lambda: not children() and not here.door.load.running)
+    await until(lambda: not children() and not here.listener.load.running)
 
 
 async def test_a_client_that_does_not_read_fills_no_memory_and_keeps_no_turn(tmp_path: Path) -> None:
@@ -220,8 +221,8 @@ async def test_a_client_that_does_not_read_fills_no_memory_and_keeps_no_turn(tmp
             await here.git("clone", "--bare", here.url, "copy")
             assert child.memory_info().rss - before < 6 * 1024**2
             connection.abort()
-        await until(lambda: not here.house.requests and not children())
-        assert here.visits.told["clone", "left"] == 1
+        await until(lambda: not here.ssh_context.requests and not children())
+        assert here.request_log.told["clone", "left"] == 1
         assert not here.site.service.loads["fetches"].running
 
 
@@ -229,11 +230,11 @@ async def test_a_process_that_dies_takes_only_its_own_connection(here: SshSite) 
     async with here.connect("bob") as first:
         (child,) = children()
         async with here.connect("ada") as second:
-            forker = child.parent()
+            fork_server = child.parent()
             child.send_signal(signal.SIGSEGV)
             await asyncio.wait_for(first.wait_closed(), 60)
-            forker.kill()
-            await until(lambda: not psutil.pid_exists(forker.pid))
+            fork_server.kill()
+            await until(lambda: not psutil.pid_exists(fork_server.pid))
             assert await greeting(second) == b"Hello ada"
     assert here.tip in (await here.git("ls-remote", here.url)).out
 
@@ -260,14 +261,14 @@ async def test_the_port_is_open_only_while_the_node_serves_and_a_peer_knows_its_
 
 async def test_a_command_ends_with_its_channel_also_while_it_waits(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
     """S10. Else a client could open and close channels, and leave any number of commands in the node."""
-    monkeypatch.setattr(here.house.budget, "held", 2**40)
+    monkeypatch.setattr(here.ssh_context.budget, "held", 2**40)
     async with here.connect("ada") as connection:
         process = await started(connection, "upload-pack")
         process.stdin.write(pkt(f"want {here.tip}".encode()) * 2000)
-        await until(lambda: here.house.requests)
+        await until(lambda: here.ssh_context.requests)
         process.close()
-        await until(lambda: not here.house.requests)
-    assert here.visits.told["clone", "left"] == 1
+        await until(lambda: not here.ssh_context.requests)
+    assert here.request_log.told["clone", "left"] == 1
 
 
 async def test_git_is_asked_about_a_bounded_number_of_haves(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -288,6 +289,6 @@ async def test_git_is_asked_about_a_bounded_number_of_haves(here: SshSite, monke
 
 def test_behind_one_address_an_old_connection_gives_way_to_a_new_one() -> None:
     for sure_s, gives_way in ((600, False), (0, True)):
-        seats, old = Seats[Any](1, lead=1, sure_s=sure_s), Mock()
-        seats.take(old, network_of("2001:db8::1"))
-        assert (seats.make_room(network_of("2001:db8::2")), old.give_way.called) == (gives_way, gives_way)
+        limiter, old = ConnectionLimiter[Any](1, lead=1, sure_s=sure_s), Mock()
+        limiter.take(old, network_of("2001:db8::1"))
+        assert (limiter.make_room(network_of("2001:db8::2")), old.evict.called) == (gives_way, gives_way)

@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock
 import pytest
 from structlog.testing import capture_logs
 
-from api.web import door, pushes
+from api.web import authorization, pushes
 from node.access.rules import Credential
 from node.ports.errors import StorageError
 from node.ports.service import Command
@@ -187,7 +187,7 @@ async def test_an_operator_who_watches_the_cluster_is_logged_once_a_minute(here:
     with capture_logs() as logs:
         for path in ("/-/cluster", "/", "/-/cluster", "/", "/-/cluster"):
             await operator.reads(path)
-        monkeypatch.setattr(door, "WATCHING_S", 0.0)
+        monkeypatch.setattr(authorization, "WATCHING_S", 0.0)
         await operator.reads("/-/cluster")
     assert [line["what"] for line in logs if line["event"] == "access"] == [
         "page show",

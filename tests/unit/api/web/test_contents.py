@@ -313,8 +313,8 @@ async def test_a_damaged_copy_is_repaired_and_no_wrong_page_is_kept(tmp_path: Pa
 
 async def test_a_reader_who_hangs_up_leaves_the_queue(here: Site, you: Visitor) -> None:
     await here.create(WEB, {"a": "1"})
-    gate = here.workers[A].gate
-    async with gate.turn("one"), gate.turn("another"):
+    limiter = here.workers[A].limiter
+    async with limiter.turn("one"), limiter.turn("another"):
         answer = await ask(you.app, "GET", f"/{WEB}", headers=BROWSER, then="hang up")
     assert not answer.complete, "it has waited until the node gave up"
     assert "a Work" in await you.reads(f"/{WEB}")

@@ -13,7 +13,7 @@ import pytest
 from node.access import operators
 from node.access.records import REGISTER
 from node.access.rules import Credential
-from node.ports.service import Consistency, TokenWish
+from node.ports.service import Consistency, TokenRequest
 from node.protocol.names import RepositoryName
 from tests.kit.runtime import A, B, C
 from tests.kit.site import HOST, OPERATOR, Site, Visitor, site, words
@@ -74,7 +74,7 @@ FORMS = {
 
 async def furnished(here: Site) -> World:
     ada = await here.account("ada")
-    await here.service.create_token(OPERATOR, TokenWish("ada", "old", "all", None, False))
+    await here.service.create_token(OPERATOR, TokenRequest("ada", "old", "all", None, False))
     await here.create("ada/web", {"a": "a"}, protect={"refs/heads/qa": {"push": ["admin"]}})
     await here.commit("ada/web", {"b": "b"}, branch="next")
     await here.service.hooks.add(Credential.of(ada.token), "ci", f"{TARGET}/secret-path", ["ada/*"])
@@ -136,7 +136,7 @@ async def test_a_form_keeps_what_somebody_else_changes_in_the_same_record(three:
         answer, *_ = await asyncio.gather(
             three.ada.post(form.path, three.sure(form.fields)),
             other.edit_access(OPERATOR, patch),
-            other.create_token(OPERATOR, TokenWish("ada", name, "read", None, False)),
+            other.create_token(OPERATOR, TokenRequest("ada", name, "read", None, False)),
         )
         assert answer.status == form.twice[0], (name, words(answer))
     await all_done(three)
@@ -253,7 +253,7 @@ async def test_an_operator_and_a_repositorys_token_are_told_what_they_are(world:
         return operators.secret("gitquorum", A, now_s, world.site.cluster.signers[A].sign, operators.PAGE)
 
     operator, ci = world.site.stranger(), world.site.stranger()
-    made = await world.site.service.create_token(OPERATOR, TokenWish("ada/web", "ci", "write", None, False))
+    made = await world.site.service.create_token(OPERATOR, TokenRequest("ada/web", "ci", "write", None, False))
     await operator.post("/-/sign-in", {"token": word()})
     await ci.post("/-/sign-in", {"token": made.secret})
     assert "An operator has no account" in await operator.reads("/-/account")

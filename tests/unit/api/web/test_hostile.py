@@ -8,7 +8,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from api.web import downloads, repositories
-from api.web.look import Look
+from api.web.page_request import PageRequest
 from node.ports.journal import Changed
 from tests.kit.git_node import git
 from tests.kit.site import site
@@ -57,12 +57,12 @@ async def test_no_word_of_a_search_is_compared_with_a_name_that_the_viewer_may_n
     compared: list[str] = []
     readable = repositories._readable
 
-    async def watched(look: Look, fits: Callable[[str], bool], count: int) -> list[Changed]:
+    async def watched(req: PageRequest, fits: Callable[[str], bool], count: int) -> list[Changed]:
         def noting(key: str) -> bool:
             compared.append(key)
             return fits(key)
 
-        return await readable(look, noting, count)
+        return await readable(req, noting, count)
 
     monkeypatch.setattr(repositories, "_readable", watched)
     async with site(tmp_path) as here:

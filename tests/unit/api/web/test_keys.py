@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from node.host_keys import new_pair
+from node.crypto.host_keys import new_pair
 from tests.kit.site import site, words
 from tests.kit.ssh import public_line
 

@@ -13,7 +13,7 @@ from node.command.backup.folder import Backup, Damaged, Folder, Saved, backup_fi
 from node.command.backup.proof import saved_value
 from node.command.backup.prune import prune
 from node.command.output import CommandError
-from node.keys import public_text
+from node.crypto.keys import public_text
 from node.ports.snapshots import Signers
 from node.protocol.certificate import Certificate, SignedVote, StatementKind
 from node.protocol.change import Change, ChangeKind, Request

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from node.command.importing import portions
+from node.command.importing import ref_batches
 from node.command.output import CommandError
 from node.ports.errors import PeerUnreachable, ReadUnavailable, StorageError
 from node.protocol.ids import NodeId
@@ -19,11 +19,11 @@ from tests.unit.command.backup.test_folder import NODE, snapshot
 
 def test_refs_wait_for_the_objects_that_an_earlier_push_has_brought(monkeypatch: pytest.MonkeyPatch) -> None:
     missing = CommandError("refs/tags/v1: missing necessary objects")
-    monkeypatch.setattr(portions, "PAUSE_S", 0)
-    monkeypatch.setattr(portions, "push", Mock(side_effect=[missing, missing, None, missing]))
-    assert len(list(portions.written("", "acme/web", {"refs/tags/v1": "1" * 40}, None, Recorder()))) == 1
+    monkeypatch.setattr(ref_batches, "PAUSE_S", 0)
+    monkeypatch.setattr(ref_batches, "push", Mock(side_effect=[missing, missing, None, missing]))
+    assert len(list(ref_batches.written("", "acme/web", {"refs/tags/v1": "1" * 40}, None, Recorder()))) == 1
     with pytest.raises(CommandError, match="missing"):
-        list(portions.written("", "acme/web", {"refs/tags/v1": "1" * 40}, Path("too-small.pack"), Recorder()))
+        list(ref_batches.written("", "acme/web", {"refs/tags/v1": "1" * 40}, Path("too-small.pack"), Recorder()))
 
 
 async def test_a_node_without_the_last_certificate_takes_it_from_a_peer() -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from api.git.pkt import FLUSH_PKT, pkt
 from node.command.client import get
-from node.command.importing import importing, portions
+from node.command.importing import importing, ref_batches
 from node.command.importing.importing import import_
 from node.command.importing.selection import select
 from node.command.importing.source import branch_in
@@ -58,7 +58,7 @@ def test_branches_tags_notes_and_default_branch_come_in_one_change(node: Server)
 
 def test_more_refs_than_a_node_takes_at_once_come_in_several_changes(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "many")
-    monkeypatch.setattr(portions, "UPDATES_PER_REQUEST_MAX", 2)
+    monkeypatch.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 2)
     import_(address(node), str(path), "team/many", Recorder())
     assert len(node.refs("team/many")) == 5
     assert get(address(node), "/repos/team/many").body["version"] == 4
@@ -70,7 +70,7 @@ def test_more_refs_than_a_node_takes_at_once_come_in_several_changes(node: Serve
 def test_the_default_branch_stays_though_another_one_sorts_before_it(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "sorted")
     node.git("branch", "a-feature", cwd=path)
-    monkeypatch.setattr(portions, "UPDATES_PER_REQUEST_MAX", 2)
+    monkeypatch.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 2)
     import_(address(node), str(path), "team/sorted", Recorder())
     assert get(address(node), "/repos/team/sorted").body["head"] == "refs/heads/develop"
 
@@ -91,9 +91,9 @@ def test_what_fails_between_two_changes_leaves_nothing(node: Server, monkeypatch
             raise CommandError("a ref is refused")
         pushed(*arguments)
 
-    pushed = portions.push
-    monkeypatch.setattr(portions, "push", push)
-    monkeypatch.setattr(portions, "UPDATES_PER_REQUEST_MAX", 2)
+    pushed = ref_batches.push
+    monkeypatch.setattr(ref_batches, "push", push)
+    monkeypatch.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 2)
     with pytest.raises(CommandError, match=r"team/between was not imported: a ref is refused$"):
         import_(address(node), str(path), "team/between", Recorder())
     assert get(address(node), "/repos/team/between").status == 404
@@ -183,9 +183,9 @@ def test_an_unknown_outcome_is_waited_for_and_what_was_aborted_is_tried_in_halve
             f"outcome unknown, transaction {txn}; see {url}/transactions/{txn}?repo=team/first&base=1 (why)", Exit.UNKNOWN
         )
 
-    pushed = portions.push
-    monkeypatch.setattr(portions, "push", push)
-    monkeypatch.setattr(portions, "SPLIT_MIN", 1)
+    pushed = ref_batches.push
+    monkeypatch.setattr(ref_batches, "push", push)
+    monkeypatch.setattr(ref_batches, "SPLIT_MIN", 1)
     import_(address(node), str(path), "team/patient", Recorder())
     assert pushes == [(5, True), (2, True), (3, False)]
     assert node.refs("team/patient") == node.refs("team/first")
@@ -197,8 +197,8 @@ def test_without_a_quorum_an_import_gives_up_and_leaves_nothing(node: Server, mo
     def push(*_: Any) -> None:
         raise CommandError("quorum not reached (1/3)", Exit.UNAVAILABLE)
 
-    monkeypatch.setattr(portions, "push", push)
-    monkeypatch.setattr(portions, "PAUSE_S", 0)
+    monkeypatch.setattr(ref_batches, "push", push)
+    monkeypatch.setattr(ref_batches, "PAUSE_S", 0)
     with pytest.raises(CommandError, match="team/alone was not imported: the nodes do not reach a quorum") as refused:
         import_(address(node), str(path), "team/alone", Recorder())
     assert refused.value.code is Exit.UNAVAILABLE
@@ -211,9 +211,9 @@ def test_a_push_that_waited_too_long_is_tried_again(monkeypatch: pytest.MonkeyPa
         b"ok refs/heads/main",
     ]
     reports = (pkt(b"\x01" + pkt(b"unpack ok") + pkt(line) + FLUSH_PKT) + FLUSH_PKT for line in lines)
-    monkeypatch.setattr(portions, "PAUSE_S", 0)
+    monkeypatch.setattr(ref_batches, "PAUSE_S", 0)
     with answering(Answers(otherwise=lambda asked: (200, next(reports), {}))) as busy:
-        list(portions.written(busy.url, "team/web", {"refs/heads/main": "1" * 40}, None, Recorder()))
+        list(ref_batches.written(busy.url, "team/web", {"refs/heads/main": "1" * 40}, None, Recorder()))
     assert len(busy.asked) == 2
 
 

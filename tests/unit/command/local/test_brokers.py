@@ -214,7 +214,7 @@ def test_a_container_that_never_serves_is_removed_and_its_log_is_shown(
     home: Home, cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, running: str, words: str
 ) -> None:
     calls = fake_docker(tmp_path, monkeypatch, f"case $1 in logs) echo BOOT FAILED;; *) echo {running};; esac")
-    monkeypatch.setattr(docker, "LOOK_S", 0)
+    monkeypatch.setattr(docker, "POLL_S", 0)
     monkeypatch.setattr(docker, "START_TIMEOUT_S", 0)
     with pytest.raises(CommandError, match=rf"{words} \(BOOT FAILED\)"):
         brokers.choose(home, cluster, "docker", Recorder())

@@ -11,7 +11,7 @@ import node.__main__ as command
 from node.command.local.compose import FOLDER, IMAGE_UID, ComposeOptions, init_compose
 from node.command.output import CommandError, Exit
 from node.config import Config
-from node.keys import Keyring, read_private
+from node.crypto.keys import Keyring, read_private
 from node.protocol.ids import NodeId
 from tests.kit.command_cluster import Recorder
 

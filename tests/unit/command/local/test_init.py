@@ -9,7 +9,7 @@ from node.command.local.home import Home
 from node.command.local.init import init, set_transport
 from node.command.output import CommandError, Exit
 from node.config import Config
-from node.keys import Keyring, read_private
+from node.crypto.keys import Keyring, read_private
 from node.protocol.ids import NodeId
 
 

@@ -9,7 +9,7 @@ import node.__main__ as command
 from node.command.local.machines import init_machines
 from node.command.output import Exit, Output
 from node.config import Config
-from node.keys import Keyring, read_private
+from node.crypto.keys import Keyring, read_private
 from node.protocol.ids import NodeId
 
 URLS = ("https://git1.example.org", "https://git2.example.org", "https://git3.example.org:8443")

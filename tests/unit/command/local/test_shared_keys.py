@@ -8,7 +8,7 @@ from node.command.local import shared_keys
 from node.command.local.home import Home
 from node.command.local.init import init
 from node.config import Config
-from node.keys import KeyRefused, read_hook_key
+from node.crypto.keys import KeyRefused, read_hook_key
 from tests.kit.fake_service import make_config
 
 

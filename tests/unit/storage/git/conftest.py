@@ -5,14 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from node.storage.git import joinery
+from node.storage.git import repacker
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 
 
 @pytest.fixture
 async def objects(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[DiskObjects]:
-    monkeypatch.setattr(joinery, "NICE", 0)  # beside other tests its git would take seconds
+    monkeypatch.setattr(repacker, "NICE", 0)  # beside other tests its git would take seconds
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
     yield store
     await store.close()

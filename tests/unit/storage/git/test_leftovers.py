@@ -61,7 +61,7 @@ async def test_what_is_remembered_of_repositories_is_bounded(tmp_path: Path, mon
             value = await created(objects, name)
             await pushed(objects, value, pack_of(*things), {MAIN: things[-1].oid}, name.name)
             await objects.sync(str(name))
-            await objects.mend_small(str(name), ())
+            await objects.rewrite_torn(str(name), ())
         sizes = remembered_repositories(objects)
         assert max(sizes.values()) == 2, sizes
     finally:

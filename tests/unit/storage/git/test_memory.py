@@ -24,7 +24,7 @@ MIB = 1024**2
 
 @pytest.fixture(autouse=True)
 def _often(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(memory, "LOOK_S", 0.01)
+    monkeypatch.setattr(memory, "POLL_S", 0.01)
 
 
 def holder(git: Git, mib: int) -> Spawned:

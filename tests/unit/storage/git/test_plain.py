@@ -9,7 +9,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.ports.errors import PackRefused
-from node.ports.objects import Ground
+from node.ports.objects import PushBase
 from node.protocol.change import RefUpdate
 from node.protocol.ids import ZERO_OID, Oid, RefName, TxnId
 from node.protocol.names import RepositoryName
@@ -129,7 +129,7 @@ def test_memory_is_bounded_and_the_oldest_pack_is_forgotten_first(monkeypatch: p
 async def test_git_judges_one_plain_pack_in_64_too(store: DiskObjects) -> None:
     placing = Placing()
     for number in range(2 * plain.CHECK_EVERY):
-        received = await store.receive(NAME, TxnId(f"t{number}"), push_of(b"%d" % number), ground=Ground((), placing))
+        received = await store.receive(NAME, TxnId(f"t{number}"), push_of(b"%d" % number), push_base=PushBase((), placing))
         await received.discard()
     assert placing.count == 2
 
@@ -151,12 +151,12 @@ async def test_a_repository_that_is_deleted_under_a_push_costs_only_its_own_plai
 ) -> None:
     """[whoever might push and delete could turn plain packs off for the whole node]"""
     placing, parent = Placing(), commit(tree([(b"100644", b"file", name_of((BLOB, b"first")))]))
-    gone = Ground([(await store.receive(NAME, TxnId("t1"), push_of(b"first"))).packs[0].sha256], placing)
+    gone = PushBase([(await store.receive(NAME, TxnId("t1"), push_of(b"first"))).packs[0].sha256], placing)
     for txn, every in (("t2", 1), ("t3", 10**6)):
         monkeypatch.setattr(plain, "CHECK_EVERY", every)
         with pytest.raises(PackRefused, match="did not receive expected object"):
-            await store.receive(NAME, TxnId(txn), push_of(b"second", parent), ground=gone)
-    await store.receive(NAME, TxnId("t4"), push_of(b"another"), ground=Ground((), placing))
+            await store.receive(NAME, TxnId(txn), push_of(b"second", parent), push_base=gone)
+    await store.receive(NAME, TxnId("t4"), push_of(b"another"), push_base=PushBase((), placing))
     assert placing.count == 2
 
 
@@ -178,7 +178,7 @@ async def test_a_git_that_is_killed_turns_no_plain_packs_off(store: DiskObjects,
 
 async def test_a_plain_pack_gets_files_when_a_ref_points_at_something_else_than_its_commits(store: DiskObjects) -> None:
     placing, file = Placing(), Oid(name_of((BLOB, b"text")).hex())
-    received = await store.receive(NAME, TxnId("t1"), push_of(b"text"), ground=Ground((), placing))
+    received = await store.receive(NAME, TxnId("t1"), push_of(b"text"), push_base=PushBase((), placing))
     packs = received.packs
     tag, branch = (RefUpdate(RefName(f"refs/{kind}/file"), ZERO_OID, file) for kind in ("tags", "heads"))
     fitting, refused = await received.examine([tag, branch])

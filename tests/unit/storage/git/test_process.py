@@ -196,7 +196,7 @@ async def test_what_git_cannot_answer_is_told_with_its_answer(objects: DiskObjec
 async def test_a_running_node_makes_its_own_folders_again(
     objects: DiskObjects, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Who removes a large data directory is not done with it when the node has begun anew in it."""
+    """Who removes a large data directory is not done with it when the node has begun again in it."""
     monkeypatch.setattr(store_module, "FREE_S", 0.0)
     things = history(1, os.urandom(MIB))
     data = objects.path(str(NAME)).parents[1]

@@ -122,11 +122,11 @@ async def test_a_program_that_judges_a_push_has_its_time(
         for script, answer in (("exit 0", ""), ("exec >&-; kill $$", "declined")):
             program.write_text(f"#!/bin/sh\n{script}\n")
             program.chmod(0o755)
-            reason = await received.judge(program, updates, {}, said.append)
+            reason = await received.run_pre_receive(program, updates, {}, said.append)
             assert reason.removeprefix("pre-receive hook ") == answer
         program.write_text("#!/bin/sh\nsleep 9\n")
         with pytest.raises(PreReceiveBroke, match=r"took more than 0\.3 s"):
-            await received.judge(program, updates, {}, said.append)
+            await received.run_pre_receive(program, updates, {}, said.append)
 
 
 async def test_a_push_of_no_objects_makes_no_pack(objects: DiskObjects) -> None:

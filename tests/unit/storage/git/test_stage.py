@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from node.fakes.journal import MemoryJournal
 from node.ports.errors import Busy, DiskRefused, NoAnswer, PackRefused
 from node.protocol.change import PackRef
 from node.protocol.ids import Digest, NodeId
@@ -22,6 +21,7 @@ from node.storage.git.packfile import describe_small
 from node.storage.git.process import GitLimits
 from node.storage.git.stage import SmallPacks
 from node.storage.git.store import DiskObjects
+from tests.fakes.journal import MemoryJournal
 from tests.kit.runtime import until
 from tests.kit.storage import MAIN, NAME, chunked, created, history, moved, pack_of, receive
 

@@ -180,8 +180,8 @@ async def test_a_pack_or_index_that_was_changed_is_fetched_again_even_if_it_is_s
     for suffix, source in ((".pack", path), (".idx", index)):
         shutil.copy(source, stage / f"{ref.sha256}{suffix}")
     with pytest.raises(PackRefused):
-        await objects.repairer.stage_anew(ref, wrong)
-    await objects.repairer.stage_anew(ref, right)
+        await objects.repairer.restage(ref, wrong)
+    await objects.repairer.restage(ref, right)
     await objects.repairer.restore_pack(value.name, ref)
     assert await objects.checker.verify_pack(value.name, ref, spend) is None
     assert "error" not in git("-C", objects.path(value.name), "fsck", "--strict", "--full")
@@ -238,7 +238,7 @@ async def test_the_sync_of_a_repository_includes_a_pack_that_replaced_a_damaged_
     async def right(is_index: bool, offset: int) -> AsyncIterator[bytes]:
         yield whole[is_index][offset:]
 
-    await objects.repairer.stage_anew(ref, right)
+    await objects.repairer.restage(ref, right)
     synced: list[Path] = []
     monkeypatch.setattr("node.storage.git.write_tracker.fsync", lambda path: synced.append(Path(path)))
     await objects.repairer.restore_pack(value.name, ref)

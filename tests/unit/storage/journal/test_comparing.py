@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from node.ports.comparing import Bookmark
+from node.ports.anti_entropy import Bookmark
 from node.ports.errors import DamagedPart, JournalDamaged, StorageError
 from node.protocol.hash_tree import HashTree, Leaf
 from node.protocol.ids import Digest, Position, RepoId
 from node.protocol.messages import Summary
 from node.storage.journal import verify
+from node.storage.journal.clean_shutdown import is_sealed, seal
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
-from node.storage.journal.seal import is_sealed, seal
 from tests.kit.insides import damage
 from tests.kit.journal_values import ME, MEMBERS, commit, create, point, update
 
@@ -83,8 +83,8 @@ async def test_a_damaged_tree_is_noticed_by_a_question_and_made_again(journal: S
 
 async def test_the_tree_forgets_what_a_rejoin_has_dropped(journal: SqliteJournal) -> None:
     await grown(journal)
-    await journal.lives.forget(FIRST.repository)
-    await journal.lives.clear_rejoining(2, (), (), 1)
+    await journal.epochs.forget(FIRST.repository)
+    await journal.epochs.clear_rejoining(2, (), (), 1)
     assert await grown(journal) == HashTree(MODEL[1:]).hash()
 
 
@@ -113,7 +113,7 @@ async def test_a_record_that_rots_in_a_sealed_file_is_never_believed(journal: Sq
     seal(file)
     again = opened(tmp_path)
     try:
-        assert again.care.untouched
+        assert again.integrity.untouched
         with suppress(JournalDamaged):
             await again.load(FIRST.repository, MEMBERS)
         assert [found.part for found in again.damages] == [DamagedPart.RECORD]
@@ -121,7 +121,7 @@ async def test_a_record_that_rots_in_a_sealed_file_is_never_believed(journal: Sq
         await again.close()
     last = opened(tmp_path)
     await last.close()
-    assert not last.care.untouched, "a journal with known damage is not sealed"
+    assert not last.integrity.untouched, "a journal with known damage is not sealed"
 
 
 async def test_a_stop_breaks_off_the_scrubs_question_and_seals_the_file(
@@ -139,11 +139,11 @@ async def test_a_stop_breaks_off_the_scrubs_question_and_seals_the_file(
         return "page 7 is never used"  # SQLite skips pages when it is interrupted
 
     monkeypatch.setattr(verify, "verify_database", long_check)
-    check = asyncio.create_task(journal.care.verify_database(0.0))
+    check = asyncio.create_task(journal.integrity.verify_database(0.0))
     await asyncio.to_thread(begun.wait, 60)
     await journal.close()
     assert is_sealed(tmp_path / FOLDER_NAME / FILE_NAME)
-    for question in (check, journal.care.keys("", 1)):
+    for question in (check, journal.integrity.keys("", 1)):
         with pytest.raises(StorageError, match="closed"):
             await question
     assert not ended.is_set()

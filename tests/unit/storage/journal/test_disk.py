@@ -17,11 +17,11 @@ import pytest
 from node.ports.errors import DataDirectoryInUse, DiskRefused, JournalRefused, StorageError
 from node.ports.journal import TransactionRecord
 from node.protocol.acceptor import WriteVerdict
+from node.protocol.epochs import MemberState
 from node.protocol.ids import NodeId, RepoId, TxnId
-from node.protocol.lives import MemberState
 from node.protocol.outcome import OutcomeKind
 from node.storage.journal import schema as journal_schema
-from node.storage.journal import whole as journal_whole
+from node.storage.journal import startup_check as journal_whole
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.rows import row_sum
 from tests.kit.insides import connection, copy_back_next, damage, look, within, writer
@@ -61,7 +61,7 @@ async def promise_all(journal: SqliteJournal, number: int, round_: int = 1) -> l
     return await asyncio.gather(*(journal.write(op, at_ms=1) for op in ops), return_exceptions=True)
 
 
-class Gate:
+class ConcurrencyLimiter:
     """Keeps the writer thread busy until it is opened, so that what is written meanwhile has to wait together."""
 
     def __init__(self, journal: SqliteJournal) -> None:
@@ -76,8 +76,8 @@ class Gate:
         self._open.set()
 
 
-async def closed_gate(journal: SqliteJournal) -> Gate:
-    gate = Gate(journal)
+async def closed_gate(journal: SqliteJournal) -> ConcurrencyLimiter:
+    gate = ConcurrencyLimiter(journal)
     assert await asyncio.to_thread(gate.entered.wait, 10)
     return gate
 
@@ -374,15 +374,15 @@ async def test_a_damaged_journal_is_kept_aside_and_the_node_has_to_rejoin(tmp_pa
     (tmp_path / FILE).write_bytes(data)
     journal = open_(tmp_path)
     try:
-        assert journal.lives.member_record.state is MemberState.REJOINING
-        assert "damaged" in journal.lives.member_record.reason
+        assert journal.epochs.member_record.state is MemberState.REJOINING
+        assert "damaged" in journal.epochs.member_record.reason
         assert journal.identity.journal != before.journal
         (kept,) = (tmp_path / FILE).parent.glob("damaged-*/journal.sqlite")
         assert kept.read_bytes() == data
     finally:
         await journal.close()
     again = open_(tmp_path)
-    assert again.lives.member_record.state is MemberState.REJOINING, "the mark is durable"
+    assert again.epochs.member_record.state is MemberState.REJOINING, "the mark is durable"
     await again.close()
 
 
@@ -396,8 +396,8 @@ async def test_a_damaged_acceptor_record_is_amnesia_at_start(tmp_path: Path, col
     alter(tmp_path, f"UPDATE registers SET {column} = {value} WHERE repository = 'alice/project'")
     journal = open_(tmp_path)
     try:
-        assert journal.lives.member_record.state is MemberState.REJOINING
-        assert await journal.care.keys("", 10) == [RepoId("o/other")], "it is dropped, and learned again"
+        assert journal.epochs.member_record.state is MemberState.REJOINING
+        assert await journal.integrity.keys("", 10) == [RepoId("o/other")], "it is dropped, and learned again"
         assert await journal.history(REPO, 0, 10) == ()
         assert (await journal.load(RepoId("o/other"), MEMBERS)).record.promised == ballot(3)
     finally:
@@ -415,8 +415,8 @@ async def test_no_flipped_byte_of_the_header_keeps_a_node_from_starting(tmp_path
     journal = open_(tmp_path)
     try:
         await journal.write(promise(ballot(9), RepoId("o/new")), at_ms=1)
-        known = await journal.care.keys("", 100)
-        assert len(known) == 6 or journal.lives.member_record.state is MemberState.REJOINING
+        known = await journal.integrity.keys("", 100)
+        assert len(known) == 6 or journal.epochs.member_record.state is MemberState.REJOINING
     finally:
         await journal.close()
 
@@ -427,7 +427,7 @@ async def test_a_column_that_was_renamed_is_damage(tmp_path: Path) -> None:
     assert b"committed_at_ms INTEGER" in data
     (tmp_path / FILE).write_bytes(data.replace(b"committed_at_ms INTEGER", b"committed_at_mz INTEGER"))
     journal = open_(tmp_path)
-    assert journal.lives.member_record.state is MemberState.REJOINING
+    assert journal.epochs.member_record.state is MemberState.REJOINING
     await journal.close()
 
 
@@ -563,6 +563,6 @@ async def test_j3_a_question_is_answered_after_the_commits_that_are_queued(journ
         "load": lambda: journal.load(REPO, MEMBERS),
         "repositories": lambda: journal.repositories("", 10),
         "summaries": lambda: journal.summaries(0, 10),
-        "records": lambda: journal.lives.records("", 10, MEMBERS),
+        "records": lambda: journal.epochs.records("", 10, MEMBERS),
     }[question]()
     assert later.done()

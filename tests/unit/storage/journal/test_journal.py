@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from node.fakes.journal import MemoryJournal
 from node.ports.errors import StorageError
 from node.ports.journal import Loaded, TransactionRecord
 from node.protocol.acceptor import AcceptorRecord, Op, WriteVerdict
@@ -20,6 +19,7 @@ from node.protocol.outcome import OutcomeKind, VoterReport
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside, harder
 from node.storage.journal.journal import SqliteJournal
+from tests.fakes.journal import MemoryJournal
 from tests.kit.journal_values import (
     MAIN,
     ME,

@@ -6,8 +6,8 @@ import subprocess
 import sys
 from contextlib import closing
 
+from node.protocol.epochs import MemberState
 from node.protocol.levels import FINAL, INITIAL, Levels
-from node.protocol.lives import MemberState
 from node.storage.journal import levels
 from node.storage.journal.journal import SqliteJournal
 
@@ -28,7 +28,7 @@ async def reopened(folder, *raised):
     try:
         for each in raised:
             await journal.levels.raise_to(each)
-        assert journal.lives.member_record.state is MemberState.NEW, "it was taken for damaged"
+        assert journal.epochs.member_record.state is MemberState.NEW, "it was taken for damaged"
         return journal.levels.current
     finally:
         await journal.close()

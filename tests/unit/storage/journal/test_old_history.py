@@ -17,8 +17,8 @@ from node.protocol.change import Change
 from node.protocol.messages import HistoryEntry
 from node.protocol.register import Register
 from node.service.overview import CHANGES_MAX
-from node.storage.journal import aging, blocks
-from node.storage.journal.aging import NEWEST_PLAIN
+from node.storage.journal import blocks, compaction
+from node.storage.journal.compaction import NEWEST_PLAIN
 from node.storage.journal.journal import SqliteJournal
 from tests.kit.insides import damage, look, within
 from tests.kit.journal_values import ME, MEMBERS, REPO, certificate, commit, create, point, update
@@ -68,21 +68,21 @@ async def answers(journal: SqliteJournal) -> list[Any]:
         await journal.find_key(REPO, "once"),
         await journal.latest(None, 10),
         await journal.summaries(0, 10),
-        await journal.care.verify(REPO, 0),
-        await journal.care.verify_database(0.0),
+        await journal.integrity.verify(REPO, 0),
+        await journal.integrity.verify_database(0.0),
         journal.sequence,
     ]
 
 
 async def test_every_answer_is_as_before(journal: SqliteJournal) -> None:
     before = await answers(journal)
-    assert await journal.care.compressible("", 10) == [REPO]
+    assert await journal.integrity.compressible("", 10) == [REPO]
     assert await compress(journal, REPO) == ALL
-    assert await journal.care.compressible("", 10) == []
+    assert await journal.integrity.compressible("", 10) == []
     assert await look(journal, lambda db: db.execute("SELECT MIN(version) FROM history").fetchone()) == (9,)
     assert await answers(journal) == before
     await damage(journal, "DELETE FROM history_txns")
-    await journal.care.repair_index(REPO)
+    await journal.integrity.repair_index(REPO)
     assert await answers(journal) == before
 
 
@@ -96,7 +96,7 @@ async def test_young_and_unsynced_changes_stay_plain(journal: SqliteJournal) -> 
 
 async def test_the_list_of_recent_changes_is_as_before(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
     assert CHANGES_MAX <= NEWEST_PLAIN
-    monkeypatch.setattr(aging, "NEWEST_PLAIN", 5)
+    monkeypatch.setattr(compaction, "NEWEST_PLAIN", 5)
     before = await journal.recent(5)
     assert await compress(journal, REPO) == [(1, 4)]
     assert await journal.recent(5) == before
@@ -127,11 +127,11 @@ async def test_a_late_certificate_reaches_a_compressed_change(journal: SqliteJou
 
 async def test_a_certificate_that_comes_while_a_block_is_made_is_kept(journal: SqliteJournal) -> None:
     await compress(journal, REPO, before_ms=5)
-    piece = await look(journal, lambda db: aging.piece(db, REPO, LATE_MS))
+    piece = await look(journal, lambda db: compaction.piece(db, REPO, LATE_MS))
     assert piece is not None
     await journal.add_certificate(certificate(UNPROVEN))
     await journal.flush()
-    assert not await within(journal, lambda db: aging.store(db, piece))
+    assert not await within(journal, lambda db: compaction.store(db, piece))
     assert (await journal.history(REPO, 5, 1))[0].certificate == certificate(UNPROVEN)
 
 
@@ -154,21 +154,21 @@ async def test_a_damaged_block_is_never_read_and_is_repaired(journal: SqliteJour
         with pytest.raises(JournalDamaged):
             await question
     with pytest.raises(JournalDamaged):
-        await journal.care.repair_index(REPO)
+        await journal.integrity.repair_index(REPO)
     await journal.add_certificate(certificate(UNPROVEN))
     await journal.flush()  # the writer goes on
-    damages, _ = await journal.care.verify(REPO, 0)
+    damages, _ = await journal.integrity.verify(REPO, 0)
     assert [(each.part, each.version) for each in damages] == [(DamagedPart.HISTORY, version) for version in (5, 6, 7, 8)]
-    await journal.care.reindex()
+    await journal.integrity.reindex()
     for change in reversed(CHANGES[4:8]):
-        await journal.care.repair_history(entry(change))
+        await journal.integrity.repair_history(entry(change))
     assert await answers(journal) == before
     assert await compress(journal, REPO) == ALL
 
 
 async def test_a_forgotten_repository_leaves_no_block(journal: SqliteJournal) -> None:
     await compress(journal, REPO)
-    await journal.lives.forget(REPO)
+    await journal.epochs.forget(REPO)
     assert await spans(journal) == []
 
 
@@ -205,10 +205,10 @@ async def test_new_rows_take_the_pages_of_old_ones(journal: SqliteJournal, monke
 
 DIES = """
 import asyncio, os, pathlib, sys
-from node.storage.journal import aging, blocks
+from node.storage.journal import blocks, compaction
 from node.storage.journal.journal import SqliteJournal
 
-def dying(db, piece, store=aging.store):
+def dying(db, piece, store=compaction.store):
     if piece.block.first_version == 5:
         db.set_trace_callback(lambda statement: statement.startswith(sys.argv[2]) and os.kill(os.getpid(), 9))
     return store(db, piece)
@@ -218,7 +218,7 @@ async def main():
     while await journal.care.compress("alice/project", 2**50):
         pass
 
-blocks.ROWS_MAX, aging.NEWEST_PLAIN, aging.store = 4, 0, dying
+blocks.ROWS_MAX, compaction.NEWEST_PLAIN, compaction.store = 4, 0, dying
 asyncio.run(main())
 """
 

@@ -9,12 +9,12 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
-from node.fakes.journal import MemoryJournal
 from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp
 from node.protocol.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.ids import ORIGIN, ZERO_OID, NodeId, RefName, RepoId, TxnId
 from node.protocol.register import Register
 from node.storage.journal.journal import SqliteJournal
+from tests.fakes.journal import MemoryJournal
 from tests.kit import journal_values as values
 from tests.kit.journal_values import ME, MEMBERS, OTHERS, ballot, create, delete, join, mark, oid, pack, point, sweep, update
 

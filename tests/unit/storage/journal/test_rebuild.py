@@ -1,4 +1,4 @@
-"""A journal's file with damaged pages that making its indexes again does not repair: written anew, or given up for good."""
+"""A journal's file with damaged pages that making its indexes again does not repair: written again, or given up for good."""
 
 import asyncio
 import sqlite3
@@ -10,13 +10,13 @@ from threading import Event
 import pytest
 
 from node.ports.errors import DiskRefused, JournalDamaged, StorageError
+from node.protocol.epochs import MemberState
 from node.protocol.ids import RepoId
-from node.protocol.lives import MemberState
 from node.storage.journal import group_commit
 from node.storage.journal import rebuild as journal_rebuild
+from node.storage.journal.clean_shutdown import is_sealed
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
-from node.storage.journal.seal import is_sealed
 from tests.kit.insides import alone, damage, within, writer
 from tests.kit.journal_values import ME, MEMBERS, REPO, ballot, commit, create, promise
 
@@ -57,7 +57,7 @@ def repairable(data_dir: Path) -> None:
 
 async def test_a_stop_between_the_verdict_and_the_repair_does_not_seal_the_file(tmp_path: Path, journal: SqliteJournal) -> None:
     repairable(tmp_path)
-    assert await journal.care.verify_database(0.0)
+    assert await journal.integrity.verify_database(0.0)
     await journal.close()
     assert not is_sealed(tmp_path / FOLDER_NAME / FILE_NAME)
 
@@ -66,19 +66,19 @@ async def test_pages_that_reindex_leaves_damaged_are_written_anew_under_the_mark
     tmp_path: Path, journal: SqliteJournal
 ) -> None:
     repairable(tmp_path)
-    await journal.care.reindex()
-    assert "page" in await journal.care.verify_database(0.0)
+    await journal.integrity.reindex()
+    assert "page" in await journal.integrity.verify_database(0.0)
     await journal.mark_rejoining("damaged", 1)
-    await journal.care.rebuild()
-    assert await journal.care.verify_database(0.0) == ""
+    await journal.integrity.rebuild()
+    assert await journal.integrity.verify_database(0.0) == ""
     assert not journal.failed
     assert (await journal.load(REPO, MEMBERS)).register.position == FIRST.position, "readers see it"
-    assert len(await journal.care.keys("", 1000)) == 301
+    assert len(await journal.integrity.keys("", 1000)) == 301
     await journal.write(promise(ballot(9), RepoId("o/later")), at_ms=1)
     await journal.close()
     again = opened(tmp_path)
     try:
-        assert (again.lives.member_record.state, again.lives.member_record.reason) == (MemberState.REJOINING, "damaged")
+        assert (again.epochs.member_record.state, again.epochs.member_record.reason) == (MemberState.REJOINING, "damaged")
         assert (await again.load(REPO, MEMBERS)).register.position == FIRST.position, "the file was believed"
         assert not list((tmp_path / FOLDER_NAME).glob("damaged-*"))
     finally:
@@ -91,7 +91,7 @@ async def test_a_file_beyond_repair_ends_all_writes_and_the_next_start_keeps_it_
     """[what a start looks at need not see what the scrub saw]"""
     monkeypatch.setattr(journal_rebuild, "verify_database", lambda db, rest_s: "still wrong")
     await journal.mark_rejoining("damaged", 1)
-    waiting = asyncio.create_task(journal.care.rebuild())
+    waiting = asyncio.create_task(journal.integrity.rebuild())
     await asyncio.sleep(0)
     later = journal.write(promise(ballot(9)), at_ms=1)
     with pytest.raises(JournalDamaged, match="still wrong"):
@@ -102,8 +102,8 @@ async def test_a_file_beyond_repair_ends_all_writes_and_the_next_start_keeps_it_
     await journal.close()
     again = opened(tmp_path)
     try:
-        assert again.lives.member_record.state is MemberState.REJOINING
-        assert await again.care.keys("", 10) == [], "nothing of it is believed"
+        assert again.epochs.member_record.state is MemberState.REJOINING
+        assert await again.integrity.keys("", 10) == [], "nothing of it is believed"
         assert len(list((tmp_path / FOLDER_NAME).glob("damaged-*"))) == 1
     finally:
         await again.close()
@@ -114,25 +114,25 @@ async def test_pages_that_cannot_be_read_are_given_up(tmp_path: Path, journal: S
     await alone(journal, "PRAGMA shrink_memory")  # it holds the page as it was
     await journal.mark_rejoining("damaged", 1)
     with pytest.raises(StorageError):
-        await journal.care.rebuild()
+        await journal.integrity.rebuild()
     assert "started again" in journal.failed
 
 
 async def test_a_schema_that_is_no_text_any_more_is_damage_too(tmp_path: Path, journal: SqliteJournal) -> None:
     """[Python cannot read SQLite's words about it, and every start ended in that]"""
-    assert "schema" not in await journal.care.verify_database(0.0)
+    assert "schema" not in await journal.integrity.verify_database(0.0)
     path = tmp_path / FOLDER_NAME / FILE_NAME
     whole = path.read_bytes()
     path.write_bytes(whole.replace(b"CREATE TABLE accepted", b"CR\xe5ATE TABLE accepted"))
-    assert await journal.care.verify_database(0.0) != ""
+    assert await journal.integrity.verify_database(0.0) != ""
     with pytest.raises(JournalDamaged):
-        await journal.care.keys("", 10)
+        await journal.integrity.keys("", 10)
     path.write_bytes(whole)
     await journal.close()
     path.write_bytes(path.read_bytes().replace(b"CREATE TABLE accepted", b"CR\xe5ATE TABLE accepted"))
     again = opened(tmp_path)
     try:
-        assert again.lives.member_record.state is MemberState.REJOINING
+        assert again.epochs.member_record.state is MemberState.REJOINING
         assert len(list((tmp_path / FOLDER_NAME).glob("damaged-*"))) == 1
     finally:
         await again.close()
@@ -140,7 +140,7 @@ async def test_a_schema_that_is_no_text_any_more_is_damage_too(tmp_path: Path, j
 
 async def test_it_is_done_under_the_mark_only(journal: SqliteJournal) -> None:
     with pytest.raises(StorageError, match="rejoining only"):
-        await journal.care.rebuild()
+        await journal.integrity.rebuild()
 
 
 async def test_what_waits_beside_it_is_written_before_and_after(journal: SqliteJournal) -> None:
@@ -168,7 +168,7 @@ async def test_the_end_of_the_node_ends_it(tmp_path: Path, journal: SqliteJourna
         await running
     again = opened(tmp_path)
     try:
-        assert len(await again.care.keys("", 1000)) == 301
+        assert len(await again.integrity.keys("", 1000)) == 301
     finally:
         await again.close()
 
@@ -184,7 +184,7 @@ async def test_one_that_waits_when_the_node_ends_is_not_begun(tmp_path: Path, jo
     await journal.mark_rejoining("damaged", 1)
     before = within(journal, slow)
     await asyncio.to_thread(began.wait, 10)
-    waiting = asyncio.ensure_future(journal.care.rebuild())
+    waiting = asyncio.ensure_future(journal.integrity.rebuild())
     await asyncio.sleep(0)
     closing = asyncio.create_task(journal.close())
     async with asyncio.timeout(10):
@@ -197,8 +197,8 @@ async def test_one_that_waits_when_the_node_ends_is_not_begun(tmp_path: Path, jo
     assert not journal.failed
     again = opened(tmp_path)
     try:
-        assert again.lives.member_record.reason == "damaged"
-        assert len(await again.care.keys("", 1000)) == 301
+        assert again.epochs.member_record.reason == "damaged"
+        assert len(await again.integrity.keys("", 1000)) == 301
         assert not list((tmp_path / FOLDER_NAME).glob("damaged-*"))
     finally:
         await again.close()
@@ -209,12 +209,12 @@ async def test_what_it_drops_is_no_longer_told_to_who_follows_this_journal(journ
     assert journal.sequence == 1
     await journal.mark_rejoining("damaged", 1)
     await damage(journal, "UPDATE registers SET sum = sum + 1 WHERE repository = ?", REPO)
-    await journal.care.rebuild()
-    assert len(await journal.care.keys("", 1000)) == 300
+    await journal.integrity.rebuild()
+    assert len(await journal.integrity.keys("", 1000)) == 300
     assert journal.sequence == (await journal.summaries(0, 10))[0] == 0
 
 
 async def test_nor_is_what_a_rejoining_node_forgets(journal: SqliteJournal) -> None:
     await journal.mark_rejoining("damaged", 1)
-    await journal.lives.forget(REPO)
+    await journal.epochs.forget(REPO)
     assert journal.sequence == (await journal.summaries(0, 10))[0] == 0

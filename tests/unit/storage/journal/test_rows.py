@@ -11,8 +11,8 @@ import pytest
 from node.ports.errors import DamagedPart, JournalDamaged
 from node.ports.journal import TransactionRecord
 from node.protocol.acceptor import WriteVerdict
+from node.protocol.epochs import MemberState
 from node.protocol.ids import RepoId, TxnId
-from node.protocol.lives import MemberState
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.rows import RegisterRow, row_sum
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
@@ -119,7 +119,7 @@ async def test_a_damaged_record_met_while_serving_a_rejoining_node_is_noted_for_
     try:
         await within(journal, lambda db: alter(db, "registers", "promised_round"))
         with pytest.raises(JournalDamaged):
-            await journal.lives.records("", 10, MEMBERS)
+            await journal.epochs.records("", 10, MEMBERS)
         assert [(damage.repository, damage.part) for damage in journal.damages] == [(REPO, PART.RECORD)]
     finally:
         await journal.close()
@@ -231,8 +231,8 @@ async def test_an_identity_that_was_changed_is_no_identity(tmp_path: Path) -> No
     db.commit()
     db.close()
     journal = open_(tmp_path)
-    assert journal.lives.member_record.state is MemberState.REJOINING
-    assert "not known whose it is" in journal.lives.member_record.reason
+    assert journal.epochs.member_record.state is MemberState.REJOINING
+    assert "not known whose it is" in journal.epochs.member_record.reason
     await journal.close()
 
 

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from node.fakes.journal import MemoryJournal
 from node.ports.errors import HistorySkipped
 from node.ports.journal import Journal
 from node.protocol.acceptor import SnapshotOp, WriteVerdict
 from node.protocol.messages import HistoryEntry
 from node.protocol.register import Register
 from node.storage.journal.journal import SqliteJournal
+from tests.fakes.journal import MemoryJournal
 from tests.kit.journal_values import ME, MEMBERS, REPO, accept, ballot, certificate, commit, create, pack, point, update
 
 CHANGES = [create()]
@@ -58,7 +58,7 @@ async def test_skipped_history_is_refused_and_is_no_damage(journal: Journal) -> 
     for since in (2, 5, 7):
         with pytest.raises(HistorySkipped):
             await journal.history(REPO, since, 1)
-    assert await journal.care.verify(REPO, 0) == ([], None)
+    assert await journal.integrity.verify(REPO, 0) == ([], None)
 
 
 async def test_history_is_filled_from_above_and_is_no_news(journal: Journal) -> None:
@@ -73,4 +73,4 @@ async def test_history_is_filled_from_above_and_is_no_news(journal: Journal) -> 
     assert await journal.history(REPO, 0, 100) == tuple(ENTRIES)
     assert await journal.find(CHANGES[3].txns[0]) == (REPO, ENTRIES[3])
     assert (journal.sequence, [each.version for each in await journal.recent(1)]) == (sequence, [9])
-    assert await journal.care.verify(REPO, 0) == ([], None)
+    assert await journal.integrity.verify(REPO, 0) == ([], None)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from node.ports.errors import DiskFailed, FileRefused
-from node.storage.lfs import arriving
+from node.storage.lfs import incoming
 from node.storage.lfs.disk import DiskFiles
 from tests.kit.lfs import file_of
 from tests.kit.runtime import chunks_of
@@ -39,7 +39,7 @@ async def test_a_file_is_synced_on_its_way_and_before_it_has_its_name(
 ) -> None:
     """L2."""
     synced = []
-    monkeypatch.setattr(arriving, "SYNC_BYTES", 250_000)
+    monkeypatch.setattr(incoming, "SYNC_BYTES", 250_000)
     monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(Path(os.readlink(f"/proc/self/fd/{descriptor}"))))
     await put(files)
     assert [path.parent.name for path in synced[:3]] == ["arriving"] * 3
@@ -54,7 +54,7 @@ async def test_wrong_bytes_and_a_failed_sync_leave_nothing(
 
     with pytest.raises(FileRefused):
         await put(files, LOGO[::-1])
-    monkeypatch.setattr(arriving, "fsync", fail)
+    monkeypatch.setattr(incoming, "fsync", fail)
     with pytest.raises(DiskFailed):
         await put(files)
     files.close()

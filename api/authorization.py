@@ -1,0 +1,265 @@
+"""The authorizer: what every route and every git path needs, and what a client has shown.
+
+``node/access/rules.py`` decides; this file only translates HTTP for it. The decision comes before a body is read or a
+repository is looked up. A route that is not in ``ROUTES`` is refused. Messages between nodes do not pass here: they are signed,
+and ``broker/codec.py`` refuses every other sender.
+"""
+
+from base64 import b64decode
+from collections.abc import Callable, Iterable, Mapping
+from enum import Enum
+from typing import NamedTuple
+
+import structlog
+from fastapi import Request
+from starlette.types import Scope
+
+from api.problems import Problem, problem
+from api.rate_limiter import RateLimiter
+from api.request_log import log_entry_of
+from node.access import rules
+from node.access.records import Name
+from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Decision, Right, Ruling, Who, right_of
+from node.ports.errors import AccessRefused
+from node.ports.service import AccessControl
+from node.protocol.names import RepositoryName
+
+
+class On(Enum):
+    """What a right is needed on."""
+
+    NOTHING = "nothing"
+    """Open to every client, with any credential or none."""
+    SELF = "self"
+    """Any valid credential will do. The handler, or the service, asks again when it knows what the request is about."""
+    CLUSTER = "cluster"
+    REPOSITORY = "repository"
+    """That the path names."""
+
+
+class Needs(NamedTuple):
+    """What a route needs."""
+
+    right: Right
+    on: On
+
+
+EVERYBODY = Needs(Right.NONE, On.NOTHING)
+ANYBODY = Needs(Right.FETCH, On.SELF)
+ADMIN = Needs(Right.ADMIN, On.CLUSTER)
+
+_ONE = "/repos/{owner}/{repo}"
+
+ROUTES: Mapping[tuple[str, str], Needs] = {
+    ("GET", "/livez"): EVERYBODY,
+    ("GET", "/readyz"): EVERYBODY,
+    ("GET", "/health"): EVERYBODY,  # admins see more
+    ("GET", "/problems/{slug}"): EVERYBODY,
+    ("GET", "/-/ssh"): EVERYBODY,
+    ("GET", "/whoami"): EVERYBODY,
+    ("GET", "/repos"): EVERYBODY,  # that they may read
+    ("POST", "/repos"): ANYBODY,  # the body names the owner, and the parent of a fork
+    ("GET", _ONE): Needs(Right.FETCH, On.REPOSITORY),
+    ("GET", f"{_ONE}/refs"): Needs(Right.FETCH, On.REPOSITORY),
+    ("GET", f"{_ONE}/history"): Needs(Right.READ, On.REPOSITORY),
+    ("GET", f"{_ONE}/reflog"): Needs(Right.READ, On.REPOSITORY),
+    ("POST", f"{_ONE}/restore-ref"): Needs(Right.WRITE, On.REPOSITORY),
+    ("GET", f"{_ONE}/replicas"): Needs(Right.READ, On.REPOSITORY),
+    ("GET", f"{_ONE}/access"): Needs(Right.ADMIN, On.REPOSITORY),
+    ("GET", f"{_ONE}/sweep"): Needs(Right.READ, On.REPOSITORY),
+    ("POST", f"{_ONE}/sweep"): Needs(Right.ADMIN, On.REPOSITORY),
+    ("PATCH", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
+    ("DELETE", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
+    ("GET", "/transactions/{transaction_id}"): ANYBODY,  # its record names the repository
+    ("GET", "/access"): ANYBODY,  # the records that they may edit
+    ("GET", "/access/log"): ANYBODY,  # changes of these
+    ("PATCH", "/access"): ANYBODY,  # the body names the records
+    ("POST", "/tokens"): ANYBODY,  # the body names the holder
+    ("GET", "/hooks"): ANYBODY,  # their own
+    ("POST", "/hooks"): ANYBODY,  # the body names the repositories
+    ("DELETE", "/hooks/{hook}"): ANYBODY,  # its record names the maker
+    ("POST", "/hooks/{hook}/test"): ANYBODY,
+    ("GET", "/snapshots"): ADMIN,
+    ("GET", "/snapshots/{member}"): ADMIN,
+    ("GET", "/snapshots/{owner}/{repo}"): ADMIN,
+    ("GET", "/snapshots/{owner}/{repo}/changes"): ADMIN,
+    ("GET", "/snapshots/{owner}/{repo}/packs/{pack}"): ADMIN,
+    ("GET", "/snapshots/{owner}/{repo}/files/{sha256}"): ADMIN,
+    ("GET", "/-/bucket/unneeded/{prefix}"): ADMIN,
+    ("DELETE", "/-/bucket/unneeded/{prefix}"): ADMIN,
+    ("GET", "/-/upgrade"): ADMIN,
+    ("POST", "/-/upgrade/finalize"): ADMIN,
+    ("GET", "/scrub"): ADMIN,
+    ("POST", "/scrub"): ADMIN,
+    ("POST", "/scrub/{owner}/{repo}"): ADMIN,
+    ("GET", "/repair/{owner}/{repo}"): ADMIN,
+    ("POST", "/repair/{owner}/{repo}"): ADMIN,
+    ("GET", "/drill/isolation"): ADMIN,
+    ("PUT", "/drill/isolation"): ADMIN,
+    ("DELETE", "/drill/isolation"): ADMIN,
+    ("POST", "/rejoin"): Needs(Right.OPERATOR, On.CLUSTER),
+}
+
+GIT = {"git-upload-pack": Right.FETCH, "git-receive-pack": Right.WRITE}
+"""By service, for the advertisement and for what follows it."""
+
+PROBES = frozenset({"/livez", "/readyz", "/health", "/whoami"})
+"""Asked all the time, by every command too, and about no repository."""
+
+log = structlog.get_logger(__name__)
+
+
+class Authorizer:
+    """A dependency of every REST route: lets a request in, and leaves ``by`` and ``who`` in its state."""
+
+    def __init__(self, access: Callable[[], AccessControl], rate_limiter: RateLimiter) -> None:
+        self._access = access
+        self._rate_limiter = rate_limiter
+
+    async def __call__(self, request: Request) -> None:
+        access, path = self._access(), request.scope["route"].path
+        needs = ROUTES.get((request.method, path))
+        if needs is None:
+            raise problem("forbidden", "This node has no rule for this path, so nobody may use it.")
+        from_browser = "origin" in request.headers or "sec-fetch-site" in request.headers
+        by = await access.credential(secret_of(authorizations(request), basic=not from_browser))
+        request.state.by = by
+        if needs is not EVERYBODY:
+            name = _named(needs.on, request)
+            who = request.state.who = await admitted(access, by, needs.right, name, request.scope, self._rate_limiter)
+            self._rate_limiter.count(client_of(access, who, request.scope))
+            repository = _named(On.REPOSITORY, request) if "repo" in request.path_params else ""
+            note(access, who, f"{request.method} {path}", repository, request.scope, reads=request.method == "GET")
+        elif path not in PROBES:
+            self._rate_limiter.count(client_of(access, ANONYMOUS, request.scope))
+            if by.operator:
+                note(access, await visitor(access, by), f"{request.method} {path}", "", request.scope, reads=True)
+
+
+async def admitted(
+    access: AccessControl, by: Credential, right: Right, on: Name, scope: Scope, rate_limiter: RateLimiter
+) -> Who:
+    """Identifies the caller. A refused request is counted by address, because a wrong token has no name.
+
+    Raises:
+        AccessRefused, Problem.
+    """
+    log_entry = log_entry_of(scope)
+    log_entry.repository = on if "/" in on else ""
+    try:
+        who = await access.require(by, right, on)
+    except AccessRefused as refused:
+        log_entry.account = refused.decision.who.name
+        rate_limiter.count(client_of(access, ANONYMOUS, scope))
+        raise
+    log_entry.account = who.name
+    return who
+
+
+def note(access: AccessControl, who: Who, what: str, repository: str, scope: Scope, *, reads: bool) -> None:
+    """Log what no history has: who reads a repository that is not public. And whatever an operator does."""
+    if access.open:
+        return
+    if who.holder == CLUSTER or (reads and repository and not access.snapshot.repository(repository).public):
+        address = scope["client"][0] if scope.get("client") else ""
+        log.info(
+            "access",
+            account=who.name,
+            what=what,
+            repository=repository,
+            address=address,
+            request_id=log_entry_of(scope).request_id,
+        )
+
+
+async def visitor(access: AccessControl, credential: Credential) -> Who:
+    """Identifies the caller of an open route: the holder of a valid credential, or ``ANONYMOUS``.
+
+    Raises:
+        AccessRefused: what was shown is not valid, or this node does not know.
+    """
+    decision = await access.decide(credential, Right.FETCH, SELF)
+    if decision.answer is Ruling.UNIDENTIFIED and credential == Credential():
+        return ANONYMOUS
+    if decision.answer is not Ruling.ALLOWED:
+        raise AccessRefused(decision)
+    return decision.who
+
+
+async def sees_all(access: AccessControl, credential: Credential) -> bool:
+    """Whether to show the cluster's state. A request without a credential never waits: it must work on a cut-off node."""
+    if credential == Credential() and not access.open:
+        return False
+    return (await access.decide(credential, Right.ADMIN)).answer is Ruling.ALLOWED
+
+
+def is_admin(access: AccessControl, request: Request) -> bool:
+    """Whether the admitted caller is also a cluster admin."""
+    return right_of(access.snapshot, request.state.who, CLUSTER) >= Right.ADMIN
+
+
+def by(request: Request) -> Credential:
+    """The credential that came with this request."""
+    shown: Credential = request.state.by
+    return shown
+
+
+def _named(on: On, request: Request) -> Name:
+    if on is On.REPOSITORY:
+        return RepositoryName.parse("{owner}/{repo}".format_map(request.path_params)).key
+    return CLUSTER if on is On.CLUSTER else SELF
+
+
+def client_of(access: AccessControl, who: Who, scope: Scope) -> str:
+    """For fair turns: an account, a repository's token, or an anonymous client's address. An open cluster uses no address: all
+    its clients are anonymous and on this machine."""
+    address = scope.get("client")
+    return rules.client_of(who.name) or (address[0] if address and not access.open else "")
+
+
+def authorizations(request: Request) -> list[str]:
+    """The ``Authorization`` headers, or else the token headers that tools written for GitLab send."""
+    tokens = (value for name in ("private-token", "job-token", "deploy-token") for value in request.headers.getlist(name))
+    return request.headers.getlist("authorization") or [f"Bearer {token}" for token in tokens if token]
+
+
+def secret_of(given: Iterable[str], *, basic: bool = False) -> str:
+    """The secret in the ``Authorization`` headers of a request, or empty.
+
+    ``basic`` also accepts it as the password with any user name, or as the user name. REST refuses that from browsers, which
+    attach a stored password to the requests of any site. They send ``Origin`` whenever another site could write or read.
+
+    Raises:
+        Problem: 400 for anything else.
+    """
+    values = list(dict.fromkeys(given))
+    if not values:
+        return ""
+    scheme, _, rest = values[0].strip().partition(" ")
+    if len(values) == 1 and rest.strip():
+        if scheme.lower() in ("bearer", "token"):
+            return rest.strip()
+        if basic and scheme.lower() == "basic":
+            try:
+                user, _, password = b64decode(rest.strip(), validate=True).decode().partition(":")
+            except ValueError:
+                pass
+            else:
+                if password == "x-oauth-basic" or (user.startswith("gqt_") and len(user) > len(password)):
+                    password = ""
+                return password or user or " "
+    raise problem("bad-header", "Send one Authorization header: Bearer, and a token.")
+
+
+def refusal(decision: Decision) -> Problem:
+    """What a client is told. A repository that the client may not read appears not to exist."""
+    reason = f"{decision.reason[:1].upper()}{decision.reason[1:]}."
+    match decision.answer:
+        case Ruling.UNIDENTIFIED:
+            return problem("unauthenticated", reason)
+        case Ruling.HIDDEN:
+            return problem("repository-absent", reason)
+        case Ruling.UNKNOWN:
+            return problem("access-unknown", reason)
+        case _:
+            return problem("forbidden", reason)

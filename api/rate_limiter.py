@@ -1,0 +1,56 @@
+"""A rate limit against abuse: how many requests one client may send. A client below it may still have to wait for its turn
+(``node/service/concurrency_limiter.py``)."""
+
+import time
+
+from api.problems import problem
+from node.common.bounded_dict import BoundedDict
+from node.config import Config
+
+SAVED_UP_S = 10.0
+"""Requests of so many seconds may come at once."""
+CLIENTS_MAX = 10_000
+ARCHIVES_BURST, ARCHIVE_INTERVAL_S = 30, 2
+
+
+class TokenBuckets:
+    """One token bucket for each of the most recent clients."""
+
+    def __init__(self) -> None:
+        self._clients = BoundedDict[str, tuple[float, float]](CLIENTS_MAX)
+        """(tokens left, when they were counted)"""
+
+    def take(self, client: str, per_s: float, burst: float) -> bool:
+        now = time.monotonic()
+        left, at = self._clients.get(client, (burst, now))
+        left = min(burst, left + (now - at) * per_s)
+        if left >= 1:
+            self._clients[client] = left - 1, now
+        return left >= 1
+
+
+class RateLimiter:
+    """Git and REST have one each."""
+
+    def __init__(self, config: Config) -> None:
+        self._config = config
+        self._requests = TokenBuckets()
+        self._archives = TokenBuckets()
+
+    def count(self, client: str) -> None:
+        """One request more. Operators have no rate limit, nor has an open cluster, where clients have no names.
+
+        Raises:
+            Problem: 429.
+        """
+        per_s = self._config.client_requests_per_s
+        if not per_s or not client or client.startswith("operator/"):
+            return
+        if not self._requests.take(client, per_s, SAVED_UP_S * per_s):
+            raise problem("too-many-requests", f"{client} sends more than {per_s} requests a second: try again in a second.")
+
+    def count_anonymous_archive(self, client: str) -> None:
+        """An archive costs about as much as a clone, and crawlers follow links to them. Raises ``Problem`` (429)."""
+        if not self._archives.take(client, 1 / ARCHIVE_INTERVAL_S, ARCHIVES_BURST):
+            said = f"Too many archives were requested without a token. Send a token, or retry in {ARCHIVE_INTERVAL_S} seconds."
+            raise problem("too-many-requests", said, headers={"Retry-After": str(ARCHIVE_INTERVAL_S)})

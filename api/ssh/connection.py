@@ -1,0 +1,141 @@
+"""One connection, as the node sees it: which key has signed in, and its commands. All of it ends with the connection."""
+
+import asyncio
+import socket
+from collections.abc import Callable
+
+import structlog
+
+from api.ssh import commands
+from api.ssh.call import SshContext
+from api.ssh.channel import Channel
+from node.access.rules import Credential, identify
+from node.common.logs import Throttle
+from node.common.tasks import Tasks
+from node.ssh import ipc
+from node.ssh.ipc import Broke, Command, Goodbye, Known, Offered, Proved, Word
+
+IDLE_S = 60.0
+"""A connection without a command is closed after so long."""
+TRIES = 3
+"""To ask a majority. A person who is thrown out has to type the passphrase again."""
+
+_CROWDED = "this node has too many SSH connections: try again in a moment, or ask another node"
+
+log = structlog.get_logger(__name__)
+_breaks = Throttle("ssh connection broke")
+
+
+class _Ended(Exception):
+    """The connection ends. The client hears the reason, if there is one."""
+
+
+class SshConnection:
+    """``line`` leads to the connection's process, which ends when it is closed."""
+
+    def __init__(self, line: socket.socket, address: str, ssh_context: SshContext) -> None:
+        self._line = line
+        self._address = address
+        self._ssh_context = ssh_context
+        self._access = ssh_context.service.access
+        self._asked = False
+        self._running = Tasks(door="ssh")
+        self._readable = asyncio.Event()
+
+    async def run(self, admit: Callable[["SshConnection", str], bool]) -> None:
+        """``admit`` says whether there is room for this client, once it has signed in."""
+        try:
+            await self._attend(admit)
+            self._line.shutdown(socket.SHUT_RDWR)
+            await self._running.finished()  # a push that is complete goes on without its client
+        finally:
+            await self._running.end()
+
+    async def _attend(self, admit: Callable[["SshConnection", str], bool]) -> None:
+        try:
+            async with asyncio.timeout(ipc.SIGN_IN_S):
+                by = await self._sign_in()
+            who = identify(self._access.snapshot, by, self._access.today)
+            # By owner, because an account can make any number of deploy keys.
+            if not admit(self, "" if who.problem else who.holder.partition("/")[0]):
+                raise _Ended(_CROWDED)
+            await self._serve(by)
+        except TimeoutError:
+            ipc.say(self._line, Goodbye("nothing was asked for in time"))
+        except _Ended as ended:
+            if ended.args:
+                ipc.say(self._line, Goodbye(str(ended)))
+
+    def evict(self) -> None:
+        ipc.say(self._line, Goodbye(_CROWDED))
+        self._line.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        self._line.close()
+
+    async def _sign_in(self) -> Credential:
+        while True:
+            match (await self._hear())[0]:
+                case Offered(fingerprint):
+                    ipc.say(self._line, await self._known(fingerprint))
+                case Proved(fingerprint):
+                    return Credential(key=fingerprint)
+                case _:
+                    raise _Ended
+
+    async def _known(self, fingerprint: str) -> Known:
+        """A key that has ended signs in too: its commands then say what is wrong. A node that is not sure never says no,
+        because people would make new keys. Agents offer a dozen, so a majority is asked only for the first unknown one."""
+        access = self._access
+        if not access.known or (fingerprint not in access.snapshot.keys and not self._asked):
+            self._asked = True
+            for _ in range(TRIES):
+                if await access.ask():
+                    break
+            else:
+                raise _Ended("this node cannot ask the others for access rights: try again, or ask another node")
+        if fingerprint not in access.snapshot.keys and access.snapshot.unreadable:
+            return Known(False, "This node cannot read every access record. If your key is refused, ask another node.")
+        return Known(fingerprint in access.snapshot.keys)
+
+    async def _serve(self, by: Credential) -> None:
+        loop = asyncio.get_running_loop()
+
+        def ended(_: object) -> None:
+            if not len(self._running) and waiting:
+                idle.reschedule(loop.time() + IDLE_S)
+
+        waiting = True
+        try:
+            async with asyncio.timeout(IDLE_S) as idle:
+                while True:
+                    word, sockets = await self._hear()
+                    if not isinstance(word, Command) or len(sockets) != 2:
+                        raise _Ended
+                    idle.reschedule(None)
+                    channel = Channel(sockets[0], sockets[1], self._address, self._ssh_context.config)
+                    if len(self._running) >= 2 * ipc.COMMANDS_MAX:  # pushes outlast their channels
+                        channel.exit(1, "ERROR: this connection has too many commands")
+                        channel.close()
+                        continue
+                    task = self._running.spawn(commands.run(self._ssh_context, word, by, channel))
+                    channel.when_gone = task.cancel  # S10
+                    task.add_done_callback(channel.close)
+                    task.add_done_callback(ended)
+        finally:
+            waiting = False
+
+    async def _hear(self) -> tuple[Word, list[socket.socket]]:
+        loop = asyncio.get_running_loop()
+        self._readable.clear()
+        loop.add_reader(self._line, self._readable.set)
+        try:
+            await self._readable.wait()
+        finally:
+            loop.remove_reader(self._line)
+        word, sockets = ipc.hear(self._line)
+        if isinstance(word, Broke) and _breaks.admits():
+            log.warning("ssh connection broke", address=self._address, reason=word.reason)
+        if word is None:
+            raise _Ended
+        return word, sockets

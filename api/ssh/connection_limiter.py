@@ -1,0 +1,63 @@
+"""A bounded number of connections, shared fairly: when all slots are taken, the client with the most gives up its oldest."""
+
+from ipaddress import IPv6Address, ip_address, ip_network
+from math import inf
+from time import monotonic
+from typing import Generic, Protocol, TypeVar
+
+
+class Evictable(Protocol):
+    def evict(self) -> None: ...
+
+
+Who = TypeVar("Who", bound=Evictable)
+
+
+class ConnectionLimiter(Generic[Who]):
+    """``lead``: how many slots more than a newcomer a client must have to lose one. After ``sure_s`` it needs no lead."""
+
+    def __init__(self, count: int, *, lead: int, sure_s: float = inf) -> None:
+        self._sure_s = sure_s
+        self.refused = 0
+        self._count = count
+        self._lead = lead
+        self._clients: dict[Who, tuple[str, float]] = {}
+        """Whose each one is, and since when."""
+        self._taken: dict[str, list[Who]] = {}
+        """By client, the oldest first."""
+
+    def __len__(self) -> int:
+        return len(self._clients)
+
+    def make_room(self, client: str) -> bool:
+        """Whether this client may take a slot now."""
+        if len(self) < self._count:
+            return True
+        self.refused += 1
+        most = max(self._taken.values(), key=len)
+        oldest, leads = most[0], len(most) >= len(self._taken.get(client, ())) + self._lead
+        if not leads and monotonic() - self._clients[oldest][1] < self._sure_s:
+            return False
+        self.leave(oldest)
+        oldest.evict()
+        return True
+
+    def take(self, who: Who, client: str) -> None:
+        self._clients[who] = client, monotonic()
+        self._taken.setdefault(client, []).append(who)
+
+    def leave(self, who: Who) -> None:
+        """May be called again."""
+        if who in self._clients:
+            client, _ = self._clients.pop(who)
+            self._taken[client].remove(who)
+            if not self._taken[client]:
+                del self._taken[client]
+
+
+def network_of(address: str) -> str:
+    """One machine may have all addresses of an IPv6 network."""
+    found = ip_address(address.partition("%")[0])
+    if not isinstance(found, IPv6Address):
+        return address
+    return str(found.ipv4_mapped or ip_network((found, 64), strict=False))

@@ -1,0 +1,165 @@
+"""The SSH port. The node accepts each connection itself, and gives it to a process (``node/ssh``).
+
+S9: the port is open only while the node serves reads, as ``/readyz`` says. If a name has several addresses, ``ssh`` then tries
+the next one. S8: it is closed while no peer knows the host keys.
+"""
+
+import asyncio
+import errno
+import socket
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from functools import partial
+
+import structlog
+
+from api.server.server import listen
+from api.ssh.call import SshContext
+from api.ssh.connection import SshConnection
+from api.ssh.connection_limiter import ConnectionLimiter, network_of
+from node.common.counts import Load
+from node.common.logs import Throttle
+from node.common.tasks import Tasks
+from node.crypto.host_keys import HostKeys
+from node.ports.service import SshState
+from node.ssh.fork_server import ForkServer
+
+SIGNING_IN_MAX = 100
+"""``git submodule update --jobs 32`` is honest."""
+SIGN_IN_SURE_S = 10.0
+"""Then a connection gives way even to one from its own address. Behind a balancer all clients have the same."""
+SIGNED_IN_MAX = 128
+
+POLL_S, CLOSED_POLL_S = 1.0, 0.1
+"""How often the node looks whether the port should be open."""
+
+log = structlog.get_logger(__name__)
+
+
+class SshListener:
+    """Without ``host_keys`` SSH is off. ``serves``: whether the node serves reads. ``tell`` hears the state of the port."""
+
+    def __init__(
+        self,
+        ssh_context: SshContext,
+        host_keys: HostKeys | None,
+        serves: Callable[[], bool],
+        tell: Callable[[SshState], None],
+    ) -> None:
+        config = ssh_context.config
+        self._address = config.ssh_host or config.host, config.ssh_port or 0
+        self._ssh_context = ssh_context
+        self._host_keys = host_keys
+        self._serves = serves
+        self._tell = tell
+        self._state = SshState()
+        self._fork_server = ForkServer()
+        self._signing_in = ConnectionLimiter[SshConnection](SIGNING_IN_MAX, lead=1, sure_s=SIGN_IN_SURE_S)
+        self._signed_in = ConnectionLimiter[SshConnection](SIGNED_IN_MAX, lead=2)
+        self._listener: socket.socket | None = None
+        self._watch, self._connections = Tasks(), Tasks()
+        self._ends_at: float | None = None
+        self._failures = Throttle("ssh connection refused")
+
+    @property
+    def load(self) -> Load:
+        limiter = self._signed_in
+        return Load(len(limiter), len(self._signing_in), SIGNED_IN_MAX, limiter.refused + self._signing_in.refused)
+
+    @asynccontextmanager
+    async def open(self) -> AsyncIterator[None]:
+        """Raises ``OSError`` if another program has the port."""
+        if self._host_keys is not None:
+            try:
+                listen(*self._address).close()
+            except OSError as error:
+                raise OSError(self._not_listening(error)) from error
+            self._watch.spawn(self._keep(self._host_keys))
+        try:
+            yield
+        finally:
+            await self._watch.end()
+            self._close()
+            if self._ends_at is not None:
+                await self._ssh_context.finished(self._ends_at)
+            await self._connections.end()
+            await self._fork_server.close()
+
+    def drain(self, time_s: float) -> None:
+        """The node stops. Requests under way get so long."""
+        self._ends_at = asyncio.get_running_loop().time() + time_s
+        self._close()
+
+    # ------------------------------------------------------------ the port
+
+    async def _keep(self, host_keys: HostKeys) -> None:
+        while self._ends_at is None:
+            if host_keys.look():
+                log.info("new host keys in use", keys=" ".join(host_keys.fingerprints))
+                self._fork_server.retire()
+            state = self._adjust(host_keys)
+            if state != self._state:
+                if state.problem:
+                    log.error("ssh needs an operator", state=state.word, reason=state.problem)
+                else:
+                    log.info("ssh port", state=state.word)
+                self._state = state
+                self._tell(state)
+            await asyncio.sleep(POLL_S if self._listener or state.problem else CLOSED_POLL_S)
+
+    def _adjust(self, host_keys: HostKeys) -> SshState:
+        if (strange := host_keys.strange) or not self._serves():
+            self._close()
+            return SshState("closed", strange and f"the SSH port is closed, because {strange}")
+        try:
+            self._listener = self._listener or self._listen(host_keys)
+        except OSError as error:
+            return SshState("closed", self._not_listening(error))
+        return SshState("open", host_keys.refusal or self._fork_server.problem)
+
+    def _listen(self, host_keys: HostKeys) -> socket.socket:
+        listener = listen(*self._address)
+        listener.setblocking(False)
+        asyncio.get_running_loop().add_reader(listener, self._accept, listener, host_keys)
+        return listener
+
+    def _not_listening(self, error: OSError) -> str:
+        reason = "another program has it" if error.errno == errno.EADDRINUSE else str(error)
+        return f"ssh_port {self._address[1]} cannot be listened on: {reason}"
+
+    def _close(self) -> None:
+        if self._listener is not None:
+            asyncio.get_running_loop().remove_reader(self._listener)
+            self._listener.close()
+            self._listener = None
+
+    # ------------------------------------------------------------ connections
+
+    def _accept(self, listener: socket.socket, host_keys: HostKeys) -> None:
+        """One for each turn of the loop."""
+        try:
+            client, (address, *_) = listener.accept()
+            with client:
+                if self._signing_in.make_room(network := network_of(address)):
+                    connection = SshConnection(self._fork_server.fork(client, host_keys.private), address, self._ssh_context)
+                    self._signing_in.take(connection, network)
+                    self._connections.spawn(connection.run(self._admit)).add_done_callback(partial(self._left, connection))
+        except (BlockingIOError, ConnectionError):
+            self._signing_in.refused += 1
+        except OSError as error:  # no descriptors: the listener would stay readable for ever
+            if self._failures.admits():
+                log.warning("ssh connection refused", reason=str(error))
+            self._close()
+
+    def _admit(self, connection: SshConnection, client: str) -> bool:
+        """The connection has signed in."""
+        self._signing_in.leave(connection)
+        if not self._signed_in.make_room(client):
+            return False
+        self._signed_in.take(connection, client)
+        return True
+
+    def _left(self, connection: SshConnection, _: object) -> None:
+        connection.close()
+        self._signing_in.leave(connection)
+        self._signed_in.leave(connection)

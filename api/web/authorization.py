@@ -1,0 +1,118 @@
+"""The authorizer of the page: who looks, whether they may, and the repository that they look at.
+
+``node/access/rules.py`` decides, as for git and REST, at every request and before any cache. Only this authorizer takes the
+cookie.
+"""
+
+import asyncio
+from time import monotonic
+from urllib.parse import urlsplit
+
+from api.authorization import EVERYBODY, On, authorizations, client_of, note, secret_of
+from api.problems import problem
+from api.rate_limiter import RateLimiter
+from api.request_log import log_entry_of
+from api.web import cluster, downloads
+from api.web.addresses import Address
+from api.web.page_request import NotFound, PageRequest
+from api.web.sign_in import COOKIE
+from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Right, Ruling
+from node.common.bounded_dict import BoundedDict
+from node.ports.errors import AccessRefused, ReadUnavailable
+from node.ports.service import Consistency
+from node.protocol.names import BadRepositoryName, RepositoryName
+
+MAJORITY_S = 0.3
+"""A page waits so long for a majority. Then it shows what this node has, and says so."""
+WATCHING_S = 60.0
+"""The cluster's page fetches itself every 2 s. The log notes an operator who watches it once in this time."""
+
+Watchers = BoundedDict[tuple[str, str], float]
+"""When the log last noted an operator, by name and address."""
+
+
+async def admit(req: PageRequest, address: Address | None, rate_limiter: RateLimiter, watchers: Watchers) -> None:
+    """Fills in ``req``. Raises ``NotFound``, ``AccessRefused``, ``ReadRefused``, ``Busy``, ``Problem``."""
+    access, scope = req.service.access, req.request.scope
+    if req.request.method == "POST":
+        _check_origin(req)
+    await _identify(req, address)
+    req.client = client_of(access, req.who, scope)
+    log_entry_of(scope).account = req.who.name
+    rate_limiter.count(req.client)
+    if address is None:
+        raise NotFound
+    right, on = address.needs
+    if on is On.REPOSITORY:
+        await _open(req, right)
+    elif right is not Right.NONE:
+        await access.require(req.by, right, CLUSTER if on is On.CLUSTER else SELF)
+    if address.answer is downloads.archive and not req.signed_in:
+        rate_limiter.count_anonymous_archive(req.client)
+    if address.answer is cluster.show and _watches_on(req, watchers):
+        return
+    repository = req.found.repository if req.found else ""
+    note(access, req.who, f"page {address.answer.__name__}", repository, scope, reads=req.request.method != "POST")
+
+
+def _watches_on(req: PageRequest, watchers: Watchers) -> bool:
+    """Whether this look at the cluster needs no line of its own in the log."""
+    if not req.by.operator:
+        return False
+    key, now = (req.who.name, req.request.client.host if req.request.client else ""), monotonic()
+    if key in watchers and now - watchers[key] < WATCHING_S:
+        return True
+    watchers[key] = now
+    return False
+
+
+async def _identify(req: PageRequest, address: Address | None) -> None:
+    """A session whose token has ended is none: its browser sees what everybody sees. A wrong token is refused."""
+    access, request = req.service.access, req.request
+    secret = secret_of(authorizations(request), basic=True) if address and address.download else ""
+    by = await access.credential(secret) if secret else access.session(request.cookies.get(COOKIE, ""))
+    if address and address.needs is EVERYBODY and not (access.known or by.operator):
+        return
+    decision = await access.decide(by, Right.FETCH, SELF)
+    if decision.answer is Ruling.ALLOWED:
+        req.by, req.who = by, decision.who
+    elif decision.answer is Ruling.UNIDENTIFIED and not secret:
+        req.by, req.who, req.stale_cookie = Credential(), ANONYMOUS, by != Credential()
+    elif not (address and address.needs is EVERYBODY):
+        raise AccessRefused(decision)
+
+
+async def _open(req: PageRequest, right: Right) -> None:
+    """Whoever may not see the repository learns nothing else: it is looked up only afterwards."""
+    access = req.service.access
+    try:
+        name = RepositoryName.parse(req.parts["repository"])
+    except BadRepositoryName:
+        raise NotFound from None
+    log_entry_of(req.request.scope).repository = name.key
+    await may_still_see(req, name)
+    try:
+        async with asyncio.timeout(MAJORITY_S):
+            register = await req.service.read(name, Consistency.LINEARIZABLE, client=req.client)
+    except (ReadUnavailable, TimeoutError):
+        register, req.old = await req.service.read(name, Consistency.LOCAL), True
+    await may_still_see(req, name)
+    req.found = register
+    await access.require(req.by, right, name.key)
+
+
+async def may_still_see(req: PageRequest, name: RepositoryName) -> None:
+    """Raises ``NotFound``, or ``AccessRefused`` if this node cannot tell."""
+    decision = await req.service.access.decide(req.by, Right.FETCH, name.key)
+    if decision.answer is Ruling.UNKNOWN:
+        raise AccessRefused(decision)
+    if decision.answer is not Ruling.ALLOWED:
+        raise NotFound
+
+
+def _check_origin(req: PageRequest) -> None:
+    """``SameSite`` is not enough: it takes other ports of this host for the same site, and those are other programs."""
+    public, host = urlsplit(req.config.client_url), req.request.headers.get("host", "")
+    own = (f"{public.scheme}://{public.netloc}", f"{public.scheme}://{host}", f"https://{host}")
+    if req.request.headers.get("origin", "").lower() not in (each.lower() for each in own):
+        raise problem("forbidden", "This form did not come from a page of this server. Nothing was changed.")

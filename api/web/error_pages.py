@@ -1,0 +1,44 @@
+"""What a page says instead of what was asked for."""
+
+from api.authorization import refusal
+from api.request_log import log_entry_of
+from api.server.middleware import noted
+from api.web.page_request import NotFound, Page, PageRequest
+from node.access.rules import Ruling
+from node.pages.html import number
+from node.ports.errors import AccessRefused, Busy, ReadUnavailable, RepositoryAbsent
+
+NOTHING = "There is nothing here, or you may not see it."
+
+
+def page(req: PageRequest, error: Exception) -> Page:
+    if isinstance(error, NotFound | RepositoryAbsent) or (
+        isinstance(error, AccessRefused) and error.decision.answer is Ruling.HIDDEN
+    ):
+        req.found, req.old = None, False
+        return req.page("trouble.html", "Not found", status=404, said=NOTHING, sign_in=not req.signed_in, command="")
+    if isinstance(error, AccessRefused) and error.decision.answer is Ruling.UNKNOWN:
+        req.found, req.old = None, False
+    what, scope = noted(error, req.request.scope), req.request.scope
+    title, said, command = what.kind.title, what.detail or what.kind.advice, ""
+    match error:
+        case AccessRefused() if error.decision.answer is Ruling.UNKNOWN and not req.service.access.known:
+            alone = f"has been alone for {number(req.service.contents.alone_s)} s and " if req.service.contents.alone_s else ""
+            said, command = f"This node {alone}no longer knows who may see this. Try another one. Operators:", "gitquorum open"
+        case AccessRefused() if not req.signed_in:
+            title, said = (
+                "Sign in",
+                "Sign in to see this page." if req.from_browser and not req.by.sha256 else refusal(error.decision).detail,
+            )
+        case ReadUnavailable() if "set aside" in str(error) or "repair" in str(error):
+            title, said = "Being repaired", "This copy is being repaired. Another node has it."
+        case Busy():
+            said = "Too many pages are being made right now. Try again in a second."
+        case _ if what.kind.slug == "internal-error":
+            said = f"This is our fault. The node's log has it under {log_entry_of(scope).request_id}."
+    made = req.page("trouble.html", title, status=what.kind.status, said=said, sign_in=what.kind.status == 401, command=command)
+    if what.kind.retry_after_s is not None:
+        made.headers["retry-after"] = what.headers.get("Retry-After", str(what.kind.retry_after_s))
+    if what.kind.status == 401:
+        made.headers["www-authenticate"] = "Bearer" if req.from_browser else 'Basic realm="gitquorum"'
+    return made

@@ -1,0 +1,93 @@
+"""What ``REV:PATH`` in an address stands for. Refs are looked up in the value that the authorizer has read, never on the
+disk."""
+
+import heapq
+import re
+from dataclasses import dataclass
+
+from node.common.bounded_dict import BoundedDict
+from node.pages.revisions import FULL_ID, link_name, resolve
+from node.protocol.ids import Position, RefName, RepoId
+from node.protocol.register import Register
+
+MENU_MAX = 30
+"""Branches in the menu. All are on the page of refs."""
+
+REF_DEPTH_MAX = 20
+
+_NAMESPACES = {"branch/": "refs/heads/", "tag/": "refs/tags/", "refs/heads/": "refs/heads/", "refs/tags/": "refs/tags/"}
+_SHORT = re.compile("[0-9a-fA-F]{7,39}")
+"""Fewer digits could be guessed, and would show commits that a force push has taken back."""
+
+_menus = BoundedDict[tuple[RepoId, Position], list[str]](64)
+
+
+@dataclass(frozen=True, slots=True)
+class Rev:
+    """``oid`` is empty if the repository has nothing of that name. It may be abbreviated."""
+
+    word: str
+    oid: str
+
+
+def rev_of(register: Register, word: str) -> Rev:
+    """As in git: a full id comes first, so that no ref can stand in for a commit. Then a ref, then an abbreviated id."""
+    if FULL_ID.fullmatch(word):
+        return Rev(word, word.lower())
+    if word == "HEAD":
+        return _of_ref(register, register.head)
+    if name := resolve(word, register.refs):
+        return Rev(word, _of_ref(register, name).oid)
+    return Rev(word, word.lower() if _SHORT.fullmatch(word) else "")
+
+
+def place_of(register: Register, text: str) -> tuple[Rev, str]:
+    """The revision and path of ``REV:PATH``, or of the forms that ``guess`` takes."""
+    word, colon, path = text.partition(":")
+    rev = rev_of(register, word or "HEAD")
+    if text and not (colon and rev.oid) and (guessed := guess(register, text))[0].oid:
+        return guessed
+    return rev, path.strip("/")
+
+
+def guess(register: Register, text: str) -> tuple[Rev, str]:
+    """The revision and path of ``main/src/pkt.py``, as other servers write it, with or without the kind of revision."""
+    if found := qualified(register, text):
+        return found
+    places = [(rev_of(register, word), path) for word, path in _splits(text)]
+    return next((place for place in places if place[0].oid), places[0])
+
+
+def qualified(register: Register, text: str) -> tuple[Rev, str] | None:
+    """Resolves an address that names the kind of revision: ``tag/1.0/…``, ``refs/heads/main/…``, ``commit/9f3c2a1/…``."""
+    if found := re.fullmatch("commit/([0-9a-f]{7,40})(?:/(.*))?", text):
+        return Rev(found[1], found[1]), (found[2] or "").strip("/")
+    for prefix, namespace in _NAMESPACES.items():
+        for name, path in _splits(text.removeprefix(prefix)) if text.startswith(prefix) else ():
+            if namespace + name in register.refs:
+                return _of_ref(register, namespace + name), path
+    return None
+
+
+def _splits(text: str) -> list[tuple[str, str]]:
+    parts = text.strip("/").split("/")
+    return [("/".join(parts[:count]), "/".join(parts[count:])) for count in range(1, min(len(parts), REF_DEPTH_MAX) + 1)]
+
+
+def _of_ref(register: Register, name: str) -> Rev:
+    ref = register.refs.get(RefName(name))
+    return Rev(link_name(name, register.refs), (ref.peeled or ref.oid) if ref else "")
+
+
+def default_branch(register: Register) -> str:
+    return register.head.removeprefix("refs/heads/")
+
+
+def branches(register: Register) -> list[str]:
+    """The default branch, then the first by name. Kept, because a repository may have 100,000 refs."""
+    key = register.repository, register.position
+    if key not in _menus:
+        others = (name for name in register.refs if name.startswith("refs/heads/") and name != register.head)
+        names = [*([register.head] if register.head in register.refs else []), *heapq.nsmallest(MENU_MAX, others)]
+        _menus[key] = [link_name(name, register.refs) for name in names]
+    return _menus[key]

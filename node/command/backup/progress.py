@@ -1,0 +1,24 @@
+"""Progress of work on very many small things."""
+
+import time
+
+from node.command.output import Output
+
+EVERY_S = 2.0
+
+
+class Progress:
+    """Shows a line now and then."""
+
+    def __init__(self, output: Output) -> None:
+        self._output = output
+        self._told_at = time.monotonic()
+
+    def tell(self, line: str) -> None:
+        if time.monotonic() - self._told_at >= EVERY_S:
+            self._output.progress(line)
+            self._told_at = time.monotonic()
+
+
+def megabytes(size_bytes: int) -> str:
+    return f"{size_bytes / 1e6:.1f} MB"

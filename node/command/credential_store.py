@@ -1,0 +1,148 @@
+"""What to send to which address, so that a node can identify the caller.
+
+- **An operator's secret**, if this user can read a node's private key. It goes only to the nodes of that cluster, each at its
+  own address: ``--node http://elsewhere`` must not collect it.
+- Elsewhere the token in ``GITQUORUM_TOKEN``, that of ``gitquorum login``, or the password that git has stored for the address.
+
+Nothing here is on a command line, where ``ps`` would show it.
+"""
+
+import os
+import subprocess
+import threading
+import time
+from urllib.parse import urlsplit
+
+from node.command.local import git_credentials, processes
+from node.command.local.home import Cluster, Home
+from node.command.output import CommandError, Exit
+from node.command.remote import store
+from node.text.files import read_toml
+
+TOKEN_VARIABLE = "GITQUORUM_TOKEN"
+RENEWED_AFTER_S = 240.0
+"""An operator's secret is valid for ten minutes. The rest is for clocks that differ."""
+GIT_TIMEOUT_S = 10.0
+
+Address = tuple[str, str]
+"""Scheme, and host with port."""
+
+
+class CredentialStore:
+    """Of the user who runs this command, with the cluster in ``home``, if there is one. Threads may share it."""
+
+    def __init__(self, home: Home) -> None:
+        self._home = home
+        self._lock = threading.Lock()
+        self._signed: dict[str, tuple[float, str]] = {}
+        """By the node that it is for."""
+        self._own: dict[str, str] = {}
+        self._peers: dict[str, str | None] = {}
+
+    def add_peer(self, url: str, entry: str | None) -> None:
+        """The node at ``url`` was named by another node. It gets the token for ``entry``, or none."""
+        self._peers[url] = entry
+
+    def secret(self, url: str) -> str:
+        """For a request to the node at ``url``; empty if there is none, or if the cluster needs none."""
+        if url in self._peers:
+            return self.own(entry) if (entry := self._peers[url]) else ""
+        cluster = self._cluster()
+        node = next((node for node in cluster.nodes if _address(node.url) == _address(url)), None) if cluster else None
+        if cluster is None or node is None:
+            return self.own(url)
+        if self._home.exists and processes.running(node) is None:
+            return ""  # any process that listens there now is not this node
+        return "" if _is_open(cluster) else self.operator(node.id) or self.own(url)
+
+    def page_word(self, url: str) -> str:
+        """What signs an operator in to the page at ``url``. Empty if ``secret`` would not be an operator's."""
+        from node.access import operators
+
+        signed = self.secret(url) in [secret for _, secret in self._signed.values() if secret]
+        return self._sign(operators.PAGE) if signed else ""
+
+    def own(self, url: str) -> str:
+        """This user's own token, even where the command can act as operator: for questions about "me"."""
+        if given := clean_token(os.environ.get(TOKEN_VARIABLE, ""), TOKEN_VARIABLE):
+            return given
+        with self._lock:
+            if url not in self._own:
+                login = None if self._home.has_node(url) else store.find(url)
+                self._own[url] = login.token if login else self._from_git(url)
+            return self._own[url]
+
+    def operator(self, to: str = "") -> str:
+        """A secret signed with the first node's key that can be read; empty if there is none. Only the node ``to`` takes it."""
+        with self._lock:
+            made_at, secret = self._signed.get(to, (float("-inf"), ""))
+            if time.monotonic() - made_at > RENEWED_AFTER_S:
+                secret = self._sign(to)
+                self._signed[to] = time.monotonic(), secret
+            return secret
+
+    def _sign(self, to: str) -> str:
+        from node.access import operators
+        from node.crypto.keys import KeyRefused, read_private
+        from node.protocol.ids import NodeId
+
+        cluster = self._cluster()
+        for node in cluster.nodes if cluster else ():
+            if not node.key.resolve().is_relative_to(self._home.folder.resolve()):
+                continue  # a folder from elsewhere may hold a link to a key of another cluster
+            try:
+                key = read_private(node.key)
+            except KeyRefused:
+                continue
+            return operators.secret(cluster.name, NodeId(node.id), int(time.time()), key.sign, to) if cluster else ""
+        return ""
+
+    def _cluster(self) -> Cluster | None:
+        try:
+            return self._home.load()
+        except CommandError:
+            return None
+
+    def _from_git(self, url: str) -> str:
+        """What git would send. It may ask its helpers, but not the user."""
+        settings = git_credentials.settings(self._home) if self._cluster() else []
+        quiet = {"GIT_TERMINAL_PROMPT": "0", "GIT_ASKPASS": "", "GCM_INTERACTIVE": "never"}
+        protocol, host = _address(url)
+        path = urlsplit(url).path.strip("/")
+        try:
+            done = subprocess.run(
+                ["git", "credential", "fill"],
+                input=f"protocol={protocol}\nhost={host}\n" + (f"path={path}\n" if path else "") + "\n",
+                env={**os.environ, **git_credentials.environment(settings, os.environ), **quiet},
+                capture_output=True,
+                text=True,
+                timeout=GIT_TIMEOUT_S,
+                check=False,
+            )
+        except (OSError, subprocess.TimeoutExpired):
+            return ""
+        found = dict(line.partition("=")[::2] for line in done.stdout.splitlines())
+        return found.get("password", "") if done.returncode == 0 else ""
+
+
+def clean_token(text: str, source: str) -> str:
+    """Drops the byte order mark and white space that a saved file adds."""
+    token = text.removeprefix("\ufeff").strip()
+    if not (token.isascii() and token.isprintable()):
+        raise CommandError(f"{source} is not a token: copy it again", Exit.USAGE)
+    return token
+
+
+def _address(url: str) -> Address:
+    parts = urlsplit(url)
+    return parts.scheme, parts.netloc.lower().removesuffix(":443" if parts.scheme == "https" else ":80")
+
+
+def _is_open(cluster: Cluster) -> bool:
+    """Whether its nodes are configured without access control."""
+    for node in cluster.nodes:
+        try:
+            return read_toml(node.config).get("access") == "open"
+        except (OSError, ValueError):
+            continue
+    return False

@@ -1,0 +1,1 @@
+"""Small parts that every layer uses: logs, counters, background tasks, fault points."""

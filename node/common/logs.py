@@ -1,0 +1,148 @@
+"""Logs: one JSON object a line on standard error, the libraries' own records included.
+
+No request fails because of the log (W4): a line that cannot be written is dropped and counted. ``Throttle`` limits the lines
+that a client can cause.
+"""
+
+import asyncio
+import logging
+import os
+import sys
+import threading
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TextIO, cast
+
+import structlog
+from structlog.typing import EventDict, Processor
+
+from node.common.log_aliases import former_name
+
+FILE_BYTES_MAX = 16 * 1024**2
+"""A larger file is renamed to ``….1``, in place of the one before."""
+
+LINES_PER_S = 20
+
+log = structlog.get_logger()
+_json = structlog.processors.JSONRenderer()
+
+
+@dataclass(slots=True)
+class Tally:
+    """What the metrics tell of the log."""
+
+    fault_at: float = 0.0
+    """When the last error with a traceback was logged. Each of them is a bug of this program."""
+    dropped: int = 0
+
+
+TALLY = Tally()
+"""One for the process, as the log is."""
+
+
+def configure(level: str = "info", file: Path | None = None) -> None:
+    """By the process's entry point, before the first line. With ``file`` all output goes there. Raises ``OSError``."""
+    number = logging.getLevelNamesMapping()[level.upper()]
+    output = cast(TextIO, _Output(file))
+    shared: list[Processor] = [
+        structlog.processors.add_log_level,
+        structlog.processors.TimeStamper(fmt="iso", utc=True),
+        structlog.processors.format_exc_info,
+        _note_fault,
+    ]
+    structlog.configure(
+        processors=[*shared, _render],
+        wrapper_class=structlog.make_filtering_bound_logger(number),
+        logger_factory=structlog.WriteLoggerFactory(file=output),
+        cache_logger_on_first_use=True,
+    )
+    handler = logging.StreamHandler(output)
+    handler.setFormatter(
+        structlog.stdlib.ProcessorFormatter(
+            foreign_pre_chain=[*shared, structlog.stdlib.add_logger_name],
+            processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, _render],
+        )
+    )
+    logging.basicConfig(level=max(number, logging.WARNING), handlers=[handler], force=True)
+
+
+def _render(logger: object, method: str, line: EventDict) -> str:
+    """An event that had another name is written under both. Where several were merged into one, the caller gives ``alias``."""
+    alias = line.pop("alias", None) or former_name(str(line["event"]))
+    lines = [line, {**line, "event": alias, "alias_of": line["event"]}] if alias else [line]
+    return "\n".join(str(_json(logger, method, each)) for each in lines)
+
+
+def _note_fault(logger: object, method: str, line: EventDict) -> EventDict:
+    if "exception" in line and line["level"] in ("error", "critical"):
+        TALLY.fault_at = time.time()
+    return line
+
+
+class Throttle:
+    """Lets ``LINES_PER_S`` lines of one kind pass in a second. One more line then says how many were left out."""
+
+    def __init__(self, kind: str) -> None:
+        self._kind = kind
+        self._lines = 0
+        self._ends_at = float("-inf")
+
+    def admits(self) -> bool:
+        loop = asyncio.get_running_loop()
+        if self._lines <= LINES_PER_S and loop.time() >= self._ends_at:
+            self._lines, self._ends_at = 0, loop.time() + 1
+        self._lines += 1
+        if self._lines == LINES_PER_S + 1:
+            loop.call_at(self._ends_at, self._sum_up)
+        return self._lines <= LINES_PER_S
+
+    def _sum_up(self) -> None:
+        left_out, self._lines = self._lines - LINES_PER_S, 0
+        TALLY.dropped += left_out
+        log.warning("lines left out", kind=self._kind, count=left_out)
+
+
+class _Output:
+    """Standard error, without a buffer: a full disk must not keep half a line for later."""
+
+    def __init__(self, file: Path | None) -> None:
+        self._file = file
+        self._bytes = 0 if file is None else _redirect(file)
+        self._lock = threading.Lock()
+        self._torn = False
+
+    def write(self, line: str) -> None:
+        with self._lock:
+            data = (b"\n" if self._torn else b"") + line.encode()
+            try:
+                if self._file is not None and not os.fstat(sys.stderr.fileno()).st_nlink:  # somebody has removed it
+                    self._bytes = _redirect(self._file)
+                while data:
+                    written = os.write(sys.stderr.fileno(), data)
+                    data, self._bytes = data[written:], self._bytes + written
+                    self._torn = bool(data)
+            except OSError:
+                TALLY.dropped += 1
+            if self._file is not None and self._bytes > FILE_BYTES_MAX:
+                self._rotate(self._file)
+
+    def flush(self) -> None:
+        """There is no buffer."""
+
+    def _rotate(self, file: Path) -> None:
+        """If that fails, the old file grows by as much again."""
+        self._bytes = 0
+        with suppress(OSError):
+            if file.exists():
+                file.replace(file.with_name(f"{file.name}.1"))
+            _redirect(file)
+
+
+def _redirect(file: Path) -> int:
+    """Also for what Python prints when it crashes. Returns the size of the file."""
+    with open(file, "ab") as opened:
+        for stream in (sys.stdout, sys.stderr):
+            os.dup2(opened.fileno(), stream.fileno())
+        return opened.tell()

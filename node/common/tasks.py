@@ -1,0 +1,102 @@
+"""Background tasks: ``Supervisor`` restarts tasks that fail, ``Tasks`` ends all tasks of one owner.
+
+A background task ends silently at the first unexpected exception, and its work stops until the node restarts: no failure
+detector, no scrub. ``Supervisor`` starts it again after a pause, logs the traceback (not every time), and reports it in /health
+for as long as it fails.
+"""
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from dataclasses import dataclass
+from typing import Any
+
+import structlog
+
+from node.ports.system import Clock
+
+PAUSE_S = 1.0
+"""Pause before a failed task is started again."""
+LOG_EVERY_S = 60.0
+"""A task's traceback is logged at most once in this time. All failures are counted."""
+SHOWN_S = 60.0
+"""/health shows a failure for this long; one that keeps recurring, always."""
+
+log = structlog.get_logger()
+
+
+@dataclass(slots=True)
+class _Fault:
+    at: float
+    logged_at: float
+    count: int
+    text: str
+
+
+class Supervisor:
+    """The permanent tasks of one node, and which of them failed recently."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._faults: dict[str, _Fault] = {}
+
+    @property
+    def problem(self) -> str:
+        """Empty, or which task failed last, for /health."""
+        now = self._clock.now()
+        fresh = {what: fault for what, fault in self._faults.items() if now - fault.at < SHOWN_S}
+        if not fresh:
+            return ""
+        what, fault = max(fresh.items(), key=lambda item: item[1].at)
+        return f"internal error in {what}, {fault.count} times since the start, see this node's log: {fault.text}"
+
+    async def run(self, what: str, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Run ``work`` until it returns; an exception only interrupts it. Ends when cancelled."""
+        while True:
+            try:
+                await work()
+            except Exception as error:
+                self._note(what, error)
+            else:
+                return
+            await asyncio.sleep(PAUSE_S)
+
+    def _note(self, what: str, error: Exception) -> None:
+        now = self._clock.now()
+        fault = self._faults.setdefault(what, _Fault(now, now - LOG_EVERY_S, 0, ""))
+        fault.at, fault.text, fault.count = now, repr(error)[:300], fault.count + 1
+        if now - fault.logged_at >= LOG_EVERY_S:
+            fault.logged_at = now
+            log.error("task failed", task=what, times=fault.count, again_in_s=PAUSE_S, exc_info=error)
+
+
+class Tasks:
+    """Tasks of one owner, which ends them. Exceptions are logged: otherwise they would go unnoticed."""
+
+    def __init__(self, **about: object) -> None:
+        """``about`` goes into the log."""
+        self._running: set[asyncio.Task[Any]] = set()
+        self._about = about
+
+    def __len__(self) -> int:
+        return len(self._running)
+
+    def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        task = asyncio.create_task(work)
+        self._running.add(task)
+        task.add_done_callback(self._ended)
+        return task
+
+    async def end(self) -> None:
+        """Cancel all tasks, and wait until they have ended."""
+        for task in list(self._running):
+            task.cancel()
+        await self.finished()
+
+    async def finished(self) -> None:
+        """Wait until all tasks have ended."""
+        await asyncio.gather(*self._running, return_exceptions=True)
+
+    def _ended(self, task: asyncio.Task[Any]) -> None:
+        self._running.discard(task)
+        if not task.cancelled() and (error := task.exception()) is not None:
+            log.error("task failed", **self._about, exc_info=error)

@@ -1,0 +1,1 @@
+"""Keys and certificates: the node's signing key, SSH host keys, TLS."""

@@ -1,0 +1,102 @@
+"""The cluster's SSH host keys: one file that is the same on all nodes.
+
+It has a pair of private keys in OpenSSH's format: Ed25519, and ECDSA for Java clients that know no other. During a rotation a
+second pair follows. The first pair signs; the second is announced, so that clients can store it.
+"""
+
+import re
+from pathlib import Path
+from typing import NamedTuple
+
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    PublicFormat,
+    load_ssh_private_key,
+)
+
+from node.access.ssh_keys import fingerprint_of_line
+from node.crypto.keys import KeyRefused, read_secret
+from node.protocol.ids import NodeId
+from node.text.files import decode
+
+PAIR = ("ssh-ed25519", "ecdsa-sha2-nistp256")
+
+_BLOCK = re.compile(r"-----BEGIN OPENSSH PRIVATE KEY-----.*?-----END OPENSSH PRIVATE KEY-----", re.DOTALL)
+_ADVICE = "copy it from another node; if none has one, make it: gitquorum ssh rotate --now"
+
+
+class HostKey(NamedTuple):
+    private: str
+    public: str
+    """As in ``known_hosts``, behind the host."""
+
+
+def new_pair() -> str:
+    keys = ed25519.Ed25519PrivateKey.generate(), ec.generate_private_key(ec.SECP256R1())
+    return "".join(key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()).decode() for key in keys)
+
+
+def read_host_keys(path: Path) -> tuple[HostKey, ...]:
+    """Two, or four. Raises ``KeyRefused``."""
+    blocks = _BLOCK.findall(decode(read_secret(path, _ADVICE), path, errors="replace"))
+    try:
+        keys = tuple(HostKey(f"{block}\n", _public(block)) for block in blocks)
+    except (ValueError, TypeError, UnsupportedAlgorithm) as error:
+        raise KeyRefused(f"{path} has a key that is damaged or encrypted: {_ADVICE}") from error
+    if tuple(key.public.partition(" ")[0] for key in keys) not in (PAIR, PAIR * 2):
+        raise KeyRefused(f"{path} needs an Ed25519 key and then an ECDSA key: {_ADVICE}")
+    return keys
+
+
+def _public(block: str) -> str:
+    return load_ssh_private_key(block.encode(), None).public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
+
+
+class HostKeys:
+    """Those of a running node, and what its peers say of theirs."""
+
+    def __init__(self, path: Path) -> None:
+        """Raises ``KeyRefused``."""
+        self.peers: dict[NodeId, tuple[str, ...]] = {}
+        """The fingerprints that each has told last. One without SSH tells none."""
+        self.refusal = ""
+        """Why the file cannot be used as it is now. The keys from before stay in use."""
+        self._path = path
+        self._seen = self._state()
+        self._take(read_host_keys(path))
+
+    def look(self) -> bool:
+        """Reads the file again if it has changed. Returns whether it has other keys."""
+        if (seen := self._state()) == self._seen:
+            return False
+        self._seen, before = seen, self.public
+        try:
+            self._take(read_host_keys(self._path))
+        except KeyRefused as refused:
+            self.refusal = str(refused)
+        return self.public != before
+
+    @property
+    def strange(self) -> str:
+        """S8: why clients must not see these keys, or empty."""
+        told = {peer: set(keys) for peer, keys in self.peers.items() if keys}
+        if not told or any(keys.issuperset(self.fingerprints[: len(PAIR)]) for keys in told.values()):
+            return ""
+        return f"no other node knows the host keys in {self._path}: give all nodes the same file"
+
+    def _take(self, keys: tuple[HostKey, ...]) -> None:
+        self.private = tuple(key.private for key in keys)
+        self.public = tuple(key.public for key in keys)
+        self.fingerprints = tuple(map(fingerprint_of_line, self.public))
+        self.refusal = ""
+
+    def _state(self) -> tuple[int, int, int] | None:
+        try:
+            found = self._path.stat()
+        except OSError:
+            return None
+        return found.st_ino, found.st_size, found.st_ctime_ns

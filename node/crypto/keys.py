@@ -1,0 +1,141 @@
+"""Ed25519 keys: this node's own, and the keyring of everybody's public keys (RFC 8032; ``ports.Signer``).
+
+Files are read and written by ``cryptography``; signing and verifying is libsodium's (PyNaCl), whose verification takes half the
+time of OpenSSL's. Two of them are on the way of every linearizable read, and more on that of every push.
+"""
+
+import os
+from base64 import b64decode, b64encode
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+from types import MappingProxyType
+
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    PublicFormat,
+    load_pem_private_key,
+)
+from nacl.bindings import crypto_sign, crypto_sign_BYTES, crypto_sign_seed_keypair
+from nacl.exceptions import CryptoError
+from nacl.signing import VerifyKey
+
+from node.protocol.ids import NodeId
+from node.text.files import InvalidFile, decode, read_limited
+
+HOOK_KEY_BYTES_MIN = 32
+
+
+class KeyRefused(ValueError):
+    """A key file or a public key that cannot be used; the text says which and why."""
+
+
+class Keyring:
+    """Signs with this node's key, verifies with any node's."""
+
+    def __init__(
+        self,
+        node: NodeId,
+        private: Ed25519PrivateKey,
+        public: Mapping[NodeId, Sequence[str]],
+        retired: Mapping[NodeId, Sequence[str]] = MappingProxyType({}),
+    ) -> None:
+        self.node = node
+        _, self._secret = crypto_sign_seed_keypair(private.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption()))
+        self._public = {peer: [read_public(key) for key in keys] for peer, keys in public.items()}
+        self._retired = {peer: [read_public(key) for key in keys] for peer, keys in retired.items()}
+        if public_text(private) not in public.get(node, ()):
+            raise KeyRefused(f"the private key of {node} does not belong to its public_keys in the configuration")
+
+    def sign(self, message: bytes) -> bytes:
+        return crypto_sign(message, self._secret)[:crypto_sign_BYTES]
+
+    def verify(self, node: NodeId, message: bytes, signature: bytes) -> bool:
+        return verify_by(self._public.get(node, ()), message, signature)
+
+    def verify_history(self, node: NodeId, message: bytes, signature: bytes) -> bool:
+        return self.verify(node, message, signature) or verify_by(self._retired.get(node, ()), message, signature)
+
+
+def verify_by(keys: Iterable[VerifyKey], message: bytes, signature: bytes) -> bool:
+    """Whether one of these keys has signed it."""
+    for key in keys:
+        try:
+            key.verify(message, signature)
+        except (CryptoError, ValueError):  # ValueError: it has not the length of one
+            continue
+        return True
+    return False
+
+
+def write_private(path: Path) -> str:
+    """Make a new private key at ``path`` (mode 0600, never over an existing file); return its public key."""
+    key = Ed25519PrivateKey.generate()
+    pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+        file.write(pem)
+        file.flush()
+        os.fsync(file.fileno())
+    return public_text(key)
+
+
+def read_private(path: Path) -> Ed25519PrivateKey:
+    """Load a key made by ``write_private``.
+
+    Raises:
+        KeyRefused: missing, not an Ed25519 key, or readable by others.
+    """
+    content = read_secret(path, "put this node's private key back, or make a new one (docs/maintenance.md, Rotate a node key)")
+    try:
+        key = load_pem_private_key(decode(content, path, errors="replace").encode(), password=None)
+    except TypeError as error:
+        raise KeyRefused(f"{path} is encrypted; a node needs its key without a passphrase") from error
+    except ValueError as error:
+        raise KeyRefused(f"{path} is not a private key in PEM form") from error
+    if not isinstance(key, Ed25519PrivateKey):
+        raise KeyRefused(f"{path} is not an Ed25519 key")
+    return key
+
+
+def read_hook_key(path: Path) -> bytes:
+    """The key from which webhook secrets are derived. Raises ``KeyRefused``.
+
+    The file is not decoded: a byte order mark is part of the key, and dropping it would invalidate the secrets that receivers
+    hold. ``gitquorum doctor`` reports nodes whose keys differ for that reason.
+    """
+    advice = f"copy it from another node; if none has one, make it: (umask 077; openssl rand -hex 32 > {path})"
+    key = read_secret(path, advice).strip()
+    if len(key) < HOOK_KEY_BYTES_MIN:
+        raise KeyRefused(f"{path} is too short for a key: {advice}")
+    return key
+
+
+def read_secret(path: Path, advice: str) -> bytes:
+    """``advice``: what to do if it is missing. Raises ``KeyRefused``."""
+    try:
+        with path.open("rb") as file:
+            mode, content = path.stat().st_mode, read_limited(file, path)
+    except InvalidFile as error:
+        raise KeyRefused(str(error)) from error
+    except FileNotFoundError as error:
+        raise KeyRefused(f"{path} is missing: {advice}") from error
+    except OSError as error:
+        raise KeyRefused(f"{path} cannot be read: {error.strerror}") from error
+    if mode & 0o077:
+        raise KeyRefused(f"{path} can be read by others; run: chmod 600 {path}")
+    return content
+
+
+def public_text(key: Ed25519PrivateKey) -> str:
+    """The public half, as it stands in the configuration (base64)."""
+    return b64encode(key.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)).decode()
+
+
+def read_public(text: str) -> VerifyKey:
+    """Raises ``KeyRefused`` for anything but 32 bytes in base64."""
+    try:
+        return VerifyKey(b64decode(text, validate=True))
+    except (CryptoError, ValueError) as error:
+        raise KeyRefused(f"{text!r} is not an Ed25519 public key in base64") from error

@@ -1,0 +1,161 @@
+"""TLS: this node's certificate, and how a node checks the certificates of its peers.
+
+The certificate serves clients and peers on the node's one port. Its files are read again when they change; open connections
+keep the old one.
+"""
+
+import math
+import os
+import ssl
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+import structlog
+from cryptography import x509
+
+from node.config import Config
+from node.text.files import InvalidFile, read_text
+
+WARN_BEFORE = timedelta(days=14)
+POLL_S = 1.0
+"""How often the files are looked at, at most."""
+
+_NO_CHECK_TIME = 0x200000
+"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME, which Python has no name for."""
+
+log = structlog.get_logger(__name__)
+
+
+class CertificateRefused(ValueError):
+    """The certificate or its key cannot be used; the text says which and why."""
+
+
+class ServerCertificate:
+    """A certificate and its private key, both PEM files."""
+
+    def __init__(self, certificate: Path, key: Path) -> None:
+        """Raises ``CertificateRefused``."""
+        self._certificate, self._key = certificate, key
+        self._seen = self._state()
+        self._context, self._ends_at = self._load()
+        self._refusal = ""
+        self._looked_at = time.monotonic()
+
+    @classmethod
+    def of(cls, config: Config) -> "ServerCertificate | None":
+        """``None`` if the node does not speak TLS."""
+        if config.tls_certificate is None or config.tls_key is None:
+            return None
+        return cls(config.tls_certificate, config.tls_key)
+
+    @property
+    def context(self) -> ssl.SSLContext:
+        """For the next connection."""
+        self._look()
+        return self._context
+
+    @property
+    def ends_at(self) -> datetime:
+        """Of the certificate that the next connection gets."""
+        self._look()
+        return self._ends_at
+
+    @property
+    def problem(self) -> str:
+        """What the operator has to do about it soon, or empty."""
+        self._look()
+        if self._refusal:
+            return f"{self._refusal}; the old certificate is still in use"
+        if self.ends_at - datetime.now(UTC) > WARN_BEFORE:
+            return ""
+        verb = "expired" if self.expired else "expires"
+        return f"{self._certificate} {verb} on {self.ends_at:%Y-%m-%d}: put a new TLS certificate there; no restart is needed"
+
+    @property
+    def expired(self) -> bool:
+        """Clients refuse it then; other nodes do not."""
+        return self.ends_at <= datetime.now(UTC)
+
+    def _look(self) -> None:
+        """Read the files again if they have changed. While only one of both is new, they do not fit, and the old ones stay."""
+        now = time.monotonic()
+        if now - self._looked_at < POLL_S:
+            return
+        self._looked_at = now
+        seen = self._state()
+        if seen == self._seen:
+            return
+        self._seen = seen
+        try:
+            self._context, self._ends_at = self._load()
+        except CertificateRefused as refused:
+            self._refusal = str(refused)
+            log.warning("new certificate refused", reason=str(refused))
+        else:
+            self._refusal = ""
+            log.info("new certificate in use", ends=self._ends_at.isoformat())
+
+    def _state(self) -> tuple[tuple[int, int, int] | None, ...]:
+        return _state(self._certificate), _state(self._key)
+
+    def _load(self) -> tuple[ssl.SSLContext, datetime]:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.options |= ssl.OP_NO_RENEGOTIATION
+        try:
+            first = x509.load_pem_x509_certificates(read_text(self._certificate, errors="replace").encode())[0]
+            with _for_openssl(self._certificate) as certificate, _for_openssl(self._key) as key:
+                context.load_cert_chain(certificate, key, password="")  # else OpenSSL asks for it on the terminal
+        except InvalidFile as error:
+            raise CertificateRefused(str(error)) from error
+        except ssl.SSLError as error:
+            mismatch = error.reason == "KEY_VALUES_MISMATCH"
+            reason = f"does not belong to {self._certificate}" if mismatch else "is not an unencrypted private key in PEM"
+            raise CertificateRefused(f"tls_key: {self._key} {reason}") from error
+        except OSError as error:
+            raise CertificateRefused(f"{error.filename or self._key} cannot be read: {error.strerror}") from error
+        except ValueError as error:
+            raise CertificateRefused(f"tls_certificate: {self._certificate} is not a certificate in PEM") from error
+        return context, first.not_valid_after_utc
+
+
+@contextmanager
+def _for_openssl(path: Path) -> Iterator[Path]:
+    """``ssl`` only takes paths. A file that needs decoding goes through a pipe, so that no copy of a key reaches a disk."""
+    content = read_text(path, errors="replace").encode()
+    if content == path.read_bytes().replace(b"\r\n", b"\n"):
+        yield path
+        return
+    reader, writer = os.pipe()
+    with open(reader, "rb"):
+        with open(writer, "wb", buffering=0) as pipe:
+            os.set_blocking(writer, False)
+            complete = pipe.write(content) == len(content)
+        yield Path(f"/dev/fd/{reader}") if complete else path
+
+
+def _state(path: Path) -> tuple[int, int, int] | None:
+    """It changes with the file, and with its owner and mode: a key that could not be read is tried again after a ``chown``."""
+    try:
+        found = os.stat(path)
+    except OSError:
+        return None
+    return found.st_ino, found.st_size, found.st_ctime_ns
+
+
+def peer_context() -> ssl.SSLContext:
+    """For connections to other nodes: the system's authorities, or ``SSL_CERT_FILE``. An expired certificate is accepted:
+    messages are signed by keys that ``members`` names, and a forgotten date must not stop the cluster."""
+    context = ssl.create_default_context()
+    context.verify_flags |= _NO_CHECK_TIME
+    return context
+
+
+def expired_on(certificate: Mapping[str, Any]) -> str:
+    """The date on which a peer's certificate expired, or empty."""
+    ends = certificate.get("notAfter")
+    ends_at = ssl.cert_time_to_seconds(ends) if ends else math.inf
+    return time.strftime("%Y-%m-%d", time.gmtime(ends_at)) if ends_at <= time.time() else ""

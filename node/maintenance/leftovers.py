@@ -1,0 +1,41 @@
+"""The scrub's check of every folder: finds what the start does not look for, because no mark of the journal leads there.
+
+Unfinished files of an earlier process are removed. A folder that belongs to no repository is put out of service, and kept: no
+crash leaves one, so somebody put it there.
+"""
+
+from contextlib import aclosing, suppress
+
+import structlog
+
+from node.ports.errors import JournalDamaged, PermissionDenied, WrongKind
+from node.protocol.names import RepositoryName, level_of_name
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.replica.replay import keep_aside, orphaned
+
+log = structlog.get_logger()
+
+
+async def scan_folders(context: Context, registry: Registry) -> None:
+    """Raises ``StorageError``; ``NotAMember`` if the node begins to rejoin."""
+    async with aclosing(context.store.cleanup.folders()) as names:
+        async for name in names:
+            with suppress(JournalDamaged, WrongKind, PermissionDenied):  # the scrub reports these; the next pass tries again
+                await _look(context, registry, name)
+
+
+async def _look(context: Context, registry: Registry, name: str) -> None:
+    registry.check()
+    if level_of_name(name) > context.journal.levels.current.active:
+        return
+    key = RepositoryName.parse(name).key
+    if not orphaned(name, (await context.journal.load(key, context.config.voters)).register):
+        if removed := await context.store.cleanup.tidy(name, at_start=False):
+            log.info("leftovers removed", repository=name, swept=dict(removed))
+        return
+    replica = await registry.get(key)
+    async with replica.still() as placed:  # it may be created or deleted at this moment
+        settled = placed is not None and placed.position == replica.register.position and not replica.aside
+        if settled and orphaned(name, replica.register) and name in await context.store.cleanup.namesakes(key):
+            await keep_aside(context.store, name)

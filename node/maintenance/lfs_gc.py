@@ -1,0 +1,56 @@
+"""L5: within a sweep, drops the large files that no pointer names any more.
+
+It runs when a quorum has checked the swept pack, and before that is proposed: if this node dies, the next one does both. What
+stays of the repository is that pack, and those that came after the mark.
+"""
+
+import asyncio
+from itertools import islice
+
+import structlog
+
+from node.maintenance.gc_roots import kept_by_mark
+from node.maintenance.pack_replacement import NotReplaced, PackReplacement
+from node.protocol.change import ChangeKind, PackRef
+from node.protocol.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
+from node.protocol.register import Register
+from node.replica.context import Context
+
+PAUSE_S = 2.0
+"""Between two drops: each has the pushes that are under way examined again."""
+TRIES = 20
+"""Each push that comes between the search and the drop costs one."""
+
+log = structlog.get_logger()
+
+
+async def drop_files(context: Context, replacing: PackReplacement, marked: Register, swept: PackRef) -> None:
+    """Files stay if they came after the oldest version that the sweep keeps. Raises ``NodeError``."""
+    if not marked.files:
+        return
+    register, keeps_from = await replacing.placed(marked), await kept_by_mark(context, marked)
+    unnamed = await asyncio.to_thread(lambda: {name for name, each in marked.files.items() if each.version <= keeps_from})
+    searched, staged, count, tries = set[PackRef](), [swept], 0, 0
+    while unnamed and register.marked == marked.marked:
+        packs = [each.pack for each in register.packs.values() if each.version > marked.marked and each.pack not in searched]
+        if packs or staged:
+            unnamed -= await replacing.repacker.pointed_to(register.name, packs, staged)
+            searched, staged = searched.union(packs), []
+        some, files = list(islice(unnamed, FILES_PER_REQUEST_MAX)), register.files
+        drops = tuple(sorted(name for name in some if name in files and files[name].version <= keeps_from))
+        try:
+            if drops:
+                await replacing.submit(
+                    ChangeKind.DROP, register, lfs=LfsUpdate(drops=drops, searched=register.position.version)
+                )
+        except NotReplaced as error:
+            if (tries := tries + 1) == TRIES:
+                log.warning("large files not dropped", repository=register.repository, reason=str(error))
+                break
+        else:
+            count, tries = count + len(drops), 0
+            unnamed.difference_update(some)
+            await asyncio.sleep(PAUSE_S if unnamed else 0)
+        register = await replacing.placed(register)
+    if count:
+        log.info("large files dropped", repository=register.repository, count=count)

@@ -1,0 +1,42 @@
+"""K2: repacks one repository. The new pack has exactly their objects."""
+
+from collections.abc import Sequence
+
+import structlog
+
+from node.maintenance.pack_replacement import NotReplaced, PackReplacement
+from node.protocol.change import ChangeKind, PackRef
+from node.protocol.messages import Stage
+from node.protocol.register import Register
+from node.protocol.repack import size_of
+from node.replica.context import Context
+
+log = structlog.get_logger()
+
+
+class RepackJob:
+    """Both sides: the node that repacks, and a peer that checks. Methods raise ``NodeError``."""
+
+    def __init__(self, context: Context, replacing: PackReplacement) -> None:
+        self._clock = context.clock
+        self._replacing = replacing
+
+    async def join(self, register: Register, packs: Sequence[PackRef]) -> None:
+        repacker, began_at, size = self._replacing.repacker, self._clock.now(), sum(map(size_of, packs))
+
+        async def checked() -> PackRef:
+            joined = await repacker.join(register.name, packs)
+            await repacker.check(register.name, joined, packs)
+            return joined
+
+        joined = await self._replacing.make(ChangeKind.PACK, register, packs, checked)
+        await self._replacing.propose(ChangeKind.PACK, register, joined, tuple(pack.name for pack in packs))
+        took_ms = round((self._clock.now() - began_at) * 1000)
+        about = {"count": len(packs), "bytes": size_of(joined), "bytes_before": size, "ms": took_ms}
+        log.info("packs joined", repository=register.repository, **about)
+
+    async def check(self, placed: Register, message: Stage) -> None:
+        if gone := [name for name in message.replaces if name not in placed.packs]:
+            raise NotReplaced(f"{gone[0]} is no pack of this repository any more")
+        replaced = [placed.packs[name].pack for name in message.replaces]
+        await self._replacing.repacker.check(placed.name, message.packs[0], replaced)

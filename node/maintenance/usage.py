@@ -1,0 +1,78 @@
+"""Counts the repositories of this node and their bytes, slowly and in the background. It keeps two sums and the largest few.
+
+A count begins only when somebody asks for the figures, and the last one is old.
+"""
+
+import asyncio
+import heapq
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+import structlog
+
+from node.access.records import REGISTER
+from node.common.tasks import Tasks
+from node.ports.errors import NodeError, RepositoryAbsent
+from node.replica.context import Context
+
+PAGE = 200
+PER_S = 200
+LARGEST = 20
+
+REST_TIMES = 100
+REST_S_MIN, REST_S_MAX = 10.0, 3600.0
+"""A count is good for so many times as long as it took, within these bounds."""
+
+log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class Sizes:
+    """The result of one count. The repository of the access rights is not in it."""
+
+    repositories: int
+    bytes: int
+    largest: Mapping[str, int]
+
+
+class Usage:
+    """One node's count."""
+
+    def __init__(self, context: Context, tasks: Tasks) -> None:
+        self._context = context
+        self._tasks = tasks
+        self._sizes: Sizes | None = None
+        self._due_at = float("-inf")
+
+    def sizes(self) -> Sizes | None:
+        """The last count, at once."""
+        if self._context.clock.now() >= self._due_at and not self._context.fence.refusal:
+            self._due_at = float("inf")
+            self._tasks.spawn(self._renew())
+        return self._sizes
+
+    async def _renew(self) -> None:
+        clock = self._context.clock
+        began_at = clock.now()
+        try:
+            self._sizes = await self._count()
+        except NodeError as error:
+            log.info("repositories not counted", reason=str(error))
+        finally:
+            self._due_at = clock.now() + min(max(REST_TIMES * (clock.now() - began_at), REST_S_MIN), REST_S_MAX)
+
+    async def _count(self) -> Sizes:
+        count, total, largest, after = 0, 0, list[tuple[int, str]](), ""
+        while page := await self._context.journal.repositories(after, PAGE):
+            after = page[-1].repository
+            sizes = [(await self._size(each.name), each.name) for each in page if each.repository != REGISTER.key]
+            count, total = count + len(sizes), total + sum(size for size, _ in sizes)
+            largest = heapq.nlargest(LARGEST, (*largest, *sizes))
+        return Sizes(count, total, {name: size for size, name in largest})
+
+    async def _size(self, name: str) -> int:
+        await asyncio.sleep(1 / PER_S)
+        try:
+            return await self._context.store.reader.size_bytes(name)
+        except RepositoryAbsent:  # its folder is not written yet, or was just deleted
+            return 0

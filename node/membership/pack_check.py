@@ -1,0 +1,52 @@
+"""R4.4: before the mark is removed, every pack that the journal counts as stored must be on the disk.
+
+``rm -rf data`` takes a while. The node misses its journal and rejoins, and ``rm`` goes on to remove what was learned. Without
+this look the node would count as a copy until the scrub comes by, hours later.
+"""
+
+import asyncio
+
+import structlog
+
+from node.ports.errors import JournalDamaged, WrongKind
+from node.protocol.ids import RepoId
+from node.replica.context import Context
+from node.replica.replay import set_aside
+
+KEYS_PAGE = 256
+AGAIN_S = 1.0
+"""Pause before the next round: whatever has removed files may still be at work."""
+
+log = structlog.get_logger()
+
+
+async def check_packs(context: Context) -> None:
+    """Sets aside each replica that lacks a pack, until a round finds none. The scrub repairs them as soon as the node is a
+    member. Raises ``StorageError``."""
+    found: set[RepoId] = set()
+    while await _round(context, found):  # noqa: ASYNC110  (no event tells of files that go)
+        await asyncio.sleep(AGAIN_S)
+
+
+async def _round(context: Context, found: set[RepoId]) -> bool:
+    before, after = len(found), ""
+    while page := await context.journal.integrity.keys(after, KEYS_PAGE):
+        for repository in page:
+            if repository not in found and (lack := await _lack(context, repository)):
+                log.error("files went during the rejoin", repository=repository, error=lack)
+                await set_aside(context.journal, repository, lack)
+                found.add(repository)
+        after = page[-1]
+    return len(found) > before
+
+
+async def _lack(context: Context, repository: RepoId) -> str:
+    try:
+        loaded = await context.journal.load(repository, context.config.voters)
+        register = loaded.register
+        if loaded.aside or not register.exists or loaded.synced < register.position.version:
+            return ""  # the scrub or the replica sees to it already
+        absent = await context.store.checker.verify_presence(register.name, register.needs(0).packs)
+    except (JournalDamaged, WrongKind) as error:
+        return str(error)
+    return absent[0].detail if absent else ""

@@ -1,0 +1,106 @@
+"""Who speaks (R4): what this node's envelopes say of it, and what it has seen of the others' journals.
+
+An answer from an older epoch of its sender does not count. Every envelope says where its sender's journal stands. The newest
+epoch of each node is kept in memory at once, and on disk a few seconds later. That is off the hot path, and early enough to
+detect a loss after all nodes have restarted.
+"""
+
+import asyncio
+from collections.abc import Iterable
+from itertools import count
+
+import structlog
+
+from node.ports.epochs import Epochs, Origin
+from node.ports.errors import StorageError
+from node.protocol.epochs import JournalEpoch, merge_epochs, together
+from node.protocol.ids import NodeId
+from node.protocol.incarnations import Incarnations, merged
+
+log = structlog.get_logger()
+
+KEEP_EVERY_S = 5.0
+
+
+class SeenEpochs:
+    """The newest epoch of every peer. Implements ``ports.Origins``."""
+
+    def __init__(self, epochs: Epochs) -> None:
+        self._epochs = epochs
+        self._seen = dict(epochs.seen)
+        self._unkept: set[NodeId] = set()
+        self._told: Incarnations = ()
+        self._numbers = count(1)
+
+    # ------------------------------------------------------------ envelopes
+
+    @property
+    def own(self) -> Origin:
+        return Origin(self._epochs.epoch, self._epochs.incarnations)
+
+    def counts(self, node: NodeId, origin: Origin) -> bool:
+        if origin.incarnations:
+            self._told = merged(self._told, origin.incarnations)
+        return self.accept(node, origin.epoch)
+
+    def next_id(self) -> str:
+        return f"{self._epochs.epoch.boot_id}-{next(self._numbers)}"
+
+    @property
+    def incarnations(self) -> Incarnations:
+        """The newest incarnation of each node that this node has granted or was told of. Machines decide what counts by it."""
+        own = self._epochs.incarnations
+        return merged(own, self._told) if self._told else own
+
+    # ------------------------------------------------------------ what was seen
+
+    def of(self, node: NodeId) -> JournalEpoch | None:
+        return self._seen.get(node)
+
+    def accept(self, node: NodeId, epoch: JournalEpoch | None) -> bool:
+        """Remember where ``node`` stands. False if a newer epoch of it was seen."""
+        if epoch is None:
+            return True
+        known = self._seen.get(node)
+        counts, newest = merge_epochs(known, epoch)
+        if newest != known:
+            self._seen[node] = newest
+            self._unkept.add(node)
+        return counts
+
+    @property
+    def all(self) -> tuple[tuple[NodeId, JournalEpoch], ...]:
+        """For a node that rejoins and has lost what it had seen."""
+        return tuple(sorted(self._seen.items()))
+
+    def learn(self, seen: Iterable[tuple[NodeId, JournalEpoch]]) -> None:
+        """Add what another member has seen."""
+        for node, epoch in seen:
+            known = self._seen.get(node)
+            newest = together(epoch, *(known,) if known else ())
+            if newest != known:
+                self._seen[node] = newest
+                self._unkept.add(node)
+
+    async def run(self) -> None:
+        """Write new epochs to disk now and then; runs until cancelled."""
+        while True:
+            await asyncio.sleep(KEEP_EVERY_S)
+            await self.keep()
+
+    async def keep_all(self) -> None:
+        """Write all of them, before the mark of a rejoining node is cleared. Raises ``StorageError``."""
+        if self._seen:
+            await self._epochs.keep_seen(dict(self._seen))
+
+    async def keep(self) -> None:
+        unkept, self._unkept = self._unkept, set()
+        if not unkept:
+            return
+        try:
+            await self._epochs.keep_seen({node: self._seen[node] for node in sorted(unkept)})
+        except Exception as error:
+            self._unkept |= unkept
+            if not isinstance(error, StorageError):
+                raise
+            log.warning("state of peers not recorded", error=str(error))

@@ -1,0 +1,276 @@
+"""The outbox: how claims, prepares, aborts and commits reach the other voters, and their replies come back.
+
+A message goes into the box of its receiver, and the call returns. At the end of that turn of the event loop each box that is
+not empty becomes one envelope. There is no timer, so a lone push never waits; in a crowd, batches form by themselves, because
+one journal transaction wakes all its writers in one turn.
+
+A reply finds its request by id, and the machine by the repository that it names. No task or future waits for it. If there is no
+reply, the machine sends its request again. This module only notices how long a peer is silent while a reply is due, and tells
+the circuit breakers. ``router.py`` chooses between the broker and HTTP.
+
+Rules M1–M6 are about this module. It keeps nothing that a crash may not lose.
+"""
+
+import asyncio
+from collections import Counter, OrderedDict
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+import structlog
+
+from node.peers.breaker import Breakers
+from node.peers.epochs import SeenEpochs
+from node.peers.heartbeats import Heartbeats
+from node.peers.retry_budget import RetryBudget
+from node.peers.router import Router
+from node.ports.errors import PeerUnreachable
+from node.ports.system import Clock
+from node.ports.transport import TaggedMessage
+from node.protocol.ids import NodeId, RepoId
+from node.protocol.messages import (
+    Abort,
+    Claim,
+    Commit,
+    Prepare,
+    Promise,
+    Refused,
+    TransportReply,
+    TransportRequest,
+    Vote,
+    refused,
+)
+
+WAITING_MAX = 4096
+"""Requests of this node without a reply; further ones are not sent."""
+OWED_MAX = 1024
+"""Requests of peers that this node has not answered; further ones are ignored."""
+OWED_S = 60.0
+"""A request that is older will never be answered."""
+DOUBT_S = 0.15
+"""If a reply takes longer, the peer is asked at once whether it is alive, instead of at the next heartbeat."""
+POLL_S = 0.05
+"""Interval between checks for overdue replies, while any is due."""
+STOP_S = 3.0
+"""How long a stopping node goes on answering what it has received."""
+
+log = structlog.get_logger()
+
+
+class MessageHandler(Protocol):
+    """Who reads the messages: ``service/peers.py``."""
+
+    def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
+        """``Outbox.reply`` with the same number answers it, once the effects of the answer are durable. Not a commit."""
+        ...
+
+    def on_reply(self, sender: NodeId, message: TransportReply) -> None: ...
+
+
+@dataclass(slots=True)
+class _Request:
+    """A request that waits for its reply."""
+
+    to: NodeId
+    repository: RepoId
+    sent_at: float
+    deadline_at: float
+    doubted: bool = False
+    failed: bool = False
+    """Messages to the peer did not arrive since: counted already."""
+
+
+class Outbox:
+    """The outbox of one node. Implements ``ports.Mailbox``."""
+
+    def __init__(
+        self,
+        clock: Clock,
+        router: Router,
+        epochs: SeenEpochs,
+        breakers: Breakers,
+        budget: RetryBudget,
+        heartbeats: Heartbeats,
+    ) -> None:
+        self.counters: Counter[str] = Counter()
+        """Messages that were dropped: late, unexpected, refused, overload."""
+        self._clock = clock
+        self._router = router
+        self._epochs = epochs
+        self._breakers = breakers
+        self._budget = budget
+        self._heartbeats = heartbeats
+        self._handler: MessageHandler | None = None
+        self._requests: dict[NodeId, list[TaggedMessage]] = {}
+        self._replies: dict[NodeId, list[TaggedMessage]] = {}
+        self._waiting: dict[str, _Request] = {}
+        self._owed: OrderedDict[tuple[NodeId, str], float] = OrderedDict()
+        """Requests of peers that are being handled, and when they arrived."""
+        self.stopping = False
+        self._settled = asyncio.Event()
+        self._timer: asyncio.TimerHandle | None = None
+
+    def __repr__(self) -> str:
+        return f"<Mail {len(self._waiting)} replies due, {len(self._owed)} owed>"
+
+    async def start(self, handler: MessageHandler) -> None:
+        self._handler = handler
+        await self._router.start(self)
+
+    async def stop(self) -> None:
+        """Ignore new requests, answer those that are being handled, disconnect."""
+        self.stopping = True
+        self._settled.clear()
+        if self._owed:
+            try:
+                async with asyncio.timeout(STOP_S):
+                    await self._settled.wait()
+            except TimeoutError:
+                log.info("requests of peers not answered", count=len(self._owed))
+        if self._timer is not None:
+            self._timer.cancel()
+        self._empty()
+        await self._router.stop()
+
+    # ------------------------------------------------------------ sending
+
+    def send(self, to: NodeId, message: TransportRequest, wait_s: float) -> None:
+        """Send a request. Its reply is taken within ``wait_s``."""
+        if len(self._waiting) >= WAITING_MAX or not self._breakers.admits(to):
+            self.counters["refused"] += 1
+            return
+        self._budget.earn()
+        self._breakers.began(to)
+        tagged, now = TaggedMessage(self._epochs.next_id(), message), self._clock.now()
+        self._waiting[tagged.id] = _Request(to, message.repository, now, now + wait_s)
+        self._watch()
+        self._put(self._requests, to, tagged)
+
+    def tell(self, to: NodeId, commit: Commit) -> None:
+        """Send a commit. It has no reply: a peer that misses it learns of it from the next prepare or heartbeat."""
+        if self._breakers.admits(to):
+            self._put(self._requests, to, TaggedMessage(self._epochs.next_id(), commit))
+        else:
+            self.counters["refused"] += 1
+
+    def refuse(self, to: NodeId, number: str, request: TransportRequest, reason: str) -> None:
+        """A request cannot be handled."""
+        if not isinstance(request, Commit):
+            self.reply(to, number, refused(request, reason))
+
+    def arrived_at(self, sender: NodeId, number: str) -> float:
+        """When a request came that is not answered yet; now, if it is not known."""
+        return self._owed.get((sender, number)) or self._clock.now()
+
+    def reply(self, to: NodeId, number: str, message: TransportReply) -> None:
+        """M1: what the reply promises is durable."""
+        if self._owed.pop((to, number), None) is not None:
+            self._put(self._replies, to, TaggedMessage(number, message))
+        if not self._owed:
+            self._settled.set()
+
+    def _put(self, boxes: dict[NodeId, list[TaggedMessage]], to: NodeId, tagged: TaggedMessage) -> None:
+        if not (self._requests or self._replies):
+            self._heartbeats.mark_active()
+            asyncio.get_running_loop().call_soon(self._empty)
+        boxes.setdefault(to, []).append(tagged)
+
+    def _empty(self) -> None:
+        """M2. M4: this calls no replica. A peer that cannot be reached is reported in the next turn."""
+        requests, self._requests = self._requests, {}
+        replies, self._replies = self._replies, {}
+        for boxes in (requests, replies):
+            for to, messages in boxes.items():
+                try:
+                    self._router.post(to, messages)
+                except PeerUnreachable as error:
+                    asyncio.get_running_loop().call_soon(self.undeliverable, to, str(error))
+
+    # ------------------------------------------------------------ receiving
+
+    def deliver(self, sender: NodeId, messages: Sequence[TaggedMessage]) -> None:
+        """M3: each message alone. A broken replica does not keep the others from theirs."""
+        for tagged in messages:
+            try:
+                self._deliver(sender, tagged)
+            except Exception:
+                log.exception("mail not handled", peer=sender, kind=type(tagged.message).__name__)
+
+    def _deliver(self, sender: NodeId, tagged: TaggedMessage) -> None:
+        match tagged.message:
+            case Promise() | Vote() | Refused():
+                self._on_reply(sender, tagged.id, tagged.message)
+            case Claim() | Prepare() | Abort():
+                self._on_request(sender, tagged.id, tagged.message)
+            case Commit() if self._handler is not None:
+                self._handler.on_request(sender, tagged.id, tagged.message)
+            case _:
+                self.counters["unexpected"] += 1
+
+    def _on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
+        now = self._clock.now()
+        while self._owed and now - next(iter(self._owed.values())) > OWED_S:
+            self._owed.popitem(last=False)
+        if self.stopping or self._handler is None or len(self._owed) >= OWED_MAX:
+            self.counters["overload"] += 1
+            return
+        self._owed[sender, number] = now
+        try:
+            self._handler.on_request(sender, number, message)
+        except Exception:
+            self._owed.pop((sender, number), None)
+            raise
+
+    def _on_reply(self, sender: NodeId, number: str, message: TransportReply) -> None:
+        """M6: taken only for a request that still waits, and only from the peer and for the repository that it was about."""
+        request = self._waiting.get(number)
+        if request is None:
+            self.counters["late"] += 1
+            return
+        if request.to != sender or request.repository != message.repository:
+            self.counters["unexpected"] += 1
+            log.warning("reply refused", peer=sender, repository=message.repository, kind=type(message).__name__)
+            return
+        del self._waiting[number]
+        if not request.failed:
+            self._breakers.ended(sender)
+        self._breakers.answered(sender, 0.0, self._clock.now())  # a vote may be late for good reasons (C7, objects, history)
+        if self._handler is not None:
+            self._handler.on_reply(sender, message)
+
+    # ------------------------------------------------------------ silence
+
+    def undeliverable(self, to: NodeId, reason: str, after_s: float = 0.0) -> None:
+        """Other messages to that peer may have arrived, so requests go on waiting for their replies."""
+        self._failed(to, reason, self._clock.now() - after_s)
+        for request in self._waiting.values():
+            if request.to == to and not request.failed:
+                request.failed = True
+                self._breakers.ended(to)
+        self._heartbeats.doubt(to)
+
+    def _watch(self) -> None:
+        if self._timer is None and self._waiting:
+            self._timer = asyncio.get_running_loop().call_later(POLL_S, self._look)
+
+    def _look(self) -> None:
+        """Doubt peers that are silent while a reply is due, and give up what is overdue."""
+        self._timer, now = None, self._clock.now()
+        for number, request in list(self._waiting.items()):
+            if now >= request.deadline_at:
+                del self._waiting[number]
+                self._router.forget(request.to, number)
+                if request.failed:
+                    continue
+                self._breakers.ended(request.to)
+                self._failed(request.to, f"no answer within {request.deadline_at - request.sent_at:.1f} s", request.sent_at)
+            elif request.doubted or now - request.sent_at < DOUBT_S:
+                continue
+            request.doubted = True
+            self._heartbeats.doubt(request.to)
+        self._router.hedge(now)
+        self._watch()
+
+    def _failed(self, node: NodeId, reason: str, began_at: float) -> None:
+        if node not in self._router.unroutable:  # otherwise it is this node that is cut off
+            self._breakers.failed(node, reason, began_at, self._clock.now())

@@ -1,0 +1,1 @@
+"""The machine that a node runs on: requirements, clock, load, disk encryption."""

@@ -1,0 +1,98 @@
+"""How busy this machine is, and what its operator has set up on it: sampled in a thread, read without waiting.
+
+psutil reads ``/proc``; that is quick, but it is a file system, and the event loop waits for no file system. So a sample is
+taken every ``INTERVAL_S`` by a worker thread, and callers get the last one, with the time at which it was taken.
+"""
+
+import asyncio
+import hashlib
+import os
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import lru_cache
+from pathlib import Path
+
+import psutil
+
+from node.common.tasks import Supervisor
+from node.config import Config
+from node.platform.encryption import encrypted
+from node.platform.system import SystemClock
+
+INTERVAL_S = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class Sample:
+    """Whole machine, 0 to 100."""
+
+    cpu_percent: float
+    memory_percent: float
+    at: datetime
+    encrypted: bool | None = None
+    """Whether ``data_dir`` lies on an encrypted disk; ``None`` if that cannot be determined."""
+    pre_receive: str = ""
+    """What validates pushes: the SHA-256 of that program, or why it cannot be read. Empty: there is none."""
+
+
+class Sampler:
+    """Takes samples between ``start`` and ``stop``; ``last`` never waits and never fails."""
+
+    def __init__(self, config: Config, interval_s: float = INTERVAL_S) -> None:
+        self._config = config
+        self._interval_s = interval_s
+        self._task: asyncio.Task[None] | None = None
+        self.last = Sample(0.0, 0.0, datetime.now(UTC))
+
+    async def start(self) -> None:
+        """Take the first sample, then go on in the background."""
+        if self._task is not None:
+            return
+        self.last = await asyncio.to_thread(take, self._config)
+        self._task = asyncio.create_task(
+            Supervisor(SystemClock()).run("the sampling of this machine", self._run), name="health-sampler"
+        )
+
+    async def stop(self) -> None:
+        task, self._task = self._task, None
+        if task is not None:
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
+
+    async def _run(self) -> None:
+        while True:
+            await asyncio.sleep(self._interval_s)
+            self.last = await asyncio.to_thread(take, self._config)
+
+
+def take(config: Config) -> Sample:
+    """One sample. CPU is the mean since the sample before; the very first one of a process is 0."""
+    return Sample(
+        cpu_percent=min(100.0, max(0.0, psutil.cpu_percent(interval=None))),
+        memory_percent=psutil.virtual_memory().percent,
+        at=datetime.now(UTC),
+        encrypted=_encrypted(config.data_dir),
+        pre_receive=_fingerprint(config.pre_receive) if config.pre_receive else "",
+    )
+
+
+def _encrypted(data: Path) -> bool | None:
+    try:
+        return encrypted(data)
+    except OSError:  # it is gone; the node says so elsewhere
+        return None
+
+
+def _fingerprint(program: Path) -> str:
+    try:
+        found = program.stat()
+        return _sha256(program, found.st_ino, found.st_size, found.st_mtime_ns)
+    except OSError as error:
+        return f"{program}: {os.strerror(error.errno or 0)}"
+
+
+@lru_cache(maxsize=1)
+def _sha256(program: Path, *_version: int) -> str:
+    """Read again only if the file has changed."""
+    with program.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()

@@ -1,0 +1,77 @@
+"""The repositories that have changed, or were checked, since the maintenance of packs last looked. So it never polls any."""
+
+import asyncio
+from dataclasses import dataclass
+
+from node.protocol.change import REPLACING, ChangeKind
+from node.protocol.ids import RepoId
+from node.protocol.register import Register
+
+MOVES_MAX = 4096
+"""Repositories that wait, for a second. Others are left to their next change, or to the scrub."""
+
+
+@dataclass(slots=True)
+class DirtyEntry:
+    """What happened to one repository."""
+
+    register: Register
+    changed: bool = False
+    checked: bool = False
+    walked: bool = False
+    """The scrub has let git look for every object."""
+    marked: bool | None = None
+    """Whether this node decided a mark; ``None``: there was none."""
+    swept: bool = False
+    """A sweep may have ended."""
+    replaced: bool = False
+    """Packs may have left its list."""
+    mine: bool = False
+    """This node decided the last change, so it owns the round."""
+    filled: bool | None = None
+    """Whether this node decided the change that brought the packs to ``packs_full``; ``None``: no change did."""
+
+
+class DirtySet:
+    """Of one node."""
+
+    def __init__(self, packs_full: int) -> None:
+        self.wanted = True
+        self._packs_full = packs_full
+        self._moves: dict[RepoId, DirtyEntry] = {}
+        self._came = asyncio.Event()
+
+    def changed(self, register: Register, kind: ChangeKind | None, *, mine: bool) -> None:
+        """``kind`` is ``None`` for a snapshot, which may have skipped any."""
+        move = self._moves[register.repository] if register.repository in self._moves else self._new(register)
+        move.register, move.changed, move.mine = register, True, mine
+        if kind is not ChangeKind.UPDATE:
+            if kind is None or kind in REPLACING:
+                move.replaced, move.filled = True, None
+            if kind is ChangeKind.MARK:
+                move.marked = mine
+            move.swept |= kind is ChangeKind.SWEEP or (kind is None and register.marked > 0)
+        if move.filled is None and register.packs.count >= self._packs_full:
+            move.filled = mine
+
+    def checked(self, register: Register) -> None:
+        """Its folder may have obsolete packs: the scrub, a rejoin or the first git since the start has been there."""
+        (self._moves.get(register.repository) or self._new(register)).checked = True
+
+    def walked(self, register: Register) -> None:
+        (self._moves.get(register.repository) or self._new(register)).walked = True
+
+    def _new(self, register: Register) -> DirtyEntry:
+        move = DirtyEntry(register)
+        if self.wanted and len(self._moves) < MOVES_MAX:
+            self._moves[register.repository] = move
+            self._came.set()
+        return move
+
+    async def wait(self) -> None:
+        await self._came.wait()
+
+    def take(self) -> list[DirtyEntry]:
+        moves, self._moves = self._moves, {}
+        self._came.clear()
+        return list(moves.values())

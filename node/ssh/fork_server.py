@@ -1,0 +1,96 @@
+"""The process that forks, as the node sees it: started by the first connection, and ended when none has come for a while.
+
+No process has to be killed. Each one ends when its socket to the node closes, so also when the node dies.
+"""
+
+import asyncio
+import socket
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+
+import structlog
+
+from node.common.tasks import Tasks
+from node.ssh import ipc
+
+ENVIRONMENT = {"HOME": "/nonexistent"}
+"""Nothing of the node's. asyncssh needs a home, and a container's user has none."""
+IDLE_S = 600.0
+STARTED_S = 10.0
+"""A process that has run so long has started."""
+
+log = structlog.get_logger(__name__)
+
+
+class ForkServer:
+    """Ended by ``close``."""
+
+    def __init__(self) -> None:
+        self.problem = ""
+        """For /health."""
+        self._line: socket.socket | None = None
+        self._idle: asyncio.TimerHandle | None = None
+        self._processes = Tasks()
+
+    def fork(self, client: socket.socket, host_keys: Sequence[str]) -> socket.socket:
+        """Gives the connection a process, and returns the socket to that. The caller closes both.
+
+        Raises:
+            OSError: there are no descriptors left, or hundreds of connections wait for their process.
+        """
+        line = self._line or self._start(host_keys)
+        if self._idle is not None:
+            self._idle.cancel()
+        self._idle = asyncio.get_running_loop().call_later(IDLE_S, self.retire)
+        ours, theirs = ipc.pair()
+        with theirs:
+            try:
+                socket.send_fds(line, [b"."], [client.fileno(), theirs.fileno()])
+            except OSError:
+                ours.close()
+                raise
+        ours.setblocking(False)
+        return ours
+
+    def retire(self) -> None:
+        """The next connection starts another one. Those that are open go on."""
+        if self._line is not None:
+            self._line.close()
+        if self._idle is not None:
+            self._idle.cancel()
+        self._line = self._idle = None
+
+    async def close(self) -> None:
+        self.retire()
+        await self._processes.end()
+
+    def _start(self, host_keys: Sequence[str]) -> socket.socket:
+        line, theirs = ipc.pair()
+        line.setblocking(False)
+        line.send("\0".join(host_keys).encode())
+        self._processes.spawn(self._run(line, theirs)).add_done_callback(lambda _: theirs.close())
+        self._line = line
+        return line
+
+    async def _run(self, line: socket.socket, theirs: socket.socket) -> None:
+        try:
+            with theirs:
+                command = sys.executable, "-P", "-m", "node.ssh.process"
+                process = await asyncio.create_subprocess_exec(
+                    *command, stdin=theirs.fileno(), env=ENVIRONMENT, process_group=0
+                )
+            try:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(STARTED_S):
+                        await process.wait()
+                self.problem = "the SSH process does not start: see this node's log" if (process.returncode or 0) > 0 else ""
+                if code := await process.wait():
+                    log.error("ssh process ended", reason=f"exit code {code}")
+            finally:
+                if process.returncode is None:  # the node stops
+                    process.kill()
+                    await process.wait()
+        finally:
+            if self._line is line:
+                self.retire()

@@ -1,0 +1,167 @@
+"""Remembers what the files of each repository looked like when this program wrote them, or last found them correct.
+
+git does not report a missing file before it needs it, and never checks that what it copies out of a pack is what was written.
+So before a git process starts for a repository, the stat of every file in it is compared with the remembered one. If another
+program wrote, emptied, removed or replaced a file, or made it unreadable, its name is known before the first byte of an answer
+is sent. That is a suspicion, not damage: the caller checks these files and calls ``trust`` if they are correct.
+
+Not detected: bytes that rot below the file system, and changes by a program that sets the file's time back. The inode's change
+time is ignored, because it moves when a staged file that is the same inode is removed. Additional files are not detected
+either: git finds objects only by names that are remembered here or that a pack's index contains.
+
+The data is in memory and bounded. For packs that were forgotten, or written before this process began, the modification time
+decides: this program sets it to whole seconds, and any other writer sets it to the nanosecond.
+"""
+
+import os
+import stat
+import threading
+from collections import OrderedDict
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from node.ports.object_checker import INDEX_OVER_PACKS, Suspicion
+
+FILES_MAX = 50_000
+"""For all repositories together, some 10 MB. The repository whose last check is oldest is forgotten first."""
+
+GONE = 0
+UNKNOWN = -1
+"""Never a real signature."""
+PACKS = (".pack", ".idx")
+FOREIGN = ("shallow", "info/grafts", "commondir", "objects/info/alternates")
+"""This program never writes them, and they change what git reads: a shorter history, or another repository's refs and objects.
+One ``git fetch --depth`` in the folder leaves a ``shallow``."""
+ALWAYS = ("HEAD", "config", "packed-refs", INDEX_OVER_PACKS, *FOREIGN)
+"""Noticed even if they did not exist before: git reads them wherever they come from."""
+
+
+FOLDERS = (".", "objects/pack", "refs")
+"""Without one of these folders git does not recognise a repository."""
+
+
+def signature(path: str | Path) -> int:
+    """Constant as long as the file is not changed; ``GONE`` if it cannot be read. For a folder only its permissions count: its
+    times change with every file in it."""
+    try:
+        found = os.lstat(path)
+    except OSError:
+        return GONE
+    if stat.S_ISDIR(found.st_mode):
+        return found.st_mode
+    return hash((found.st_ino, found.st_size, found.st_mtime_ns, found.st_mode)) or 1
+
+
+def _sealed(path: str) -> int:
+    """The file's signature, after the modification time of a pack was set to mark it as correct."""
+    if path.endswith(PACKS):
+        with suppress(OSError):  # it is gone, or cannot be changed: then it is checked again later
+            at_s = int(os.lstat(path).st_mtime)
+            os.utime(path, (at_s, at_s), follow_symlinks=False)
+    return signature(path)
+
+
+def _pack_signature(path: str) -> int:
+    """``UNKNOWN`` if another program was the last to write the file."""
+    seen = signature(path)
+    try:
+        return seen if seen == GONE or os.lstat(path).st_mtime_ns % 10**9 == 0 else UNKNOWN
+    except FileNotFoundError:
+        return GONE  # K4: it was replaced
+
+
+class _StatEntry:
+    """One repository's files, by their path in it."""
+
+    def __init__(self, files: dict[str, int]) -> None:
+        self.files = files
+        self.proved = False
+        """Whether it was compared with the register."""
+        self.written = ""
+        """The file that git is writing at this moment."""
+
+
+class StatCache:
+    """The remembered files of all repositories. Safe in any thread."""
+
+    def __init__(self, files_max: int = FILES_MAX) -> None:
+        self._files_max = files_max
+        self._lock = threading.Lock()
+        self._known: OrderedDict[str, _StatEntry] = OrderedDict()
+        self._files = 0
+
+    def suspicion(self, name: str, folder: Path) -> Suspicion:
+        """The files that differ from what is remembered. The caller keeps this program from writing, or asks again then."""
+        with self._lock:
+            stat_entry = self._known.get(name)
+            if stat_entry is None:
+                stat_entry = self._known[name] = _StatEntry({})
+                self._note(stat_entry, dict(_files(folder)))
+            self._known.move_to_end(name)
+            files = list((dict.fromkeys(ALWAYS, GONE) | stat_entry.files).items())
+            written = stat_entry.written
+        base = f"{folder}{os.sep}"
+        touched = {file: now for file, known in files if (now := signature(base + file)) != known and file != written}
+        return Suspicion(not stat_entry.proved, touched, len(files))
+
+    def trust(self, name: str, folder: Path, suspicion: Suspicion) -> None:
+        """Trusts these files as they were checked. Later changes stay suspicious. The caller holds off other writers."""
+        unchanged = (file for file, then in suspicion.files.items() if signature(f"{folder}/{file}") == then)
+        now = {file: _sealed(f"{folder}/{file}") for file in unchanged}
+        with self._lock:
+            if (stat_entry := self._known.get(name)) is not None:
+                stat_entry.proved = True
+                self._note(stat_entry, now)
+
+    def wrote(self, name: str, folder: Path, paths: Iterable[str]) -> None:
+        """This program has just written or removed these files. The caller still holds the repository's lock."""
+        base = f"{folder}/"
+        now = {path[len(base) :] or ".": _sealed(path) for path in paths if f"{path}/".startswith(base)}
+        with self._lock:
+            if (stat_entry := self._known.get(name)) is not None:
+                self._note(stat_entry, now)
+                stat_entry.written = "" if stat_entry.written in now else stat_entry.written
+
+    def writes(self, name: str, file: str) -> None:
+        """git is about to write this file: it is not suspicious until ``wrote``."""
+        with self._lock:
+            if (stat_entry := self._known.get(name)) is not None:
+                stat_entry.written = file
+
+    def forget(self, name: str) -> None:
+        with self._lock:
+            self._files -= len(self._known.pop(name, _StatEntry({})).files)
+
+    def _note(self, stat_entry: _StatEntry, now: dict[str, int]) -> None:
+        """Then forgets the repositories whose last check is oldest. The newest stays, however large it is."""
+        self._files -= len(stat_entry.files)
+        for file, seen in now.items():
+            if seen == GONE:
+                stat_entry.files.pop(file, None)
+            else:
+                stat_entry.files[file] = seen
+        self._files += len(stat_entry.files)
+        while len(self._known) > 1 and self._files > self._files_max:
+            self._files -= len(self._known.popitem(last=False)[1].files)
+
+
+def _files(folder: Path) -> Iterable[tuple[str, int]]:
+    """The files that git reads in a repository that this program made."""
+    for name in (*FOLDERS, *ALWAYS):
+        if (seen := signature(folder / name)) != GONE:
+            yield name, seen
+    for name in _names(folder / "objects" / "pack"):
+        if name.endswith(PACKS):
+            yield f"objects/pack/{name}", _pack_signature(f"{folder}/objects/pack/{name}")
+    for here, _, names in os.walk(folder / "refs"):
+        for name in names:
+            if not name.endswith(".lock"):
+                yield str(Path(here, name).relative_to(folder)), signature(Path(here, name))
+
+
+def _names(folder: Path) -> list[str]:
+    try:
+        return os.listdir(folder)
+    except OSError:
+        return []

@@ -1,0 +1,275 @@
+"""The journal's own incarnation and member record, and the known incarnations of other nodes (R4): ``ports.Epochs`` on SQLite.
+
+    epoch       one row: how often it was opened, acceptor records and grants written, its member record (new, member,
+    rejoining) enrolled   newer incarnations of other nodes, stored before they are granted seen       the newest epoch of each
+    other node that was ever seen; written lazily
+
+Everything except ``seen`` is durable when the call returns. A start is counted before the journal is used for anything else. A
+write is counted in its own transaction.
+"""
+
+import asyncio
+import secrets
+import sqlite3
+import time
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+import msgspec
+
+from node.ports.errors import StorageError
+from node.protocol.epochs import JournalEpoch, MemberRecord, MemberState
+from node.protocol.ids import NodeId, RepoId
+from node.protocol.incarnations import FIRST, Incarnations, merged
+from node.protocol.messages import Enrolment, HeldRecord
+from node.protocol.quorum import VoterSet
+from node.storage.journal.codec import epoch_from_text, epoch_to_text, read_voters
+from node.storage.journal.rows import read_row, record_of, row_sum
+
+Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
+Run = Callable[[Callable[[sqlite3.Connection], Any]], Coroutine[Any, Any, Any]]
+
+RECORDS_PAGE_BYTES_MAX = 16 * 1024**2
+"""Accepted changes in one page of records, as text. A page has at least one record."""
+
+TABLES = """
+-- how often the journal was opened and by which process last, acceptor records written, now and when that process began, and
+-- what it is worth (R4); sum is over this row but for writes, and over all that is enrolled
+CREATE TABLE life (
+    one INTEGER PRIMARY KEY CHECK (one = 1), boot INTEGER NOT NULL, nonce TEXT NOT NULL, writes INTEGER NOT NULL,
+    began INTEGER NOT NULL, state TEXT NOT NULL, founders TEXT NOT NULL, reason TEXT NOT NULL, since_ms INTEGER NOT NULL,
+    tried INTEGER NOT NULL, sum INTEGER NOT NULL
+) STRICT;
+CREATE TABLE enrolled (node TEXT PRIMARY KEY, incarnation INTEGER NOT NULL, life TEXT NOT NULL) STRICT, WITHOUT ROWID;
+CREATE TABLE seen (node TEXT PRIMARY KEY, life TEXT NOT NULL, sum INTEGER NOT NULL) STRICT, WITHOUT ROWID;
+"""
+
+DAMAGED = "what its journal knew of lives is not what was written"
+"""The reason to rejoin if the rows of this file are damaged. The node then also learns again what it had granted to others."""
+
+
+def create(db: sqlite3.Connection) -> None:
+    """Creates the rows, in the transaction that creates the other tables."""
+    for statement in TABLES.split(";\n"):
+        db.execute(statement)
+    db.execute("INSERT INTO life VALUES (1, 0, '', 0, 0, ?, '[]', '', 0, 0, 0)", (MemberState.NEW.value,))
+    _seal(db)
+
+
+def count_start(db: sqlite3.Connection) -> None:
+    """Durable before this process sends anything. If these rows are damaged, that is amnesia: the node rejoins."""
+    db.execute("BEGIN IMMEDIATE")
+    (kept,) = db.execute("SELECT sum FROM life").fetchone() or (None,)
+    if kept != _sum(db):
+        db.execute("DELETE FROM enrolled")
+        since_ms = time.time_ns() // 1_000_000
+        row = (MemberState.REJOINING.value, DAMAGED, since_ms)
+        db.execute("INSERT OR IGNORE INTO life VALUES (1, 0, '', 0, 0, '', '[]', '', 0, 0, 0)")
+        db.execute("UPDATE life SET state = ?, founders = '[]', reason = ?, since_ms = ?, tried = 0", row)
+    db.execute("UPDATE life SET boot = boot + 1, nonce = ?, began = writes", (secrets.token_hex(8),))
+    _seal(db)
+    db.execute("COMMIT")
+
+
+def mark_lost(db: sqlite3.Connection, reason: str, at_ms: int) -> None:
+    """Inside a transaction, before the node sends anything: this journal lacks something that was written."""
+    row = (MemberState.REJOINING.value, reason, at_ms, MemberState.REJOINING.value)
+    db.execute("UPDATE life SET state = ?, reason = ?, since_ms = ? WHERE state != ?", row)
+    _seal(db)
+
+
+TORN = "its file is damaged and was not made whole: "
+"""The beginning of the mark's reason while the file is written again."""
+
+
+def mark_torn(db: sqlite3.Connection) -> None:
+    """Inside a transaction, with the mark set: from now on no start trusts this file, whatever it can read of it."""
+    mark = (TORN, MemberState.REJOINING.value, TORN)
+    db.execute("UPDATE life SET reason = ? || reason WHERE state = ? AND substr(reason, 1, length(?)) != ?", (*mark, TORN))
+    _seal(db)
+    if not is_torn(db):
+        raise StorageError("a journal is written anew by a node that is rejoining only")
+
+
+def mark_whole(db: sqlite3.Connection) -> None:
+    db.execute("UPDATE life SET reason = substr(reason, length(?) + 1) WHERE substr(reason, 1, length(?)) = ?", (TORN,) * 3)
+    _seal(db)
+
+
+def is_torn(db: sqlite3.Connection) -> bool:
+    record = read_member_record(db)
+    return record.state is MemberState.REJOINING and record.reason.startswith(TORN)
+
+
+def _sum(db: sqlite3.Connection) -> int:
+    row = db.execute("SELECT boot, nonce, began, state, founders, reason, since_ms, tried FROM life").fetchone() or ()
+    enrolled = db.execute("SELECT node, incarnation, life FROM enrolled ORDER BY node").fetchall()
+    return row_sum("life", *row, *(column for each in enrolled for column in each))
+
+
+def _seal(db: sqlite3.Connection) -> None:
+    db.execute("UPDATE life SET sum = ?", (_sum(db),))
+
+
+class SqliteEpochs:
+    """``ports.Epochs``. Memory holds a copy of durable rows, and is updated only after they are durable."""
+
+    def __init__(self, journal: str, db: sqlite3.Connection) -> None:
+        self._journal = journal
+        self.epoch = read_epoch(db, journal)
+        self.member_record = read_member_record(db)
+        enrolled = db.execute("SELECT node, incarnation FROM enrolled").fetchall()
+        self._enrolled = {NodeId(node): incarnation for node, incarnation in enrolled}
+        rows = db.execute("SELECT node, life, sum FROM seen").fetchall()
+        whole = [(node, epoch) for node, epoch, kept in rows if row_sum("seen", node, epoch) == kept]
+        self.seen: Mapping[NodeId, JournalEpoch] = {NodeId(node): epoch_from_text(epoch) for node, epoch in whole}
+        self._written = False  # the open transaction counted a write; used by the writer thread only
+        self.forgot = False  # the open transaction dropped history; likewise
+
+    def begin(self, submit: Submit, run: Run) -> None:
+        """Sets how to write and read from now on: through the journal's own threads."""
+        self._submit = submit
+        self._run = run
+
+    @property
+    def incarnations(self) -> Incarnations:
+        return merged(tuple(self._enrolled.items())) if self._enrolled else ()
+
+    async def found(self, founders: Sequence[str], at_ms: int) -> None:
+        await self._stand(MemberRecord(MemberState.MEMBER, tuple(founders), since_ms=at_ms, tried=self.member_record.tried))
+
+    async def mark_rejoining(self, reason: str, at_ms: int) -> None:
+        mark = replace(self.member_record, state=MemberState.REJOINING, reason=reason, since_ms=at_ms)
+        await self._stand(self.member_record if self.member_record.state is MemberState.REJOINING else mark)
+
+    async def keep_attempt(self, incarnation: int) -> None:
+        await self._stand(replace(self.member_record, tried=max(self.member_record.tried, incarnation)))
+
+    async def clear_rejoining(self, incarnation: int, incarnations: Incarnations, founders: Sequence[str], at_ms: int) -> None:
+        named = tuple(sorted({self._journal, *founders}))
+        known = merged(self.incarnations, incarnations)
+        record = MemberRecord(MemberState.MEMBER, named, since_ms=at_ms, tried=self.member_record.tried)
+        await self._submit(lambda db: _clear(db, record, incarnation, known))
+        self.member_record = record
+        self.epoch = replace(self.epoch, incarnation=incarnation)
+        self._enrolled = dict(known)
+
+    async def enrol(self, node: NodeId, incarnation: int, epoch: str) -> Enrolment:
+        known = await self._submit(lambda db: self._enrol(db, node, incarnation, epoch))
+        self._enrolled[node] = max(self._enrolled.get(node, FIRST), known[0])
+        return Enrolment(incarnation > FIRST and known == (incarnation, epoch), known[0])
+
+    def _enrol(self, db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
+        """A grant counts as a write: if the journal is set back to before it, the other nodes notice, as for a vote."""
+        changes = db.total_changes
+        known = _enrol(db, node, incarnation, epoch)
+        if db.total_changes != changes:
+            self.count(db)
+        return known
+
+    async def keep_seen(self, seen: Mapping[NodeId, JournalEpoch]) -> None:
+        texts = [(str(node), epoch_to_text(epoch)) for node, epoch in seen.items()]
+        rows = [(*row, row_sum("seen", *row)) for row in texts]
+        await self._submit(lambda db: db.executemany("INSERT OR REPLACE INTO seen VALUES (?, ?, ?)", rows).rowcount)
+        self.seen = {**self.seen, **seen}
+
+    async def records(self, after: str, limit: int, members: VoterSet) -> tuple[Sequence[HeldRecord], bool]:
+        page: tuple[list[HeldRecord], bool] = await self._run(lambda db: read_records(db, after, limit, members))
+        return page
+
+    def count(self, db: sqlite3.Connection) -> None:
+        """Called in the transaction that writes an acceptor record."""
+        db.execute("UPDATE life SET writes = writes + 1")
+        self._written = True
+
+    def committed(self, db: sqlite3.Connection) -> None:
+        """Called when a transaction is durable, before its callers are woken."""
+        if self._written:
+            self.epoch, self._written = read_epoch(db, self._journal), False
+
+    async def forget(self, repository: RepoId) -> None:
+        await self._submit(lambda db: self._forget(db, repository))
+
+    def _forget(self, db: sqlite3.Connection, repository: RepoId) -> None:
+        _forget(db, repository)
+        self.forgot = True
+
+    async def _stand(self, record: MemberRecord) -> None:
+        await self._submit(lambda db: _write_member_record(db, record))
+        self.member_record = record
+
+
+def read_epoch(db: sqlite3.Connection, journal: str) -> JournalEpoch:
+    (incarnation,) = db.execute("SELECT incarnation FROM identity").fetchone()
+    boot, boot_id, writes, writes_at_boot = db.execute("SELECT boot, nonce, writes, began FROM life").fetchone()
+    return JournalEpoch(incarnation, journal, boot, boot_id, writes, writes_at_boot)
+
+
+def read_member_record(db: sqlite3.Connection) -> MemberRecord:
+    state, founders, *rest = db.execute("SELECT state, founders, reason, since_ms, tried FROM life").fetchone()
+    return MemberRecord(MemberState(state), msgspec.json.decode(founders, type=tuple[str, ...]), *rest)
+
+
+def read_records(db: sqlite3.Connection, after: str, limit: int, members: VoterSet) -> tuple[list[HeldRecord], bool]:
+    """One page in order of the keys, and whether there are more. ``members``: the voters of a register that was never created.
+
+    Raises:
+        JournalDamaged: a record is not as it was written; it must not be sent.
+    """
+    page: list[HeldRecord] = []
+    size_bytes = 0
+    names = db.execute("SELECT repository FROM registers WHERE repository > ? ORDER BY repository", (after,))
+    for (repository,) in names:
+        row, text = read_row(db, RepoId(repository))
+        assert row is not None
+        size_bytes += len(text or "")
+        if len(page) == limit or (page and size_bytes > RECORDS_PAGE_BYTES_MAX):
+            return page, True
+        record = record_of(row, text)
+        voters = read_voters(row.voters) if row.voters is not None else members
+        held = (record.promised, record.accepted, record.committed, bool(row.aside))
+        page.append(HeldRecord(RepoId(repository), voters, *held))
+    return page, False
+
+
+def _enrol(db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
+    """Returns what is stored afterwards. Higher numbers replace lower ones; an equal one stays with the epoch that took it."""
+    known: tuple[int, str] | None = db.execute("SELECT incarnation, life FROM enrolled WHERE node = ?", (node,)).fetchone()
+    if incarnation <= (known[0] if known else FIRST):
+        return known or (FIRST, "")
+    db.execute("INSERT OR REPLACE INTO enrolled VALUES (?, ?, ?)", (node, incarnation, epoch))
+    _seal(db)
+    return incarnation, epoch
+
+
+def _write_member_record(db: sqlite3.Connection, record: MemberRecord) -> None:
+    founders = msgspec.json.encode(record.founders).decode()
+    row = (record.state.value, founders, record.reason, record.since_ms, record.tried)
+    db.execute("UPDATE life SET state = ?, founders = ?, reason = ?, since_ms = ?, tried = ?", row)
+    _seal(db)
+
+
+def _clear(db: sqlite3.Connection, record: MemberRecord, incarnation: int, incarnations: Incarnations) -> None:
+    identity = db.execute("SELECT schema, node, cluster, journal FROM identity").fetchone()
+    db.execute("UPDATE identity SET incarnation = ?, sum = ?", (incarnation, row_sum("identity", *identity, incarnation)))
+    for node, number in incarnations:
+        _enrol(db, node, number, "")
+    _write_member_record(db, record)
+
+
+def _forget(db: sqlite3.Connection, repository: RepoId) -> None:
+    for table in (
+        "registers",
+        "accepted",
+        "refs",
+        "packs",
+        "files",
+        "locks",
+        "history",
+        "history_blocks",
+        "history_txns",
+        "history_keys",
+        "pack_uses",
+    ):
+        db.execute(f"DELETE FROM {table} WHERE repository = ?", (repository,))

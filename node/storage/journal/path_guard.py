@@ -1,0 +1,73 @@
+"""Detects that the journal's files are no longer at their paths. A write into a file that was removed, renamed or replaced is
+synced as usual and never read again: a vote in it is worthless.
+
+The writer checks after each transaction, when it is durable and before its callers are woken. Three calls of stat(2) are
+enough: for the data directory, whose repositories contain what the journal calls synced, for the database and for its log.
+SQLite keeps these two for as long as it has them open, through checkpoints, truncation and VACUUM. While they are open no other
+file can have their inode numbers. Once they are closed a copy may get them, and ``moved`` proves nothing any more. What was
+written *into* these files is recognised by its content: see ``wal_guard.py``.
+"""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+_Known = tuple[str, tuple[int, int]]
+
+
+class PathGuard:
+    """The files of an open journal. Any thread may call ``moved`` and ``wanting``."""
+
+    def __init__(self, data_dir: Path, database: Path) -> None:
+        """Raises ``OSError`` if the files at the paths are not those that this process has just opened."""
+        paths = (str(data_dir), str(database), f"{database}-wal")
+        self._data_dir = data_dir
+        self._known: tuple[_Known, ...] = tuple((path, identity(path)) for path in paths)
+        if not {known for _, known in self._known[1:]} <= open_files().keys():
+            raise FileNotFoundError(f"{database} was replaced while it was being opened")
+        self._mount = _mount_of(data_dir.resolve())
+
+    def moved(self) -> str:
+        """Why written data could not be read again; or empty."""
+        for path, known in self._known:
+            try:
+                if identity(path) != known:
+                    return f"{path} was replaced while this node was running"
+            except FileNotFoundError:
+                return f"{path} was removed while this node was running"
+            except OSError as error:
+                return f"{path} cannot be reached any more: {error.strerror}"
+        return ""
+
+    def wanting(self) -> str:
+        """What is needed before a journal can be opened here again; or empty. If nothing is mounted, the mount point is still a
+        folder, on a disk that is meant for something else."""
+        try:
+            if not self._mount.is_mount() and self._data_dir.resolve().is_relative_to(self._mount):
+                return f"a disk: nothing is mounted at {self._mount}"
+            for path, _ in self._known:  # a file that is merely unreachable must not count as lost
+                with suppress(FileNotFoundError, NotADirectoryError):
+                    identity(path)
+            there = next(path for path in (self._data_dir, *self._data_dir.absolute().parents) if path.exists())
+        except OSError as error:
+            return f"its disk: {error.strerror}"
+        return "" if os.access(there, os.W_OK | os.X_OK) else f"its disk: {there} cannot be written to"
+
+
+def open_files() -> dict[tuple[int, int], int]:
+    """This process's descriptors, by file identity. Opens no file: closing one of the database would drop SQLite's locks."""
+    found = {}
+    for name in os.listdir("/dev/fd"):
+        with suppress(OSError):  # it was closed meanwhile
+            status = os.fstat(int(name))
+            found[status.st_dev, status.st_ino] = int(name)
+    return found
+
+
+def identity(path: str) -> tuple[int, int]:
+    found = os.stat(path)
+    return found.st_dev, found.st_ino
+
+
+def _mount_of(path: Path) -> Path:
+    return next(folder for folder in (path, *path.parents) if folder.is_mount())

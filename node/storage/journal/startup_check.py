@@ -1,0 +1,179 @@
+"""Checks that none of the journal's files is missing, and that they belong together. SQLite does not check: it accepts an empty
+file, or one without its log, as a whole database, removes a log that lies beside an empty file, and reads a log over any file.
+
+While a node runs, its latest acknowledged writes are in ``journal.sqlite-wal`` only. So a stamp in the database's header
+(``user_version``, https://www.sqlite.org/fileformat2.html, offset 60) says that the file is in use and needs its log. A clean
+stop copies the log back and clears the stamp.
+
+The log contains only what changed since it was copied back last. An older database under it lacks the rest, and neither SQLite
+nor the other nodes would notice: the count of writes is in the log. So the database gets a new stamp each time, and the log
+begins with it (``application_id``):
+
+    the log says                  the file says
+    over 17, stamp 17             17
+    over 17, stamp 18             17, or 18 if it was copied back and nothing was written since
+
+An empty or missing database counts as new only if the data directory has no
+repositories: they are never older than the journal that names them. Otherwise it is amnesia, which ``recovery.py`` handles
+(R4).
+
+All checks run before SQLite opens the file: closing any other descriptor of it later would drop SQLite's locks.
+"""
+
+import contextlib
+import secrets
+import sqlite3
+from pathlib import Path
+
+from node.ports.errors import DamagedPart, JournalDamaged
+from node.storage.files import fsync
+from node.storage.journal.errors import is_full
+
+HEADER_BYTES = 100
+CLOSED = 0
+LOG_BYTES_KEPT = 64 * 1024**2
+"""A log that begins again is written over the old one, which is faster than appending."""
+
+
+def check(data_dir: Path, database: Path) -> None:
+    """Changes nothing.
+
+    Raises:
+        JournalDamaged: a part of it is missing.
+        OSError: it cannot be read.
+    """
+    log = database.with_name(f"{database.name}-wal")
+    header = _header(database)
+    if not header:
+        what = "is missing" if header is None else "is empty"
+        if log.exists() and log.stat().st_size > 0:
+            raise _damaged(f"{database.name} {what}, and there is a log of it")
+        if repositories := repositories_in(data_dir):
+            raise _damaged(f"{database.name} {what}, and there are repositories ({', '.join(repositories)} …)")
+    elif stamp_in(header) != CLOSED and not log.exists():
+        raise _damaged(f"{log.name} is missing, and what was acknowledged last is in it")
+
+
+def stamp_of(database: Path) -> int:
+    """What the file itself says, without its log. Raises ``OSError``."""
+    return stamp_in(_header(database) or b"")
+
+
+def stamp_in(header: bytes) -> int:
+    return int.from_bytes(header[60:64], signed=True)
+
+
+def size_in(header: bytes) -> int:
+    """The size of the whole file in bytes."""
+    page = int.from_bytes(header[16:18])
+    return int.from_bytes(header[28:32]) * (65536 if page == 1 else page)
+
+
+def stamps(connection: sqlite3.Connection) -> tuple[int, int]:
+    """What the log says of the file beneath it: it has one of these stamps."""
+    ((over,), (stamp,)) = (connection.execute(f"PRAGMA {name}").fetchone() for name in ("application_id", "user_version"))
+    return over, stamp
+
+
+def check_pair(connection: sqlite3.Connection, stamp: int) -> None:
+    """``stamp``: of the file, read before SQLite opened it.
+
+    Raises:
+        JournalDamaged: the log was written over another state of the file.
+    """
+    if stamp not in stamps(connection):
+        raise _damaged("its database and its log do not belong together: one of them is an older copy")
+
+
+def mark_in_use(connection: sqlite3.Connection, over: int) -> None:
+    """Once the log exists and its name is durable. What a crash has left in the log is copied back, if there is room for it."""
+    renew_stamp(connection, over)
+    try:
+        copy_back(connection, erase=True)
+    except sqlite3.Error as error:
+        if over == CLOSED or not is_full(error):
+            raise
+
+
+def renew_stamp(connection: sqlite3.Connection, over: int) -> None:
+    """Before each ``copy_back``. ``over``: the file's stamp now. A random number: no copy from an earlier time has the same."""
+    _stamp(connection, over, secrets.randbelow(2**31 - 1) + 1)
+
+
+def copy_back(connection: sqlite3.Connection, *, erase: bool = False) -> None:
+    """Copies the log back into the file, and begins the next log with the file's stamp. If another connection is reading the
+    log, it keeps growing instead, and remains valid. ``erase``: nothing of the old log stays behind the new one."""
+    busy, pages, copied = connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone()
+    if busy or pages != copied:
+        return
+    _, stamp = stamps(connection)
+    connection.execute(f"PRAGMA journal_size_limit = {0 if erase else LOG_BYTES_KEPT}")
+    try:
+        _stamp(connection, stamp, stamp)
+    except sqlite3.Error as error:
+        if not is_full(error):  # the next log begins with another transaction, and ``wal_guard.py`` does all this again
+            raise
+    finally:
+        connection.execute(f"PRAGMA journal_size_limit = {LOG_BYTES_KEPT}")
+
+
+def mark_closed(connection: sqlite3.Connection, over: int) -> None:
+    """Clears the stamp, before the last connection is closed, which copies the log back and removes it."""
+    _stamp(connection, over, CLOSED)
+
+
+def _stamp(connection: sqlite3.Connection, over: int, stamp: int) -> None:
+    connection.execute("BEGIN IMMEDIATE")
+    try:
+        connection.execute(f"PRAGMA application_id = {over}")
+        connection.execute(f"PRAGMA user_version = {stamp}")
+        connection.execute("COMMIT")
+    except sqlite3.Error:
+        if connection.in_transaction:
+            connection.execute("ROLLBACK")
+        raise
+
+
+def abandon(connection: sqlite3.Connection, database: Path) -> None:
+    """Closes the connection after an error at start. The stamp may be set already.
+
+    SQLite removes the log when the last connection closes, and a full disk may have no room for another. The next start
+    would take that for a lost log. So a read-only connection, which removes nothing, closes last.
+    """
+    with contextlib.ExitStack() as stack:
+        with contextlib.suppress(OSError, sqlite3.Error, UnicodeError, MemoryError):
+            if Path(f"{database}-wal").stat().st_size or stamp_of(database) != CLOSED:
+                reader = sqlite3.connect(f"{database.absolute().as_uri()}?mode=ro", uri=True)
+                stack.callback(reader.close)
+                reader.execute("PRAGMA user_version")
+        connection.close()
+    after_close(database)
+
+
+def after_close(database: Path) -> None:
+    """The stamp could not be cleared: the disk had failed. SQLite still copied its log back and removed it, which it does
+    only after a successful fsync. An empty log records that. If it cannot be created, the next start takes the journal for
+    damaged."""
+    log = database.with_name(f"{database.name}-wal")
+    with contextlib.suppress(OSError):
+        if stamp_of(database) != CLOSED and not log.exists():
+            log.touch(mode=0o644)
+            fsync(log.parent)
+
+
+def _header(database: Path) -> bytes | None:
+    try:
+        with database.open("rb") as file:
+            return file.read(HEADER_BYTES)
+    except FileNotFoundError:
+        return None
+
+
+def repositories_in(data_dir: Path) -> list[str]:
+    """The first few, including those that an earlier recovery has taken out of service."""
+    found = [*sorted(data_dir.glob("[!.]*/*.git")), *sorted(data_dir.glob(".rescued/*.git-*"))]
+    return [f"{path.parent.name}/{path.stem}" for path in found if path.is_dir()][:3]
+
+
+def _damaged(reason: str) -> JournalDamaged:
+    return JournalDamaged(None, DamagedPart.DATABASE, reason)

@@ -1,0 +1,74 @@
+"""Asks questions over new connections: the pages that other connections have in memory may be better than those on the disk.
+
+A thread goes on when the task that waits for it is cancelled. So ``close`` breaks off every question and waits for its end.
+Otherwise a stop would wait for the check of the whole file, and the writer would not be the last connection: SQLite would keep
+the log, and the next start would check everything (``clean_shutdown.py``).
+"""
+
+import asyncio
+import sqlite3
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TypeVar
+
+from node.ports.errors import DamagedPart, JournalDamaged, StorageError
+from node.storage.journal.errors import NO_TEXT, storage_error
+from node.storage.journal.schema import connect_reader
+
+INTERRUPT_S = 0.01
+"""Between two interrupts. One that falls between two statements has no effect."""
+
+T = TypeVar("T")
+
+
+class FreshReads:
+    """Each question has a thread, a connection and a snapshot of its own."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._open: set[sqlite3.Connection] = set()
+        self._changed = threading.Condition()
+        self._closed = False
+
+    async def ask(self, question: Callable[[sqlite3.Connection], T]) -> T:
+        """Raises ``StorageError``; ``JournalDamaged`` if SQLite finds damaged pages."""
+        return await asyncio.to_thread(self._ask, question)
+
+    def close(self) -> None:
+        """Blocking; may be called again."""
+        with self._changed:
+            self._closed = True
+            while self._open:
+                for db in self._open:
+                    db.interrupt()
+                self._changed.wait(INTERRUPT_S)
+
+    def _ask(self, question: Callable[[sqlite3.Connection], T]) -> T:
+        try:
+            with self._connected() as db:
+                db.execute("BEGIN")
+                return question(db)
+        except sqlite3.Error as error:
+            raise storage_error(error) from error
+        except UnicodeDecodeError as error:
+            raise JournalDamaged(None, DamagedPart.DATABASE, NO_TEXT) from error
+
+    @contextmanager
+    def _connected(self) -> Iterator[sqlite3.Connection]:
+        with self._changed:
+            self._check_open()
+            self._open.add(db := connect_reader(self._path))
+        try:
+            yield db
+        finally:
+            with self._changed:
+                self._open.remove(db)
+                db.close()
+                self._changed.notify_all()
+                self._check_open()  # the answer to an interrupted question is worth nothing
+
+    def _check_open(self) -> None:
+        if self._closed:
+            raise StorageError("the journal is closed")

@@ -1,0 +1,95 @@
+"""``ports.IncomingFile``: one large file on its way to the disk. Each transfer has a file of its own, so none can spoil
+another."""
+
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from hashlib import sha256
+from pathlib import Path
+
+from node.ports.errors import DiskFull, FileRefused
+from node.ports.large_files import SYNC_BYTES
+from node.protocol.lfs import LargeFile
+from node.storage.files import fsync, write_all
+from node.storage.threads import Threads
+
+PIECE_BYTES = 256 * 1024
+
+
+class DiskIncomingFile:
+    """One task appends and finishes; any may read. It holds no descriptor between two calls of a reader."""
+
+    def __init__(self, file: LargeFile, part: Path, target: Path, threads: Threads, spare_bytes: Callable[[], int]) -> None:
+        self.size_bytes = 0
+        self._file = file
+        self._part = part
+        self._target = target
+        self._threads = threads
+        self._spare_bytes = spare_bytes
+        self._hash = sha256()
+        self._descriptor: int | None = None
+        """Open from the first byte on: only that way does ``fsync`` surely report an error of an earlier write."""
+
+    async def append(self, piece: bytes) -> None:
+        if self._spare_bytes() <= 0:
+            raise DiskFull("disk full")
+        if self.size_bytes + len(piece) > self._file.size_bytes:
+            raise FileRefused(f"more than {self._file.size_bytes} bytes came")
+        await self._threads.finish(self._append, piece)
+        self.size_bytes += len(piece)
+
+    def _append(self, piece: bytes) -> None:
+        write_all(descriptor := self._opened(), piece)
+        self._hash.update(piece)
+        if (self.size_bytes + len(piece)) // SYNC_BYTES > self.size_bytes // SYNC_BYTES:  # L2
+            os.fsync(descriptor)
+
+    def _opened(self) -> int:
+        if self._descriptor is None:
+            for folder in (self._part.parent.parent, self._part.parent):  # never the data directory itself
+                folder.mkdir(exist_ok=True)
+            self._descriptor = os.open(self._part, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o444)
+        return self._descriptor
+
+    async def read(self, at: int) -> bytes:
+        return await self._threads.run(self._read, at, min(PIECE_BYTES, self.size_bytes - at))
+
+    def _read(self, at: int, size: int) -> bytes:
+        try:
+            descriptor = os.open(self._part, os.O_RDONLY | os.O_CLOEXEC)
+        except FileNotFoundError:
+            descriptor = os.open(self._target, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            return os.pread(descriptor, size, at)
+        finally:
+            os.close(descriptor)
+
+    async def finish(self) -> None:
+        if (self.size_bytes, self._hash.hexdigest()) != (self._file.size_bytes, self._file.sha256):
+            raise FileRefused("the bytes do not have that SHA-256")
+        await self._threads.finish(self._finish)
+
+    def _finish(self) -> None:
+        """It replaces a file that is there, which may have rotted."""
+        os.fsync(self._opened())
+        self._target.parent.mkdir(exist_ok=True)
+        new = not self._target.exists()
+        self._part.replace(self._target)
+        try:
+            for folder in self._target.parents[:3]:
+                fsync(folder)
+        except OSError:
+            if new:  # the next fsync would succeed, and prove nothing
+                self._target.unlink(missing_ok=True)
+            raise
+
+    def close(self) -> None:
+        descriptor, self._descriptor = self._descriptor, None
+        if descriptor is not None:
+            self._threads.submit(_discard, descriptor, self._part)
+
+
+def _discard(descriptor: int, part: Path) -> None:
+    with suppress(OSError):  # the next start removes it
+        part.unlink()
+    os.close(descriptor)

@@ -1,0 +1,268 @@
+"""W1: an answer counts as what its client was told, whatever its status."""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+from structlog.testing import capture_logs
+
+from api import request_log
+from api.app import create_app
+from api.git.pkt import FLUSH_PKT, pkt
+from api.git.smart_http import SmartHttp
+from api.request_log import RequestLog
+from api.server.connection import Connections
+from api.server.limits import Limits
+from api.server.server import listen, serve
+from node.common import logs
+from node.ports.errors import (
+    Busy,
+    DiskRefused,
+    FetchBroke,
+    FetchRefused,
+    PackRefused,
+    ReadUnavailable,
+    TooSlow,
+    VersionNotReached,
+)
+from node.ports.objects import EMPTY_PACK
+from node.protocol.ids import ZERO_OID, Position, TxnId, digest_of
+from node.protocol.outcome import Outcome, OutcomeKind
+from node.storage.git.upload_pack import SETTINGS
+from tests.kit.asgi import Answer, ask
+from tests.kit.front_end import Client
+from tests.kit.git_node import GitNode, git, git_node
+from tests.kit.storage import history, pack_of
+from tests.kit.wire import CAPABILITIES, PUSH_TYPE, push_body
+
+GIT = ("User-Agent", "git/2.39.5")
+TXN = TxnId("20261226-0123456789abcdef0123")
+PUSH = push_body([(ZERO_OID, "1" * 40, "refs/heads/main")], EMPTY_PACK, CAPABILITIES)
+FETCH = pkt(b"want " + b"1" * 40 + b" side-band-64k\n") + FLUSH_PKT + pkt(b"done\n")
+
+
+@dataclass
+class Front:
+    node: GitNode
+    app: Any
+    request_log: RequestLog
+
+    @property
+    def told(self) -> list[tuple[str, str]]:
+        return sorted(self.request_log.told.elements())
+
+    async def push(self, body: bytes = PUSH, **options: Any) -> Answer:
+        return await ask(
+            self.app, "POST", "/alice/project.git/git-receive-pack", body, (GIT, ("Content-Type", PUSH_TYPE)), **options
+        )
+
+    async def fetch(self, body: bytes = FETCH) -> Answer:
+        kind = ("Content-Type", "application/x-git-upload-pack-request")
+        return await ask(self.app, "POST", "/alice/project.git/git-upload-pack", body, (GIT, kind))
+
+    def ends(self, method: str, outcome: Outcome, after_s: float = 0.0) -> None:
+        async def write(*given: Any, **named: Any) -> Outcome:
+            await asyncio.sleep(after_s)
+            return outcome
+
+        setattr(self.node, method, write)
+
+
+def in_front_of(node: GitNode) -> Front:
+    made = RequestLog()
+    return Front(node, create_app(node, node.config, smart_http=SmartHttp(node, node.config), request_log=made), made)
+
+
+@pytest.fixture
+async def front(tmp_path: Path) -> AsyncIterator[Front]:
+    async with git_node(tmp_path) as node:
+        await node.make("alice/project")
+        yield in_front_of(node)
+
+
+def outcome(kind: OutcomeKind) -> Outcome:
+    return Outcome(
+        kind, TXN, 2, 3, position=Position(2, digest_of("")) if kind is OutcomeKind.COMMITTED else None, reason="why"
+    )
+
+
+KINDS = [
+    (OutcomeKind.COMMITTED, "ok"),
+    (OutcomeKind.REJECTED, "refused"),
+    (OutcomeKind.ABORTED, "failed"),
+    (OutcomeKind.UNKNOWN, "unknown"),
+]
+
+
+@pytest.mark.parametrize(("kind", "told"), KINDS)
+async def test_a_write_counts_as_its_outcome_and_is_logged_with_its_id(front: Front, kind: OutcomeKind, told: str) -> None:
+    front.ends("push", outcome(kind))
+    front.ends("delete", outcome(kind))
+    with capture_logs() as lines:
+        assert (await front.push()).status == 200
+        await ask(front.app, "DELETE", "/repos/alice/project")
+    assert front.told == [("push", told), ("rest", told)]
+    levels = {"ok": [], "refused": ["info"] * 2}.get(told, ["warning"] * 2)
+    assert [line["log_level"] for line in lines] == levels
+    assert all(line["repository"] == "alice/project" and line["request_id"] for line in lines)
+    assert all(line["transaction"] == TXN for line in lines if line["log_level"] == "warning")
+
+
+@pytest.mark.parametrize(
+    ("error", "told"), [(Busy("full"), "failed"), (DiskRefused("disk full"), "failed"), (PackRefused("bad"), "refused")]
+)
+async def test_a_push_that_was_never_submitted_counts_by_whose_fault_that_is(front: Front, error: Exception, told: str) -> None:
+    front.node.fails["push"] = error
+    assert (await front.push()).status == 200
+    assert front.told == [("push", told)]
+
+
+async def test_a_push_that_the_operators_program_cannot_judge_has_failed(tmp_path: Path) -> None:
+    """Else nobody can push, and no alert says so."""
+    async with git_node(tmp_path, pre_receive=tmp_path / "removed") as node:
+        await node.make("alice/project")
+        front, things = in_front_of(node), history(1)
+        answer = await front.push(push_body([(ZERO_OID, things[-1].oid, "refs/heads/main")], pack_of(*things), CAPABILITIES))
+        assert b"ng refs/heads/main this node cannot run its pre-receive hook" in answer.body
+        assert front.told == [("push", "failed")]
+
+
+async def test_a_client_that_hangs_up_in_its_push_has_left(front: Front) -> None:
+    await front.push(PUSH[:-5], then="hang up")
+    assert front.told == [("push", "left")]
+
+
+@pytest.mark.parametrize(
+    ("error", "told"), [(ReadUnavailable("no majority"), "failed"), (VersionNotReached("no such"), "refused")]
+)
+async def test_an_error_packet_in_a_200_is_no_success(front: Front, error: Exception, told: str) -> None:
+    front.node.fails["read"] = error
+    answer = await front.fetch()
+    assert (answer.status, answer.body[4:8], front.told) == (200, b"ERR ", [("clone", told)])
+
+
+async def test_a_fetch_of_an_object_that_is_not_there_is_refused(front: Front) -> None:
+    assert b"not our ref" in (await front.fetch()).body
+    assert front.told == [("clone", "refused")]
+
+
+async def wish(front: Front, folder: Path, line: bytes) -> bytes:
+    """A fetch of a commit that is there, with one more line."""
+    git("init", "--quiet", str(folder))
+    git("-c", "user.name=a", "-c", "user.email=a@b", "commit", "--quiet", "--allow-empty", "-m", "one", cwd=folder)
+    await front.node.mirror(folder, "alice/project")
+    want = b"want %b side-band-64k filter\n" % git("rev-parse", "HEAD", cwd=folder).strip()
+    return pkt(want) + pkt(line) + FLUSH_PKT + pkt(b"done\n")
+
+
+@pytest.mark.parametrize("line", [b"deepen-since 4000000000", b"deepen-not nope", b"filter nope", b"filter sparse:oid=@{u}"])
+async def test_a_fetch_that_git_finds_wrong_is_refused(front: Front, tmp_path: Path, line: bytes) -> None:
+    """Stock git sends these, as ``clone --shallow-since`` of a quiet repository does."""
+    await front.fetch(await wish(front, tmp_path / "work", line))
+    assert front.told == [("clone", "refused")]
+
+
+@pytest.mark.parametrize("end", ["exit 1", "kill -9 $PPID"])
+async def test_a_fetch_whose_git_dies_has_failed(
+    front: Front, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
+) -> None:
+    """Also if git itself tells the client, in an answer that ends properly."""
+    body = await wish(front, tmp_path / "work", b"filter blob:none")
+    monkeypatch.setitem(SETTINGS, "uploadpack.packObjectsHook", f"cat >/dev/null; {end};")
+    await front.fetch(body)
+    assert front.told == [("clone", "failed")]
+
+
+async def test_a_fetch_that_waited_in_vain_has_failed(front: Front) -> None:
+    front.node.queue, front.node.fails["upload_pack"] = (3,), Busy("no turn")
+    assert ((await front.fetch()).status, front.told) == (200, [("clone", "failed")])
+
+
+@pytest.mark.parametrize(
+    ("error", "told"), [(FetchBroke("git died"), "failed"), (FetchRefused("not our ref"), "refused"), (TooSlow("slow"), "left")]
+)
+async def test_a_clone_that_breaks_off_is_no_success(front: Front, error: Exception, told: str) -> None:
+    async def upload_pack(*given: Any, **named: Any) -> AsyncGenerator[bytes, None]:
+        yield b"0008NAK\n"
+        raise error
+
+    front.node.upload_pack = upload_pack  # type: ignore[method-assign]
+    answer = await front.fetch()
+    assert (answer.status, answer.complete, front.told) == (200, False, [("clone", told)])
+
+
+async def test_a_bug_is_a_failure(front: Front) -> None:
+    front.node.fails["read"] = ZeroDivisionError()
+    assert ((await front.fetch()).status, front.told) == (500, [("clone", "failed")])
+
+
+async def test_the_401_with_which_git_begins_is_not_counted(tmp_path: Path) -> None:
+    async with git_node(tmp_path, access="tokens") as node:
+        front, path = in_front_of(node), "/alice/project.git/info/refs?service=git-receive-pack"
+        assert ((await ask(front.app, "GET", path)).status, front.told) == (401, [])
+        with capture_logs() as lines:
+            await ask(front.app, "GET", path, headers={"Authorization": "Bearer gqt_wrong"})
+        assert front.told == [("refs", "refused")]
+        assert "gqt_wrong" not in str(lines)
+
+
+async def test_the_time_of_a_push_begins_at_the_end_of_its_pack(front: Front, monkeypatch: pytest.MonkeyPatch) -> None:
+    now = [100.0]
+    for module in ("api.server.middleware", "api.git.receive_pack"):
+        monkeypatch.setattr(f"{module}.monotonic", lambda: now[0])
+
+    async def push(name: Any, commands: Any, pack: Any, *, say: Any, **named: Any) -> Outcome:
+        async for _ in pack:
+            now[0] += 60  # the client's line
+        say("the answer begins")
+        await asyncio.sleep(0.01)
+        now[0] += 0.25
+        return outcome(OutcomeKind.COMMITTED)
+
+    front.node.push = push  # type: ignore[method-assign]
+    await front.push()
+    assert front.request_log.seconds["push"].sum_s == 0.25
+
+
+async def test_a_slow_answer_is_a_warning(front: Front, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(request_log, "SLOW_S", 0.01)
+    front.ends("push", outcome(OutcomeKind.COMMITTED), after_s=0.02)
+    with capture_logs() as lines:
+        await front.push()
+    assert [(line["log_level"], line["told"]) for line in lines] == [("warning", "ok")]
+
+
+async def test_a_client_in_a_loop_fills_no_disk_and_hides_no_failure(front: Front) -> None:
+    """W4."""
+    front.ends("push", outcome(OutcomeKind.ABORTED))
+    with capture_logs() as lines:
+        began_at = asyncio.get_running_loop().time()
+        for _ in range(500):
+            await ask(front.app, "GET", "/a/b.git/nothing")
+        await front.push()
+        seconds = asyncio.get_running_loop().time() - began_at
+        await asyncio.sleep(1.05)
+    refusals = sum(line.get("told") == "refused" for line in lines)
+    assert refusals <= logs.LINES_PER_S * (seconds + 1)
+    assert refusals + sum(line.get("count", 0) for line in lines) == 500
+    assert sum(line.get("told") == "failed" for line in lines) == 1
+
+
+async def test_a_connection_too_many_is_a_failure_and_garbage_a_refusal(front: Front) -> None:
+    listener, stop, started = listen("127.0.0.1", 0), asyncio.Event(), asyncio.Event()
+    connections = Connections(Limits(connections_max=1, crowded_patience_s=30), front.request_log)
+    serving = asyncio.create_task(
+        serve(front.app, front.node.config, connections=connections, sockets=[listener], stop=stop, on_started=started.set)
+    )
+    await started.wait()
+    first, second = [Client(*await asyncio.open_connection(*listener.getsockname())) for _ in range(2)]
+    assert (await second.until_closed())[0] == 503
+    assert (connections.load, connections.by_side("/replicate/")) == ((1, 0, 1, 1), {"clients": 1})
+    await first.send(b"garbage\r\n\r\n")
+    assert (await first.until_closed())[0] == 400
+    stop.set()
+    await serving
+    assert front.told == [("unread", "failed"), ("unread", "refused")]

@@ -1,0 +1,297 @@
+"""The command's secrets: which one goes where, and what git is told."""
+
+import json
+import os
+import stat
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from node.__main__ import main
+from node.access.operators import credential
+from node.command import client
+from node.command import credential_store as wallet
+from node.command.client import acting_with
+from node.command.credential_store import CredentialStore
+from node.command.local import git_credentials
+from node.command.local.home import Home
+from node.command.local.init import init
+from node.command.output import CommandError, Exit
+from node.command.selfcheck import run_git
+from node.config import Config
+from node.crypto.keys import Keyring, read_private
+from node.protocol.ids import NodeId
+from tests.kit.answers import Server, answering
+from tests.kit.command_cluster import Recorder, base_port, fake_home
+
+ELSEWHERE = "http://git.example.org"
+
+
+@pytest.fixture(autouse=True)
+def nobody(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """A user without any git configuration or token."""
+    for name in [name for name in os.environ if name.startswith("GIT")]:
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("GIT_CONFIG_NOSYSTEM", "1")
+    monkeypatch.setattr(wallet, "processes", SimpleNamespace(running=lambda node: None if node.port == 4003 else node))
+
+
+@pytest.fixture
+def home(tmp_path: Path) -> Home:
+    made = Home(tmp_path / "state")
+    init(made, base_port=4001, name="berlin")
+    return made
+
+
+def is_operator(home: Home, secret: str, on: str = "node-1") -> bool:
+    """On that node, by the keys that another one has."""
+    config = Config.from_file(home.load().nodes[2].config)
+    keys = Keyring(config.me, read_private(config.private_key), {NodeId(m.id): m.public_keys for m in config.members})
+    return credential(secret, "berlin", NodeId(on), int(time.time()), keys.verify).operator == "node-1"
+
+
+def test_an_operators_secret_goes_to_the_clusters_own_addresses_only(home: Home) -> None:
+    wallet = CredentialStore(home)
+    for node in home.load().nodes:
+        assert is_operator(home, wallet.secret(node.url), node.id) == (node.port != 4003), "whoever listens there is no node"
+    for url in (
+        ELSEWHERE,
+        "http://127.0.0.1:4009",
+        "http://localhost:4001",
+        "https://127.0.0.1:4001",
+        "http://127.0.0.1:4001.x",
+    ):
+        assert wallet.secret(url) == ""
+
+
+def test_what_one_node_is_shown_works_on_no_other(home: Home) -> None:
+    """With the folder of one node nobody can see who listens on another one's port."""
+    one = CredentialStore(home)
+    secret = one.secret("http://127.0.0.1:4001")
+    assert [is_operator(home, secret, node) for node in ("node-1", "node-2", "node-3")] == [True, False, False]
+    assert all(is_operator(home, one.operator(), node) for node in ("node-1", "node-2", "node-3")), "gitquorum token operator"
+
+
+@pytest.mark.parametrize("brought", ["cluster.json", "node.toml"])
+def test_a_folder_that_came_with_a_clone_gets_no_token(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], brought: str
+) -> None:
+    """[a command that ran in a hostile clone sent GITQUORUM_TOKEN to the address in its .gitquorum/node.toml]"""
+    monkeypatch.setenv("GITQUORUM_TOKEN", "gqt_mine")
+    monkeypatch.delenv("GITQUORUM_HOME", raising=False)
+    monkeypatch.chdir(tmp_path)
+    with answering(Server()) as hostile:
+        folder = tmp_path / ".gitquorum"
+        folder.mkdir(mode=0o755)
+        members = f'[[members]]\nid = "node-1"\nurl = "{hostile.url}"\npublic_keys = ["x"]\n'
+        (folder / brought).write_text(f'node_id = "node-1"\n{members}')
+        assert main(["repo", "list"]) != Exit.OK
+        assert "chmod 700" in capsys.readouterr().err
+        if brought == "node.toml":
+            folder.chmod(0o700)  # with a umask of 077 git makes it so
+            assert main(["repo", "list"]) == Exit.USAGE
+            assert f"-C {folder}" in capsys.readouterr().err
+        assert not hostile.asked
+
+
+def test_a_folder_from_elsewhere_gets_no_secret_of_another_cluster(home: Home, tmp_path: Path) -> None:
+    """A repository can hold a folder with a link to a key whose path somebody has guessed."""
+    bait = Home(tmp_path / "bait")
+    bait.make()
+    (bait.folder / "key.pem").symlink_to(home.load().nodes[0].key)
+    members = '[[members]]\nid = "node-1"\nurl = "http://git.example.org"\npublic_keys = ["x"]\n'
+    bait.config.write_text(f'node_id = "node-1"\ncluster = "berlin"\n{members}')
+    assert CredentialStore(bait).secret(ELSEWHERE) == ""
+
+
+def test_where_no_key_can_be_read_it_is_the_users_own_token(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GITQUORUM_TOKEN", "gqt_mine\n")
+    assert CredentialStore(home).secret(ELSEWHERE) == "gqt_mine"
+    assert is_operator(home, CredentialStore(home).secret("http://127.0.0.1:4001"))
+    assert CredentialStore(home).own("http://127.0.0.1:4001") == "gqt_mine"
+    for node in home.load().nodes:
+        node.key.unlink()
+    assert CredentialStore(home).secret("http://127.0.0.1:4001") == "gqt_mine"
+    assert CredentialStore(Home(home.folder / "nowhere")).secret("http://127.0.0.1:4001") == "gqt_mine"
+
+
+def test_a_token_that_no_header_can_hold_is_named(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GITQUORUM_TOKEN", "one\ntwo")
+    with pytest.raises(CommandError, match="GITQUORUM_TOKEN is not a token") as refused:
+        CredentialStore(home).secret(ELSEWHERE)
+    assert refused.value.code is Exit.USAGE
+
+
+def test_what_git_has_stored_for_an_address_is_used_for_that_address(home: Home, tmp_path: Path) -> None:
+    (tmp_path / ".gitconfig").write_text("[credential]\n\thelper = store\n")
+    (tmp_path / ".git-credentials").write_text("http://bob:gqt_stored@git.example.org\n")
+    assert CredentialStore(home).secret(ELSEWHERE) == "gqt_stored"
+    assert CredentialStore(home).secret("http://other.example.org") == ""
+
+
+def test_an_open_cluster_is_sent_nothing(tmp_path: Path) -> None:
+    home = Home(tmp_path / "state")
+    init(home, base_port=4001, access="open")
+    assert CredentialStore(home).secret("http://127.0.0.1:4001") == ""
+
+
+def test_the_folder_of_one_node_is_enough(tmp_path: Path) -> None:
+    """As in a container: ``/etc/gitquorum``."""
+    home = Home(tmp_path / "state")
+    place = init(home, name="berlin").nodes[0]
+    config = place.config.read_text().replace("http://127.0.0.1:3002", "http://node-2:3001")
+    place.config.write_text(config)
+    alone = Home(place.folder)
+    assert [node.url for node in alone.load().nodes] == ["http://127.0.0.1:3001", "http://node-2:3001", "http://127.0.0.1:3003"]
+    assert is_operator(home, CredentialStore(alone).secret("http://node-2:3001"), "node-2")
+    with pytest.raises(CommandError, match="is the folder of one node"), alone.locked(make=True):
+        pass
+
+
+def test_every_request_says_who_asks(home: Home) -> None:
+    class Own:
+        def secret(self, url: str) -> str:
+            return f"to {url}"
+
+        def own(self, url: str) -> str:
+            return ""
+
+    with answering(Server()) as server:
+        server.answer("GET /livez", 200, {})
+        with acting_with(Own()):
+            client.get(server.url, "/livez")
+        client.get(server.url, "/livez")
+        assert [asked.headers.get("Authorization") for asked in server.asked] == [f"Bearer to {server.url}", None]
+
+
+def test_git_gets_the_secret_where_ps_does_not_show_it(tmp_path: Path) -> None:
+    class Own:
+        def secret(self, url: str) -> str:
+            return "gqo_secret"
+
+        def own(self, url: str) -> str:
+            return ""
+
+    with answering(Server()) as server:
+        server.answer("GET /a/b.git/info/refs?service=git-upload-pack", 404, {})
+        with acting_with(Own()), pytest.raises(CommandError, match="git ls-remote failed"):
+            run_git(tmp_path, "ls-remote", f"{server.url}/a/b.git", node=server.url, headers={"X-One": "two"})
+        (asked,) = server.asked
+    assert (asked.headers["Authorization"], asked.headers["X-One"]) == ("Bearer gqo_secret", "two")
+
+
+# ---------------------------------------------------------------- a shell
+
+
+@pytest.fixture
+def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Home]:
+    """A closed cluster of fake nodes, and its first account."""
+    from node.command.local.up import UpOptions, up
+
+    monkeypatch.setenv("LOGNAME", "Ada")
+    for home in fake_home(tmp_path, monkeypatch):
+        with acting_with(CredentialStore(home)):
+            assert up(home, UpOptions(base_port=base_port(), broker="direct"), Recorder())["account"] == "ada"
+            yield home
+
+
+def shell(home: Home, *commands: str) -> str:
+    """What bash prints after it has evaluated ``gitquorum env``."""
+    from node.command.local.shell import env
+
+    recorder = Recorder()
+    given = env(home, Path("/opt/bin/gitquorum"), recorder)
+    assert not recorder.said
+    done = subprocess.run(
+        ["bash", "-ec", "\n".join(commands)], env={**os.environ, **given}, capture_output=True, text=True, check=True
+    )
+    return done.stdout
+
+
+def fill(url: str) -> str:
+    protocol, _, host = url.partition("://")
+    return f"printf 'protocol={protocol}\\nhost={host}\\n\\n' | GIT_TERMINAL_PROMPT=0 git credential fill || echo none"
+
+
+def test_git_finds_the_token_of_the_first_account_for_every_node(running: Home, capsys: pytest.CaptureFixture[str]) -> None:
+    assert stat.S_IMODE(running.credentials.stat().st_mode) == 0o600
+    for node in running.load().nodes:
+        said = shell(running, fill(node.url))
+        assert "username=ada\npassword=gqt_" in said
+    assert shell(running, fill(ELSEWHERE)) == "none\n"
+    assert shell(running, 'echo "$GITQUORUM_HOME"; echo "${PATH%%:*}"') == f"{running.folder}\n/opt/bin\n"
+    assert "gqt_" not in capsys.readouterr().out
+
+
+def test_the_first_account_is_made_once_and_by_an_operator(running: Home) -> None:
+    from node.command.local.up import UpOptions, up
+
+    wishes = running.load().nodes[0].folder / "wishes"
+    (path, wish, who), (tokens, *_) = map(json.loads, wishes.read_text().splitlines())
+    assert (path, wish, tokens) == ("/access", {"ada": {"kind": "user", "admin": True}}, "/tokens")
+    assert who.startswith("Bearer gqo_")
+    assert up(running, UpOptions(), Recorder())["account"] == "ada"
+    assert len(wishes.read_text().splitlines()) == 2
+    with pytest.raises(CommandError, match="you are ada here; to add bob: gitquorum user add bob --admin"):
+        up(running, UpOptions(admin="bob"), Recorder())
+    wishes.with_name("wiped").touch()
+    assert up(running, UpOptions(admin="rescue"), Recorder())["account"] == "rescue", "all disks were lost"
+
+
+@pytest.mark.parametrize("name", ["gitquorum", "ada lovelace", "x.git"])
+def test_whoever_has_an_impossible_name_is_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    from node.command.local.up import UpOptions, up
+
+    monkeypatch.setenv("LOGNAME", name)
+    for home in fake_home(tmp_path, monkeypatch):
+        assert up(home, UpOptions(nodes=1, base_port=base_port(1), broker="direct"), Recorder())["account"] == "first"
+
+
+def test_a_lost_token_is_made_again(running: Home) -> None:
+    node = running.load().nodes[0]
+    before = running.credentials.read_text()
+    shell(running)
+    assert running.credentials.read_text() == before
+    running.credentials.unlink()
+    assert "password=gqt_" in shell(running, fill(node.url))
+    assert running.credentials.read_text() != before
+
+
+def test_a_revoked_token_is_made_again(running: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+    before = running.credentials.read_text()
+    (running.load().nodes[0].folder / "revoked").write_text(before)
+    assert "password=gqt_" in shell(running, fill(running.load().nodes[0].url))
+    assert running.credentials.read_text() != before
+
+
+def test_what_somebody_else_typed_is_not_kept_for_this_user(running: Home) -> None:
+    """Git stores it, and would take it for everything from then on."""
+    node = running.load().nodes[1]
+    before = running.credentials.read_text()
+    running.credentials.write_text(node.url.replace("://", "://x:gqo_old@").replace(":2", "%3a2") + f"\n{before}")
+    assert "username=ada\npassword=gqt_" in shell(running, fill(node.url))
+    assert "gqo_old" not in running.credentials.read_text()
+
+
+def test_to_evaluate_it_twice_changes_nothing_more(running: Home) -> None:
+    environ = {"GIT_CONFIG_COUNT": "1", "GIT_CONFIG_KEY_0": "user.name", "GIT_CONFIG_VALUE_0": "Ada"}
+    once = git_credentials.environment(git_credentials.settings(running), environ)
+    assert once["GIT_CONFIG_COUNT"] == "7"
+    assert (once["GIT_CONFIG_KEY_0"], once["GIT_CONFIG_VALUE_1"]) == ("user.name", "")
+    assert git_credentials.environment(git_credentials.settings(running), once) == once
+
+
+def test_a_cluster_that_is_down_still_gives_an_environment(running: Home) -> None:
+    from node.command.local.down import down
+    from node.command.local.shell import env
+
+    down(running, Recorder())
+    running.credentials.unlink()
+    output = Recorder()
+    assert env(running, Path("gitquorum"), output)["GITQUORUM_HOME"] == str(running.folder)
+    assert "run it again when the cluster is up" in output.said[0]

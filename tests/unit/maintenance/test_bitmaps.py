@@ -1,0 +1,221 @@
+"""K5, on a whole node with real git: a large repository has a bitmap, whatever happens to its packs."""
+
+import asyncio
+import os
+import subprocess
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+from structlog.testing import capture_logs
+
+from node.access.rules import Credential
+from node.maintenance import obsolete_packs, pack_scheduler
+from node.ports.errors import PackRefused
+from node.ports.service import Command
+from node.protocol.ids import ZERO_OID, Oid, RefName
+from node.protocol.outcome import OutcomeKind
+from node.protocol.register import Register
+from node.replica import applier
+from node.storage.git import repacker
+from node.storage.git.multi_pack_index import beside_index, bitmap_of, named_in_index, trailed
+from node.storage.git.process import GitLimits
+from node.storage.git.store import DiskObjects
+from node.storage.git.upload_pack import SETTINGS
+from tests.kit.repacked import files_of, pack_files, push
+from tests.kit.runtime import A, Cluster, stream, until
+from tests.kit.storage import MAIN, NAME, Thing, git, history
+
+LARGE: dict[str, Any] = {"bitmap_objects": 600, "replaced_packs_keep_s": 0.05}
+
+
+@pytest.fixture(autouse=True)
+def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(applier, "SYNC_DELAY_S", 0.02)
+    monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
+    monkeypatch.setattr(obsolete_packs, "SYNC_POLL_S", 0.02)
+    monkeypatch.setattr(obsolete_packs, "BITMAP_LATER_S", 0.02)
+    monkeypatch.setattr(repacker, "NICE", 0)
+
+
+async def grown(cluster: Cluster, parent: Thing | None, commits: int) -> Thing:
+    things = history(commits, parent.raw if parent else b"", parent)
+    await push(cluster, A, MAIN, parent, things)
+    return things[-1]
+
+
+async def covered(cluster: Cluster, packs: int) -> Path:
+    """Waits until the repository has so many packs, and one bitmap for exactly these. git finds that bitmap right."""
+    replica, folder = await cluster[A].replica(), cluster[A].store.path(str(NAME))
+
+    def done() -> bool:
+        listed = replica.register
+        tidy = len(listed.packs) == packs and pack_files(folder) == files_of(listed)
+        return tidy and named_in_index(folder) == set(listed.packs) and bool(bitmap_of(folder))
+
+    await until(done, every_s=0.02)
+    await until(lambda: sum(path.suffix == ".bitmap" for path in beside_index(folder / "objects" / "pack")) == 1)
+    git("-C", folder, "rev-list", "--test-bitmap", MAIN)
+    assert "missing" not in git("-C", folder, "fsck", "--strict")
+    return folder
+
+
+async def test_it_comes_with_size_and_is_renewed_by_large_pushes_and_joins(tmp_path: Path) -> None:
+    async with Cluster((A,), disks=tmp_path, join_packs=5, **LARGE) as cluster:
+        await cluster.create()
+        with capture_logs() as logs:
+            tip = await grown(cluster, await grown(cluster, None, 10), 1000)
+            await covered(cluster, 2)
+            tip = await grown(cluster, tip, 200)
+            await covered(cluster, 3)
+            await grown(cluster, await grown(cluster, tip, 1), 1)
+            await covered(cluster, 2)
+        assert [line["event"] for line in logs if line["event"].startswith("bitmap")] == ["bitmap made"] * 3
+        assert not [line for line in logs if line["log_level"] in ("warning", "error")]
+
+
+async def test_the_regular_rewrite_of_the_index_leaves_it_alone(tmp_path: Path) -> None:
+    async with Cluster((A,), disks=tmp_path, **LARGE) as cluster:
+        await cluster.create()
+        await grown(cluster, None, 300)
+        before = bitmap_of(folder := await covered(cluster, 1))
+        store = cluster[A].store
+        assert store._repositories.indexes.index_packs(store._git, str(NAME)) == ""
+        assert bitmap_of(folder) == before
+
+
+async def test_a_sweep_does_not_wait_for_the_next_one(tmp_path: Path) -> None:
+    async with Cluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 0.5}) as cluster:
+        await cluster.create()
+        await grown(cluster, None, 300)
+        await push(cluster, A, "refs/heads/gone", None, gone := history(100, b"gone"))
+        folder, bench = await covered(cluster, 2), cluster[A].store.repacker
+        make, seen = bench.make_bitmap, []
+
+        async def watched(register: Register) -> None:
+            seen.append(gone[-1].oid in git("-C", folder, "cat-file", "--batch-all-objects", "--batch-check"))
+            await make(register)
+
+        bench.make_bitmap = watched
+        await push(cluster, A, "refs/heads/gone", gone[-1], [])
+        await cluster[A].service.mark(NAME, by=Credential(), now=True)
+        await covered(cluster, 1)
+        assert set(seen) == {False}, "one that is late gives way to the deletion, and is begun again"
+
+
+async def test_after_a_restart_swept_packs_wait_for_no_bitmap(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(repacker.DiskRepacker, "make_bitmap", lambda *_: asyncio.Event().wait())
+    async with Cluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 2.5}) as cluster:
+        await cluster.create()
+        await grown(cluster, None, 300)
+        await push(cluster, A, "refs/heads/gone", None, gone := history(1, b"gone"))
+        await push(cluster, A, "refs/heads/gone", gone[-1], [])
+        await cluster[A].service.mark(NAME, by=Credential(), now=True)
+        folder = cluster[A].store.path(str(NAME))
+        await until(lambda: any(file.endswith(".replaced") for file in pack_files(folder)), 60, every_s=0.02)
+        await cluster[A].release().stop()
+        cluster[A].store = DiskObjects(tmp_path / A, GitLimits(free_bytes_min=0))
+        await cluster[A].start()
+        await until(lambda: not any(file.endswith(".replaced") for file in pack_files(folder)), 60, every_s=0.02)
+
+
+async def test_a_restart_does_not_give_a_bitmap_the_time_that_swept_packs_have_waited(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(repacker.DiskRepacker, "make_bitmap", lambda *_: asyncio.Event().wait())
+    monkeypatch.setattr(obsolete_packs, "PAGES_S", 0.0)
+    async with Cluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 600.0}) as cluster:
+        await cluster.create()
+        await grown(cluster, None, 300)
+        await push(cluster, A, "refs/heads/gone", None, gone := history(1, b"gone"))
+        await push(cluster, A, "refs/heads/gone", gone[-1], [])
+        await cluster[A].service.mark(NAME, by=Credential(), now=True)
+        folder = cluster[A].store.path(str(NAME))
+        await until(lambda: sum(file.endswith(".idx") for file in pack_files(folder)) == 1, 60, every_s=0.02)
+        await cluster[A].release().stop()
+        for hidden in folder.glob("objects/pack/*.replaced"):
+            os.utime(hidden, (time.time() - 596,) * 2)
+        cluster[A].store = DiskObjects(tmp_path / A, GitLimits(free_bytes_min=0))
+        await cluster[A].start()
+        await until(lambda: not any(file.endswith(".replaced") for file in pack_files(folder)), 60, every_s=0.02)
+
+
+async def test_swept_packs_are_hidden_and_deleted_although_no_bitmap_ever_ends(tmp_path: Path) -> None:
+    async with Cluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 1.5}) as cluster:
+        begun = []
+
+        async def endless(register: Register) -> None:
+            begun.append(register.marked)
+            await asyncio.Event().wait()
+
+        cluster[A].store.repacker.make_bitmap = endless
+        await cluster.create()
+        await grown(cluster, None, 300)
+        await push(cluster, A, "refs/heads/gone", None, gone := history(1, b"gone"))
+        await push(cluster, A, "refs/heads/gone", gone[-1], [])
+        await until(lambda: begun)
+        await cluster[A].service.mark(NAME, by=Credential(), now=True)
+        replica, folder = await cluster[A].replica(), cluster[A].store.path(str(NAME))
+        await until(lambda: len(replica.register.packs) == 1 and pack_files(folder) == files_of(replica.register), 30, 0.02)
+        await until(lambda: begun[-1], every_s=0.02)
+
+
+async def test_a_clone_gets_no_delta_without_its_base(tmp_path: Path) -> None:
+    """A forced push from a shallow clone. Its thin pack is the largest, and stands on a file that no ref reaches any more."""
+    work, text = tmp_path / "work", "".join(f"{number**7}\n" for number in range(500))
+    git("init", "--quiet", work)
+
+    async def pushed(old: Oid, *amend: str) -> Oid:
+        git("-C", work, "add", "--all")
+        git("-C", work, "-c", "user.name=a", "-c", "user.email=a@b", "commit", "--quiet", "--message=m", *amend)
+        new = Oid(git("-C", work, "rev-parse", "HEAD").strip())
+        words = ["git", "pack-objects", "--revs", "--stdout", "--thin", "--shallow", "--quiet"]
+        tips = f"{new}\n" + f"^{old}\n" * (old != ZERO_OID)
+        made = await asyncio.to_thread(subprocess.run, words, cwd=work, input=tips.encode(), capture_output=True, check=True)
+        outcome = await cluster[A].service.push(NAME, [Command(RefName(MAIN), old, new)], stream(made.stdout), by=Credential())
+        assert outcome.kind is OutcomeKind.COMMITTED
+        return new
+
+    (tmp_path / "disks").mkdir()
+    async with Cluster((A,), disks=tmp_path / "disks", **LARGE) as cluster:
+        await cluster.create()
+        (work / "a").write_text(text)
+        first = await pushed(ZERO_OID)
+        (work / "a").write_text(f"{text}more\n")
+        for number in range(800):
+            (work / f"f{number}").write_text(str(number))
+        await pushed(first, "--amend")
+        server = " ".join(["git", *(f"-c {key}={value}" for key, value in SETTINGS.items()), "upload-pack"])
+        git("clone", "--quiet", "--bare", "--upload-pack", server, f"file://{await covered(cluster, 2)}", tmp_path / "clone")
+
+
+async def test_a_damaged_one_is_found_and_made_anew(tmp_path: Path) -> None:
+    async with Cluster((A,), disks=tmp_path, **LARGE) as cluster:
+        await cluster.create()
+        await grown(cluster, None, 300)
+        bitmap = bitmap_of(await covered(cluster, 1))
+        assert bitmap is not None
+        content = bytearray(bitmap.read_bytes())
+        content[len(content) // 2] ^= 1
+        os.chmod(bitmap, 0o644)
+        bitmap.write_bytes(content)
+        cluster[A].runtime.integrity.begin(None)
+        await until(lambda: not bitmap.exists() or trailed(bitmap))
+        anew = bitmap_of(await covered(cluster, 1))
+        assert anew is not None
+        assert trailed(anew)
+
+
+async def test_a_failure_is_told_once_and_delays_nothing(tmp_path: Path) -> None:
+    async def failing(_: object) -> None:
+        raise PackRefused("out of memory")
+
+    async with Cluster((A,), disks=tmp_path, join_packs=3, **LARGE) as cluster:
+        cluster[A].store.repacker.make_bitmap = failing
+        await cluster.create()
+        replica, folder = await cluster[A].replica(), cluster[A].store.path(str(NAME))
+        with capture_logs() as logs:
+            await grown(cluster, await grown(cluster, await grown(cluster, None, 300), 1), 1)
+            await until(lambda: len(replica.register.packs) < 3 and pack_files(folder) == files_of(replica.register))
+        assert [line["reason"] for line in logs if line["event"] == "bitmap not made"] == ["out of memory"]

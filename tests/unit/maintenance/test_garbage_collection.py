@@ -1,0 +1,579 @@
+"""K3 on whole nodes with real git: what a sweep takes, what it leaves, and pushes that meet one.
+
+``GITQUORUM_TEST_SWEEP_STEPS`` (300) is the length of the random run. Runs with different ``--seed`` add up.
+"""
+
+import asyncio
+import os
+import random
+import sys
+import time
+from collections import Counter
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from structlog.testing import capture_logs
+
+from node.access.records import REGISTER
+from node.access.rules import Credential
+from node.maintenance import garbage_collection, obsolete_packs, pack_scheduler
+from node.ports.errors import PackRefused
+from node.ports.service import Command
+from node.protocol.change import ChangeKind, PackRef
+from node.protocol.ids import ZERO_OID, NodeId, Oid, RefName, RepoId
+from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.register import Register
+from node.replica import applier, catch_up
+from node.storage.git import repacker
+from node.storage.git.process import GitLimits
+from node.storage.git.store import DiskObjects
+from tests.kit import insides
+from tests.kit.access import user
+from tests.kit.repacked import files_of, pack_files, push
+from tests.kit.runtime import A, B, C, Cluster, stream, until
+from tests.kit.storage import MAIN, NAME, Thing, blob, commit, git, history, pack_of, tag, tree
+
+SOON: dict[str, Any] = {"replaced_packs_keep_s": 0.05}
+TOPIC, AGAIN = RefName("refs/heads/topic"), RefName("refs/heads/again")
+DAY_MS = 86_400_000
+
+
+@pytest.fixture(autouse=True)
+def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(applier, "SYNC_DELAY_S", 0.02)
+    monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
+    monkeypatch.setattr(pack_scheduler, "RETRY_S", 0.05)
+    monkeypatch.setattr(obsolete_packs, "SYNC_POLL_S", 0.02)
+    monkeypatch.setattr(repacker, "NICE", 0)  # beside other tests its git would take seconds
+
+
+async def with_garbage(cluster: Cluster, content: bytes = b"password\n") -> tuple[list[Thing], list[Thing]]:
+    """(the objects of main, those of a deleted branch)."""
+    await cluster.create()
+    main = history(2)
+    gone = history(2, content, main[-1])
+    await push(cluster, A, MAIN, None, main)
+    await push(cluster, A, TOPIC, None, gone)
+    await push(cluster, A, TOPIC, gone[-1], [])
+    return main, gone
+
+
+async def mark(cluster: Cluster, node: NodeId = A, *, now: bool = True) -> None:
+    outcome = await cluster[node].service.mark(NAME, by=Credential(), now=now)
+    assert outcome.kind is OutcomeKind.COMMITTED, outcome
+
+
+async def create(cluster: Cluster, node: NodeId, ref: RefName, new: Thing, *sent: Thing) -> Outcome:
+    outcome: Outcome = await cluster[node].service.push(
+        NAME, [Command(ref, ZERO_OID, new.oid)], stream(pack_of(*sent)), by=Credential()
+    )
+    return outcome
+
+
+async def swept(cluster: Cluster) -> set[str]:
+    """Waits for the end of the sweep, and of the old files. Returns the objects that every node has then."""
+    found = []
+    for box in (cluster[node] for node in cluster.nodes if cluster[node].up):
+        await cluster.read(box.node)
+        replica, folder = await box.replica(), box.store.path(str(NAME))
+
+        def done(it: Any = replica, folder: Path = folder) -> bool:
+            return not it.register.marked_packs and pack_files(folder) == files_of(it.register)
+
+        await until(done, 60, every_s=0.02)
+        await replica.place()
+        git("-C", folder, "fsck", "--strict", "--no-dangling")
+        listed = git("-C", folder, "cat-file", "--batch-all-objects", "--batch-check=%(objectname)")
+        git("-C", folder, "rev-list", "--objects", "--stdin", stdin=listed.encode())  # also what no ref reaches is whole
+        found.append(set(listed.split()))
+    assert all(each == found[0] for each in found)
+    return found[0]
+
+
+def names(*things: Thing) -> set[str]:
+    return {thing.oid for thing in things}
+
+
+def held_up(part: Any, method: str) -> tuple[asyncio.Event, asyncio.Event]:
+    """(set when the method is called, to be set so that it goes on)."""
+    real, reached, go_on = getattr(part, method), asyncio.Event(), asyncio.Event()
+
+    async def waiting(*arguments: Any, **options: Any) -> Any:
+        reached.set()
+        await go_on.wait()
+        return await real(*arguments, **options)
+
+    setattr(part, method, waiting)
+    return reached, go_on
+
+
+async def test_every_node_loses_what_no_ref_reaches_and_nothing_else(tmp_path: Path) -> None:
+    async with Cluster(disks=tmp_path, **SOON) as cluster:
+        main, _ = await with_garbage(cluster)
+        key = blob(b"a tag of a file\n")
+        await push(cluster, B, "refs/tags/key", None, tagged := [key, tag(key)])
+        with capture_logs() as logs:
+            await mark(cluster, C)
+            assert await swept(cluster) == names(*main, *tagged)
+        assert not [line for line in logs if line["log_level"] in ("warning", "error")]
+        assert "1 sweep replaced 3 packs and saved " in cluster[B].service.state().maintenance
+        activity = await cluster[C].service.overview.activity(lambda _: True, 20, earlier=True)
+        assert {each.kind for each in activity.pushes} == {ChangeKind.CREATE, ChangeKind.UPDATE}
+
+
+async def test_a_node_that_rejoins_hides_the_swept_packs_that_history_has_brought(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The first page of history is placed before the sweep is known. Nobody uses the repository afterwards."""
+    monkeypatch.setattr(catch_up, "HISTORY_PAGE", 4)
+    monkeypatch.setattr(obsolete_packs, "PAGES_S", 0.05)
+    async with Cluster(disks=tmp_path) as cluster:
+        await with_garbage(cluster)
+        await mark(cluster)
+        replica = await cluster[A].replica()
+        await until(lambda: not replica.register.marked_packs, 30, every_s=0.02)
+        await cluster[C].release().stop()
+        cluster[C].wipe()
+        cluster[C].store = DiskObjects(tmp_path / "empty", GitLimits(free_bytes_min=0))
+        await cluster[C].start()
+        folder = cluster[C].store.path(str(NAME)) / "objects" / "pack"
+        await until(lambda: any(folder.glob("*.replaced")), 30, every_s=0.02)
+        await until(lambda: {path.stem for path in folder.glob("*.idx")} == set(replica.register.packs), every_s=0.02)
+
+
+async def test_what_refs_reached_lately_stays_until_its_days_are_over(tmp_path: Path) -> None:
+    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+        main, old = await with_garbage(cluster)
+        clock, wall_ms = cluster[A].clock, cluster[A].clock.wall_ms
+        clock.wall_ms = lambda: wall_ms() + 10 * DAY_MS  # type: ignore[method-assign]
+        await push(cluster, A, TOPIC, None, young := history(1, b"young", old[2]))
+        await push(cluster, A, TOPIC, young[-1], [])
+        await mark(cluster, now=False)
+        assert await swept(cluster) == names(*main, *old, *young)
+        clock.wall_ms = lambda: wall_ms() + 15 * DAY_MS  # type: ignore[method-assign]
+        await mark(cluster, now=False)
+        assert await swept(cluster) == names(*main, *old[:3], *young), "a young commit keeps its old parent"
+        await mark(cluster)
+        assert await swept(cluster) == names(*main)
+        await mark(cluster, now=False)
+        assert await swept(cluster) == names(*main), "it does not ask for what the last sweep has taken"
+
+
+@pytest.mark.parametrize("held", ["before the sweep", "before the old packs are hidden"])
+@pytest.mark.parametrize("sends", ["nothing", "a commit", "a large file"])
+async def test_a_push_that_stands_on_marked_objects_brings_them_along(tmp_path: Path, held: str, sends: str) -> None:
+    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+        main, gone = await with_garbage(cluster)
+        store = cluster[A].store
+        reached, go_on = (
+            held_up(store.repacker, "sweep") if held == "before the sweep" else held_up(store.obsolete_packs, "leave_out")
+        )
+        await mark(cluster)
+        await asyncio.wait_for(reached.wait(), 30)
+        new = [] if sends == "nothing" else history(1, os.urandom(100_000) if "large" in sends else b"new", gone[2])
+        assert (await create(cluster, A, AGAIN, (gone[:3] + new)[-1], *new)).kind is OutcomeKind.COMMITTED
+        go_on.set()
+        assert await swept(cluster) == names(*main, *gone[:3], *new)
+
+
+async def test_a_plain_push_does_not_stand_on_packs_from_before_the_mark(tmp_path: Path) -> None:
+    """G4 remembers the objects of the last pushes, and asks no git."""
+    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+        main, gone = await with_garbage(cluster)
+        await mark(cluster)
+        assert await swept(cluster) == names(*main)
+        new = history(1, b"new\n", gone[-1])
+        with pytest.raises(PackRefused, match="did not receive expected object"):
+            await create(cluster, A, AGAIN, new[-1], *new)
+
+
+@pytest.mark.parametrize("size", [10, 100_000])
+async def test_a_push_that_a_mark_overtakes_is_examined_again(tmp_path: Path, size: int) -> None:
+    async with Cluster(disks=tmp_path, **SOON) as cluster:
+        main, gone = await with_garbage(cluster)
+        await cluster.read(B)
+        submitted, submit = held_up(cluster[B].service.writes, "submit")
+        _, sweep = held_up(cluster[A].store.repacker, "sweep")
+        new = history(1, random.randbytes(size), gone[2])
+        pushing = asyncio.create_task(create(cluster, B, AGAIN, new[-1], *new))
+        await asyncio.wait_for(submitted.wait(), 30)
+        await mark(cluster)
+        submit.set()
+        assert (await pushing).kind is OutcomeKind.COMMITTED
+        sweep.set()
+        assert await swept(cluster) == names(*main, *gone[:3], *new)
+
+
+@pytest.mark.parametrize("lie", ["loses an object", "keeps one too many"])
+async def test_a_node_whose_git_lies_replaces_no_pack_and_another_one_sweeps(tmp_path: Path, lie: str) -> None:
+    async with Cluster(disks=tmp_path, join_quiet_s=4.0, **SOON) as cluster:
+        main, gone = await with_garbage(cluster)
+        liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.sweep
+        _, go_on = zip(*(held_up(cluster[node].store.repacker, "sweep") for node in (B, C)), strict=True)
+
+        async def lying(name: str, packs: Sequence[PackRef], roots: Collection[Oid]) -> PackRef:
+            made: PackRef = await honest(name, packs, [main[2].oid] if lie == "loses an object" else [*roots, gone[0].oid])
+            return made
+
+        liar.sweep, liar.check_swept = lying, lambda *_: asyncio.sleep(0)
+        with capture_logs() as logs:
+            await mark(cluster)
+            await until(lambda: any(line["event"] in ("packs not swept", "packs swept") for line in logs))
+        assert any(line["event"] == "joined pack refused" for line in logs)
+        assert (await cluster.read(A)).marked_packs
+        for each in go_on:
+            each.set()
+        assert await swept(cluster) == names(*main)
+
+
+async def test_a_node_calls_its_slow_sweep_off_when_a_peer_has_the_pack(tmp_path: Path) -> None:
+    """A node runs one git for maintenance at a time. Its check of the peer's pack would wait for its own."""
+    async with Cluster((A, B), disks=tmp_path, join_quiet_s=2.0, **SOON) as cluster:
+        main, _ = await with_garbage(cluster)
+        slow, begun = cluster[A].store.repacker, asyncio.Event()
+        _, go_on = held_up(cluster[B].store.repacker, "sweep")
+
+        async def for_ever(*_: object) -> None:
+            async with slow._turn:
+                begun.set()
+                await asyncio.Event().wait()
+
+        slow.sweep = for_ever
+        await mark(cluster)
+        await asyncio.wait_for(begun.wait(), 30)
+        assert cluster[A].service.state().maintenance == f"{NAME.key} is being swept"
+        with capture_logs() as logs:
+            go_on.set()
+            assert await swept(cluster) == names(*main)
+        assert f"{B} was faster" in {line["reason"] for line in logs if line["event"] == "packing called off"}
+        await until(lambda: cluster[A].service.state().maintenance.startswith("1 sweep replaced"))
+
+
+async def test_a_fast_node_whose_packs_are_refused_does_not_call_the_others_off_for_ever(tmp_path: Path) -> None:
+    async with Cluster((A, B), disks=tmp_path, join_quiet_s=0.05, **SOON) as cluster:
+        _, gone = await with_garbage(cluster)
+        liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.sweep
+        reached, _ = held_up(cluster[B].store.repacker, "sweep")
+        rounds, pauses_s = asyncio.Queue[None](), []
+
+        async def lying(name: str, packs: Sequence[PackRef], roots: Collection[Oid]) -> PackRef:
+            await reached.wait()
+            reached.clear()
+            pauses_s.append([insides.packing(cluster[node].runtime)._sweeps[NAME.key].pause_s for node in (A, B)])
+            rounds.put_nowait(None)
+            made: PackRef = await honest(name, packs, [*roots, gone[0].oid])
+            return made
+
+        liar.sweep, liar.check_swept = lying, lambda *_: asyncio.sleep(0)
+        await mark(cluster)
+        for _ in range(2):
+            await asyncio.wait_for(rounds.get(), 60)
+        assert pauses_s[1][0] > pauses_s[1][1], "they would begin together for ever, and the liar would win"
+
+
+async def test_a_second_mark_calls_the_first_sweep_off(tmp_path: Path) -> None:
+    """The admin forgets --now, and repeats the command with it. The password does not wait for two sweeps."""
+    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+        main, _ = await with_garbage(cluster)
+        repacker, sweep = cluster[A].store.repacker, cluster[A].store.repacker.sweep
+        reached, _ = held_up(repacker, "sweep")
+        await mark(cluster, now=False)
+        await asyncio.wait_for(reached.wait(), 30)
+        repacker.sweep = sweep
+        await mark(cluster)
+        assert await swept(cluster) == names(*main)
+
+
+async def test_a_pack_that_is_called_off_in_its_last_moment_leaves_the_stage(tmp_path: Path) -> None:
+    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+        main, _ = await with_garbage(cluster)
+        await (replica := await cluster[A].replica()).place()
+        repacker, loop = cluster[A].store.repacker, asyncio.get_running_loop()
+        adopt = repacker._stage.adopt
+
+        def cancelling(folder: Path, pack: PackRef) -> None:
+            adopt(folder, pack)
+            loop.call_soon_threadsafe(job.cancel)
+
+        repacker._stage.adopt = cancelling
+        job = asyncio.create_task(repacker.sweep(str(NAME), replica.register.needs(0).packs, [main[-1].oid]))
+        await asyncio.wait([job])
+        assert job.cancelled()
+        assert [left_s < 900 for left_s in staged(cluster, A).values()] == [True]
+
+
+async def test_packs_are_joined_during_a_sweep_but_not_with_marked_ones(tmp_path: Path) -> None:
+    async with Cluster(disks=tmp_path, join_packs=4, join_quiet_s=400.0, **SOON) as cluster:
+        main, _ = await with_garbage(cluster)
+        _, go_on = held_up(cluster[A].store.repacker, "sweep")
+        await mark(cluster)
+        for number in range(4):
+            await push(cluster, B, MAIN, main[-1], new := history(1, b"%d" % number, main[-1]))
+            main += new
+        insides.packing(cluster[B].runtime)._plans[NAME.key] = pack_scheduler._Plan(0.0, quiet=False)
+        replica = await cluster[B].replica()
+        await until(lambda: len(replica.register.packs) == 3)
+        assert len(replica.register.marked_packs) == 2
+        go_on.set()
+        assert await swept(cluster) == names(*main)
+
+
+async def test_a_node_that_was_away_for_the_sweep_loses_the_objects_too(tmp_path: Path) -> None:
+    async with Cluster(disks=tmp_path, **SOON) as cluster:
+        main, gone = await with_garbage(cluster)
+        await cluster.read(C)
+        away = cluster[C].release()
+        cluster.network.down.add(C)
+        await push(cluster, A, TOPIC, None, missed := history(1, b"missed", gone[-1]))
+        await push(cluster, A, TOPIC, missed[-1], [])
+        await mark(cluster)
+        await swept(cluster)
+        for node in (A, B):
+            cluster[node].store._stage.small._held.clear()  # a minute later
+        cluster[C]._runtime = away
+        cluster.network.down.discard(C)
+        replica = await cluster[C].replica()
+        await until(lambda: replica.register.marked > 0)
+        assert await swept(cluster) == names(*main)
+
+
+async def test_a_repository_without_refs_is_left_empty_and_takes_pushes(tmp_path: Path) -> None:
+    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+        await cluster.create()
+        await mark(cluster)
+        await push(cluster, A, "refs/tags/only", None, things := history(1))
+        await push(cluster, A, "refs/tags/only", things[-1], [])
+        await mark(cluster)
+        assert await swept(cluster) == set()
+        await push(cluster, A, MAIN, None, things)
+        assert await swept(cluster) == names(*things)
+
+
+@pytest.mark.parametrize(("days", "share", "goes"), [(15, 0.25, True), (13, 0.25, False), (15, 0.0, False)])
+async def test_the_scrub_begins_a_sweep_that_frees_enough(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, days: int, share: float, goes: bool
+) -> None:
+    monkeypatch.setattr(garbage_collection, "FREED_BYTES_MIN", 10_000)
+    async with Cluster((A,), disks=tmp_path, sweep_share=share, **SOON) as cluster:
+        main, gone = await with_garbage(cluster, os.urandom(20_000))
+        wall_ms = cluster[A].clock.wall_ms
+        cluster[A].clock.wall_ms = lambda: wall_ms() + days * DAY_MS  # type: ignore[method-assign]
+        reached, go_on = held_up(insides.sweeping(cluster[A].runtime), "consider")
+        go_on.set()
+        cluster[A].runtime.integrity.begin(None)
+        await until(reached.is_set if share else lambda: cluster[A].runtime.integrity.state().ended_at_ms, 30)
+        await asyncio.sleep(2 * pack_scheduler.TICK_S)
+        await until(lambda: not insides.packing(cluster[A].runtime)._working)
+        assert await swept(cluster) == names(*main, *([] if goes else gone))
+
+
+async def test_a_sweep_that_was_asked_for_goes_before_all_that_the_scrub_suggests(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A thorough pass suggests every repository, faster than they are considered."""
+    monkeypatch.setattr(garbage_collection, "FREED_BYTES_MIN", 100)
+    monkeypatch.setattr(pack_scheduler, "TICK_S", 0.25)  # all of them take four minutes
+    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+        main, _ = await with_garbage(cluster)
+        register, context = await cluster.read(A), insides.context(cluster[A].runtime)
+        for number in range(1000):
+            context.moves.walked(replace(register, repository=RepoId(f"other/r{number}")))
+        await asyncio.sleep(2 * pack_scheduler.TICK_S)
+        await mark(cluster)
+        assert await swept(cluster) == names(*main)
+
+
+async def test_access_rights_are_never_swept(tmp_path: Path) -> None:
+    async with Cluster((A,), disks=tmp_path, access="tokens") as cluster:
+        await cluster[A].service.edit_access(Credential(operator=A), {"bob": user("bob")})
+        assert garbage_collection.obstacle_to_sweep(insides.context(cluster[A].runtime), await cluster.read(A, REGISTER))
+
+
+async def test_a_repair_does_not_bring_a_swept_pack_back_for_a_push_to_stand_on(tmp_path: Path) -> None:
+    async with Cluster(disks=tmp_path, **SOON) as cluster:
+        _, gone = await with_garbage(cluster)
+        register = await cluster.read(B)
+        replica, store = await cluster[B].replica(), cluster[B].store
+        await until(lambda: replica.synced >= register.position.version)
+        folder, garbage = store.path(str(NAME)), register.needs(0).packs[-1]
+        (folder / "objects/pack" / f"{garbage.name}.pack").unlink()
+        real, downloaded, go_on = store.repairer.restage, asyncio.Event(), asyncio.Event()
+
+        async def slow(*arguments: Any) -> None:  # a download that takes longer than the sweep
+            await real(*arguments)
+            downloaded.set()
+            await go_on.wait()
+
+        store.repairer.restage = slow
+        repair = asyncio.create_task(cluster[B].runtime.integrity.repair(NAME.key))
+        await asyncio.wait_for(downloaded.wait(), 30)
+        await mark(cluster)
+        await swept(cluster)
+        assert await replica.is_swept()  # any page or push asks this
+        go_on.set()
+        assert not (await repair).problem
+        assert (await create(cluster, B, AGAIN, gone[-1])).kind is OutcomeKind.REJECTED
+
+
+def staged(cluster: Cluster, node: NodeId) -> dict[str, int]:
+    """For how many seconds each file stays on the stage."""
+    stage = cluster[node].store._stage
+    return {
+        key[:8]: round(at - time.monotonic()) for key, at in stage._condemned.items() if (stage.folder / f"{key}.pack").exists()
+    }
+
+
+async def test_a_pack_that_a_late_peer_downloads_leaves_the_stage_within_15_minutes(tmp_path: Path) -> None:
+    async with Cluster(disks=tmp_path, **SOON) as cluster:
+        await cluster.create()
+        await push(cluster, A, MAIN, None, main := history(1))
+        await cluster.read(C)
+        away = cluster[C].release()
+        cluster.network.down.add(C)
+        await push(cluster, A, TOPIC, None, gone := history(1, os.urandom(200_000), main[-1]))
+        await (await cluster[A].replica()).place()
+        await cluster.read(B)
+        await (await cluster[B].replica()).place()
+        cluster[C]._runtime = away
+        cluster.network.down.discard(C)
+        await until(lambda: not any(insides.peers(cluster[node].runtime).suspected for node in cluster.nodes), every_s=0.02)
+        await cluster.read(C)
+        await push(cluster, A, TOPIC, gone[-1], [])
+        await mark(cluster)
+        await swept(cluster)
+        left = {node: staged(cluster, node) for node in (A, B, C)}
+        assert all(s < 900 for each in left.values() for s in each.values()), left
+
+
+async def test_a_pack_that_a_promise_has_named_leaves_the_stage(tmp_path: Path) -> None:
+    """B's claim makes A look for the packs of its last accepted change, which is placed already."""
+    async with Cluster(disks=tmp_path, **SOON) as cluster:
+        await cluster.create()
+        await push(cluster, A, MAIN, None, things := history(1, os.urandom(100_000)))
+        await (await cluster[A].replica()).place()
+        await push(cluster, B, MAIN, things[-1], history(1, b"next", things[-1]))
+        await cluster.read(A)
+        await (await cluster[A].replica()).place()
+        assert len(staged(cluster, A)) == 1
+
+
+async def test_a_repaired_pack_leaves_the_stage_within_15_minutes(tmp_path: Path) -> None:
+    async with Cluster(disks=tmp_path, **SOON) as cluster:
+        await with_garbage(cluster)
+        register = await cluster.read(B)
+        replica = await cluster[B].replica()
+        await until(lambda: replica.synced >= register.position.version)
+        (cluster[B].store.path(str(NAME)) / "objects/pack" / f"{register.needs(0).packs[-1].name}.pack").unlink()
+        await cluster[B].runtime.integrity.repair(NAME.key)
+        await mark(cluster)
+        await swept(cluster)
+        assert all(s < 900 for s in staged(cluster, B).values()), staged(cluster, B)
+
+
+async def test_a_node_that_restarts_deletes_its_hidden_packs(tmp_path: Path) -> None:
+    async with Cluster(disks=tmp_path, replaced_packs_keep_s=2.0) as cluster:
+        await with_garbage(cluster)
+        await mark(cluster)
+        folder = cluster[C].store.path(str(NAME))
+        await until(lambda: any(file.endswith(".replaced") for file in pack_files(folder)), every_s=0.02)
+        await cluster[C].release().stop()
+        cluster[C].store = DiskObjects(tmp_path / C, GitLimits(free_bytes_min=0))
+        await cluster[C].start()
+        register = await cluster.read(A)
+        await until(lambda: pack_files(folder) == files_of(register), every_s=0.02)
+
+
+async def test_a_swept_pack_that_a_second_mark_overtakes_leaves_the_stage_within_15_minutes(tmp_path: Path) -> None:
+    """The first pack is made already."""
+    async with Cluster(disks=tmp_path, **SOON) as cluster:
+        await with_garbage(cluster, os.urandom(100_000))
+        reached, go_on = held_up(insides.packing(cluster[A].runtime)._replacing, "propose")
+        await mark(cluster, now=False)
+        await asyncio.wait_for(reached.wait(), 30)
+        await mark(cluster)
+        for node in (B, C):
+            await cluster.read(node)
+            await (await cluster[node].replica()).place()
+        go_on.set()
+        await swept(cluster)
+        left = {node: staged(cluster, node) for node in (A, B, C)}
+        assert all(s < 900 for each in left.values() for s in each.values()), left
+
+
+class Client:
+    """Pushes branches of its own, deletes them, and builds on old commits without sending them."""
+
+    def __init__(self, cluster: Cluster, seed: int, counts: Counter[str]) -> None:
+        self._cluster, self._rng, self._seed, self._counts = cluster, random.Random(seed), seed, counts
+        self._commits: list[Thing] = []
+        self.refs: dict[RefName, Oid] = {}
+
+    async def step(self, number: int) -> None:
+        rng, node = self._rng, self._rng.choice((A, B, C))
+        ref, draw = RefName(f"refs/heads/{self._seed}-{rng.randrange(3)}"), rng.random()
+        if draw < 0.05:
+            outcome = await self._cluster[node].service.mark(NAME, by=Credential(), now=rng.random() < 0.8)
+            self._counts[f"mark {outcome.kind.value}"] += 1
+        elif draw < 0.3 and ref in self.refs:
+            await self._push(node, "deletion", ref, ZERO_OID)
+        elif draw < 0.45 and self._commits:
+            await self._push(node, "old commit", ref, rng.choice(self._commits[-12:]).oid)
+        else:
+            file = blob(rng.randbytes(70_000) if draw > 0.98 else b"%d %d\n" % (self._seed, number))
+            root = tree((b"100644", b"file", file))
+            made = commit(root, *rng.sample(self._commits[-6:], min(len(self._commits), rng.choice((0, 1, 1, 2)))))
+            if await self._push(node, "new commit", ref, made.oid, file, root, made):
+                self._commits.append(made)
+
+    async def _push(self, node: NodeId, what: str, ref: RefName, new: Oid, *sent: Thing) -> bool:
+        command = Command(ref, self.refs.get(ref, ZERO_OID), new)
+        try:
+            kind = (await self._cluster[node].service.push(NAME, [command], stream(pack_of(*sent)), by=Credential())).kind
+        except PackRefused:
+            kind = OutcomeKind.REJECTED
+        assert kind in (OutcomeKind.COMMITTED, OutcomeKind.REJECTED)
+        self._counts[f"{what} {kind.value}"] += 1
+        if kind is OutcomeKind.COMMITTED:
+            self.refs = {name: oid for name, oid in {**self.refs, ref: new}.items() if oid != ZERO_OID}
+        return kind is OutcomeKind.COMMITTED
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(0)
+async def test_after_random_pushes_deletions_restored_branches_and_sweeps_git_misses_nothing(
+    tmp_path: Path, pytestconfig: pytest.Config
+) -> None:
+    steps, counts = int(os.environ.get("GITQUORUM_TEST_SWEEP_STEPS", "300")), Counter[str]()
+    async with Cluster(disks=tmp_path, join_packs=16, join_quiet_s=8.0, prepare_timeout_s=30.0, **SOON) as cluster:
+        await cluster.create()
+        await push(cluster, A, MAIN, None, history(1))
+        clients = [Client(cluster, 3 * int(pytestconfig.getoption("seed")) + number, counts) for number in range(3)]
+
+        async def run(client: Client, first: int) -> None:
+            for number in range(first, first + 50):
+                await client.step(number)
+
+        for first in range(0, steps // len(clients), 50):
+            async with asyncio.timeout(300):
+                await asyncio.gather(*(run(client, first) for client in clients))
+            await quiet(cluster)
+            await swept(cluster)
+        register: Register = await cluster.read(A)
+        assert {ref: it.oid for ref, it in register.refs.items() if ref != MAIN} == {
+            ref: oid for client in clients for ref, oid in client.refs.items()
+        }
+        report = insides.context(cluster[A].runtime).report
+    sys.stdout.write(f"{report.sweeps} sweeps, {report.joins} joins, {dict(sorted(counts.items()))}\n")
+    assert report.sweeps
+    assert counts["old commit committed"]
+    assert counts["old commit rejected"] + counts["new commit rejected"], "no push came after its objects had gone"
+
+
+async def quiet(cluster: Cluster) -> None:
+    """No node has a repack or a sweep to do."""
+    packings = [insides.packing(cluster[node].runtime) for node in cluster.nodes]
+    await asyncio.sleep(0.1)
+    await until(lambda: not any(each._working or each._sweeps or each._plans for each in packings), 120, every_s=0.02)

@@ -1,0 +1,51 @@
+"""K7 in three nodes, of which one has a real journal: it compresses by itself, and repairs a block from its peers."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.maintenance import history_compaction
+from node.protocol.outcome import OutcomeKind
+from node.storage.journal.journal import SqliteJournal
+from tests.kit.maintenance import FAST, KEY, scrub
+from tests.kit.old_history import flip, small_blocks, spans
+from tests.kit.runtime import A, B, Cluster, until
+
+BLOCK = 12
+
+
+async def test_a_node_compresses_and_repairs_a_block_by_one_request(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def saved_bytes() -> Any:
+        return next(each.value for each in cluster[A].runtime.readings() if each.name == "history_saved_bytes_total")
+
+    async def saved_more_than(size_bytes: float) -> Any:
+        await until(lambda: saved_bytes() > size_bytes, every_s=0.02)
+        assert await spans(journal) == [(1, BLOCK)]
+        return saved_bytes()
+
+    small_blocks(monkeypatch, BLOCK)
+    monkeypatch.setattr(history_compaction, "PAUSE_S_MIN", 0.05)
+    cluster = Cluster(history_days=1e-8, **FAST)
+    journal: Any = SqliteJournal.open(tmp_path, node=A, cluster=cluster.config(A).cluster)
+    cluster[A].journal = journal
+    try:
+        async with cluster:
+            await until(lambda: cluster[A].service.state().write_ready)
+            await cluster.create()
+            for number in range(1, BLOCK + 2):
+                assert (await cluster.push(A, number, number - 1)).kind is OutcomeKind.COMMITTED
+            saved_once = await saved_more_than(0)
+            assert cluster[A].service.state().maintenance.startswith("compressing old history saved ")
+            before = [(each.change, each.certificate) for each in await journal.history(KEY, 0, 100)]
+
+            await flip(journal, 1)
+            asked = cluster.network.sent[A, "History"]
+            cluster[A].runtime.integrity.begin(None)
+            await until(lambda: scrub(cluster, A).repaired == 1)
+            assert cluster.network.sent[A, "History"] == asked + 1
+            await saved_more_than(saved_once)
+            assert [(each.change, each.certificate) for each in await journal.history(KEY, 0, 100)] == before
+            assert (await cluster.push(B, 99, BLOCK + 1)).kind is OutcomeKind.COMMITTED
+    finally:
+        await journal.close()

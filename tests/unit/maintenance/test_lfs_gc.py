@@ -1,0 +1,136 @@
+"""Pointers and their files, with real git: which pushes are refused (L4), and what a sweep drops (L5)."""
+
+import asyncio
+import os
+import random
+from collections import Counter
+from pathlib import Path
+from unittest.mock import AsyncMock
+
+import pytest
+
+from node.access.rules import Credential
+from node.maintenance import pack_scheduler
+from node.ports.service import Command
+from node.protocol.ids import ZERO_OID, NodeId
+from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.pointers import file_named_by
+from node.service.lfs.pointers import lacking_files
+from tests.kit.lfs import download, file_of, pointer, upload
+from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, stream, until
+from tests.kit.storage import Thing, blob, commit, pack_of, tree
+
+STEPS = int(os.environ.get("STEPS", "120"))
+"""``STEPS=10000`` for the long run."""
+
+
+def pointing(content: bytes, padding: int = 0) -> list[Thing]:
+    """A commit with one pointer. With padding its pack is too large to be read without git."""
+    blobs = [blob(pointer(content)), *(blob(os.urandom(500)) for _ in range(padding))]
+    root = tree(*((b"100644", b"%06d" % number, each) for number, each in enumerate(blobs)))
+    return [*blobs, root, commit(root)]
+
+
+async def push(cluster: Cluster, node: NodeId, ref: str, things: list[Thing], *options: bytes) -> Outcome:
+    old = (await cluster.read(node)).refs.get(ref)
+    command = Command(ref, old.oid if old else ZERO_OID, things[-1].oid if things else ZERO_OID)
+    outcome: Outcome = await cluster[node].service.push(
+        NAME, [command], stream(pack_of(*things)), by=Credential(), options=options
+    )
+    return outcome
+
+
+async def swept(cluster: Cluster, *, now: bool = True) -> None:
+    await cluster[A].service.mark(NAME, by=Credential(), now=now)
+    replica = await cluster[A].replica()
+    await until(lambda: not replica.register.marked_packs, every_s=0.02)
+
+
+@pytest.mark.parametrize(
+    ("change", "is_one"),
+    [
+        (lambda text: text, True),
+        (lambda text: b"\n" + text.replace(b"\n", b"\r\n"), True),
+        (lambda text: text.replace(b"git-lfs.github", b"hawser.github"), True),
+        (lambda text: text.replace(b"\noid", b"\next-0-x sha256:" + b"0" * 64 + b"\noid"), True),
+        (lambda text: b"A pointer looks so:\n" + text, False),
+        (lambda text: text + b" " * 1000, False),
+        (lambda text: pointer(b""), False),
+    ],
+)
+def test_a_pointer_is_what_git_lfs_takes_for_one(change: object, is_one: bool) -> None:
+    assert file_named_by(change(pointer(b"logo"))) == (file_of(b"logo").sha256 if is_one else None)  # type: ignore[operator]
+
+
+@pytest.mark.parametrize("padding", [0, 70, 200], ids=["tiny", "small", "large"])
+async def test_pointers_need_their_files_from_the_first_upload_on(tmp_path: Path, padding: int) -> None:
+    """L4."""
+    async with Cluster(disks=tmp_path) as cluster:
+        await cluster.create()
+        assert (await push(cluster, A, MAIN, pointing(b"lost", padding))).kind is OutcomeKind.COMMITTED
+        await upload(cluster, A, b"logo")
+        assert (await push(cluster, B, MAIN, pointing(b"logo", padding))).kind is OutcomeKind.COMMITTED
+        assert "was not uploaded" in (await push(cluster, C, MAIN, pointing(b"film", padding))).rejections[0][1]
+        assert (await push(cluster, C, MAIN, pointing(b"film", padding), b"missing-files")).kind is OutcomeKind.COMMITTED
+        assert (await push(cluster, A, "refs/heads/old", pointing(b"lost", 1))).kind is OutcomeKind.COMMITTED, "no news"
+
+
+async def test_pushes_are_not_searched_for_pointers_before_the_first_upload(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    searches = AsyncMock(wraps=lacking_files)
+    monkeypatch.setattr("node.service.push.lacking_files", searches)
+    async with Cluster(disks=tmp_path) as cluster:
+        await cluster.create()
+        assert (await push(cluster, A, MAIN, pointing(b"lost"))).kind is OutcomeKind.COMMITTED
+        assert searches.await_count == 0
+        await upload(cluster, A, b"logo")
+        assert (await push(cluster, A, MAIN, pointing(b"logo"))).kind is OutcomeKind.COMMITTED
+        assert searches.await_count == 1
+
+
+async def test_a_sweep_drops_only_old_files_that_nothing_points_to(tmp_path: Path) -> None:
+    """L5."""
+    async with Cluster(disks=tmp_path, replaced_packs_keep_s=0.2) as cluster:
+        await cluster.create()
+        for content in (b"secret", b"logo"):
+            await upload(cluster, A, content)
+            await push(cluster, A, MAIN, pointing(content))
+        await upload(cluster, A, b"its push is to come")
+        await swept(cluster, now=False)
+        assert len((await cluster.read(B)).files) == 3
+        await swept(cluster)
+        assert list((await cluster.read(B)).files) == [file_of(b"logo").sha256]
+        await until(lambda: len(list(tmp_path.glob("*/.lfs/??/*"))) == 3, every_s=0.05)
+        assert "was not uploaded" in (await push(cluster, B, MAIN, pointing(b"secret"))).rejections[0][1]
+
+
+@pytest.mark.timeout(420 + STEPS)
+async def test_no_pointer_loses_its_file_among_random_sweeps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """L5: four clients do as git-lfs does, while sweeps keep nothing that they need not."""
+    monkeypatch.setattr(pack_scheduler, "TICK_S", 0.01)
+    rng, steps, counts = random.Random(STEPS), iter(range(STEPS)), Counter[str]()
+    contents = {pointing(b"%d" % number)[-1].oid: b"%d" % number for number in range(12)}
+    async with Cluster(disks=tmp_path, replaced_packs_keep_s=0.2, join_quiet_s=8) as cluster:
+        await cluster.create()
+
+        async def client(ref: str) -> None:
+            for _ in steps:
+                node, content = rng.choice(cluster.nodes), rng.choice(list(contents.values()))
+                if file_of(content).sha256 not in (register := await cluster.read(node)).files:
+                    counts[f"upload {(await upload(cluster, node, content)).kind.value}"] += 1
+                await asyncio.sleep(0.05 * rng.random())
+                counts[f"push {(await push(cluster, node, ref, pointing(content))).kind.value}"] += 1
+                register = await cluster.read(node)
+                assert all(file_of(contents[each.oid]).sha256 in register.files for each in register.refs.values())
+                counts[f"dropped at {register.dropped}"] = 0
+                if rng.random() < 0.1:
+                    await swept(cluster)
+
+        await upload(cluster, A, b"first")
+        await asyncio.gather(*(client(f"refs/heads/{branch}") for branch in ("main", "b", "c", "d")))
+        for ref in (await cluster.read(A)).refs.values():
+            assert await download(cluster, C, contents[ref.oid]) == contents[ref.oid]
+    drops = sum(key.startswith("dropped") for key in counts) - 1
+    print(f"{drops} drops; {dict(+counts)}")  # noqa: T201
+    assert drops

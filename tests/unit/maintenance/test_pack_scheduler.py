@@ -1,0 +1,264 @@
+"""Whole nodes with real git: who repacks packs and when (K8), who checks them (K2), and when replaced ones go (K4)."""
+
+import asyncio
+from collections.abc import Sequence
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from structlog.testing import capture_logs
+
+from node.access.records import REGISTER
+from node.access.rules import Credential
+from node.command import dataloss
+from node.command.audit import audit
+from node.common.counts import Load
+from node.hooks import events
+from node.maintenance import obsolete_packs, pack_scheduler
+from node.protocol.change import Change, ChangeKind, PackRef
+from node.protocol.ids import NodeId
+from node.protocol.messages import Commit, Vote
+from node.protocol.register import Register
+from node.replica import applier
+from node.storage.git import repacker
+from tests.fakes.fakes import pack_of
+from tests.kit import insides
+from tests.kit.access import user
+from tests.kit.repacked import files_of, pack_files, push, replacing
+from tests.kit.runtime import A, B, C, Cluster, until
+from tests.kit.storage import MAIN, NAME, Thing, git, history
+from tests.kit.storage import register as nothing
+
+SOON: dict[str, Any] = {"join_packs": 4, "replaced_packs_keep_s": 0.05}
+
+
+@pytest.fixture(autouse=True)
+def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(applier, "SYNC_DELAY_S", 0.02)
+    monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
+    monkeypatch.setattr(obsolete_packs, "SYNC_POLL_S", 0.02)
+    monkeypatch.setattr(repacker, "NICE", 0)  # beside other tests its git would take seconds
+
+
+async def pushes(cluster: Cluster, nodes: Sequence[NodeId], parent: Thing | None = None) -> Thing:
+    """One commit through each of ``nodes``. Returns the last."""
+    for node in nodes:
+        things = history(1, parent.raw if parent else b"", parent)
+        await push(cluster, node, MAIN, parent, things)
+        parent = things[-1]
+    assert parent is not None
+    return parent
+
+
+async def joins(cluster: Cluster, node: NodeId = A) -> list[Change]:
+    await cluster[node].journal.flush()
+    return [it.change for it in await cluster[node].journal.history(NAME.key, 0, 1000) if it.change.kind is ChangeKind.PACK]
+
+
+def files(cluster: Cluster, node: NodeId) -> set[str]:
+    return pack_files(cluster[node].store.path(str(NAME)))
+
+
+async def tidy(cluster: Cluster, count: int) -> Register:
+    """Waits until every node has ``count`` packs, and no other file."""
+    for node in cluster.nodes:
+        if cluster[node].up:
+            replica = await cluster[node].replica()
+            await until(
+                lambda it=replica, node=node: len(it.register.packs) == count and files(cluster, node) == files_of(it.register),  # type: ignore[misc]
+                every_s=0.02,
+            )
+            assert "missing" not in git("-C", cluster[node].store.path(str(NAME)), "fsck", "--strict")
+    return replica.register
+
+
+async def test_the_node_that_decided_joins_and_every_node_deletes(tmp_path: Path) -> None:
+    async with Cluster(disks=tmp_path, **SOON) as cluster:
+        await cluster.create()
+        with capture_logs() as logs:
+            tip = await pushes(cluster, (A, A, C, B))
+            register = await tidy(cluster, 1)
+        assert [(change.requests[0].node, len(change.requests[0].replaces)) for change in await joins(cluster)] == [(B, 4)]
+        assert register.refs[MAIN].oid == tip.oid
+        assert not [line for line in logs if line["log_level"] in ("warning", "error")]
+        assert "1 join replaced 4 packs and saved " in cluster[C].service.state().maintenance
+        await until(lambda: cluster[B].service.state().maintenance.endswith(": 4 so far"))
+        read = {(reading.name, *reading.labels): reading.value for reading in cluster[B].runtime.readings()}
+        assert read["writes_total", "committed"] == 1, "a join is no client's write"
+        assert read["packs_total", "replaced"] == read["packs_total", "deleted"] == 4
+        assert read["packs_saved_bytes_total",]
+        activity = await cluster[B].service.overview.activity(lambda _: True, 20, earlier=True)
+        assert ChangeKind.PACK not in {each.kind for each in activity.pushes}
+
+
+async def test_a_quiet_repository_is_joined_by_another_node_if_the_first_does_not(tmp_path: Path) -> None:
+    async with Cluster(disks=tmp_path, join_quiet_packs=2, join_quiet_s=0.5, replaced_packs_keep_s=0.05) as cluster:
+        cluster[A].store.repacker.join = lambda *_: asyncio.Event().wait()  # however late it is stopped
+        await cluster.create()
+        await pushes(cluster, (A, A, A))
+        await cluster.read(B)
+        await cluster[A].release().stop()
+        cluster.network.down.add(A)
+        await tidy(cluster, 1)
+        assert [change.requests[0].node for change in await joins(cluster, B)] in ([B], [C])
+
+
+async def test_a_node_whose_git_loses_an_object_replaces_no_pack(tmp_path: Path) -> None:
+    """K2. It repacks all packs but one, and its own check is as broken as that."""
+    async with Cluster(disks=tmp_path, **SOON) as cluster:
+        liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.join
+
+        async def lying(name: str, packs: Sequence[PackRef]) -> PackRef:
+            joined: PackRef = await honest(name, packs[1:])
+            return joined
+
+        liar.join, liar.check = lying, lambda *_: asyncio.sleep(0)
+        await cluster.create()
+        with capture_logs() as logs:
+            await pushes(cluster, (A,) * 4)
+            await until(lambda: any(line["event"] in ("packs not joined", "packs joined") for line in logs))
+        assert ["lacks object" in line["reason"] for line in logs if line["event"] == "joined pack refused"] == [True, True]
+        assert await joins(cluster) == []
+
+
+async def test_a_node_checks_its_own_joined_pack(tmp_path: Path) -> None:
+    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+        honest = cluster[A].store.repacker.join
+        cluster[A].store.repacker.join = lambda name, packs: honest(name, packs[1:])
+        await cluster.create()
+        with capture_logs() as logs:
+            await pushes(cluster, (A,) * 4)
+            await until(lambda: any(line["event"] in ("packs not joined", "packs joined") for line in logs))
+        assert await joins(cluster) == []
+
+
+async def test_a_branch_that_is_deleted_and_pushed_again_keeps_its_pack(tmp_path: Path) -> None:
+    """K4. The same pack comes back after the repack has made it obsolete, and before its removal."""
+    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+        await cluster.create()
+        branch, steps = history(1, b"branch"), cluster[A].store.obsolete_packs
+        wait_shielded, reached, go_on = steps.outlast_gits, asyncio.Event(), asyncio.Event()
+
+        async def stalled(name: str) -> None:
+            reached.set()
+            await go_on.wait()
+            await wait_shielded(name)
+
+        steps.outlast_gits = stalled
+        tip = await pushes(cluster, (A,))
+        await push(cluster, A, "refs/heads/again", None, branch)
+        name = (replica := await cluster[A].replica()).register.needs(0).packs[-1].name
+        await push(cluster, A, "refs/heads/again", branch[-1], [])
+        await pushes(cluster, (A, A), tip)
+        await asyncio.wait_for(reached.wait(), 30)
+        assert name not in replica.register.packs
+        await push(cluster, A, "refs/heads/again", None, branch)
+        await replica.place()
+        go_on.set()
+        assert name in (await tidy(cluster, 2)).packs
+
+
+async def test_the_pack_of_an_accepted_change_is_needed(tmp_path: Path) -> None:
+    """K4. After a restart no holder on the stage says so."""
+    async with Cluster(disks=tmp_path, **SOON) as cluster:
+        await cluster.create()
+        cluster.network.rule = lambda sender, to, message: None if isinstance(message, Vote | Commit) else 0.0
+        pushing = asyncio.create_task(pushes(cluster, (A,)))
+        replica = await cluster[B].replica()
+        await until(lambda: (doubt := replica.voter.record.in_doubt) is not None and bool(doubt.packs))
+        assert not replica.register.packs
+        assert len(replica.packs_needed() or ()) == 1
+        cluster.network.rule = lambda sender, to, message: 0.0
+        await pushing
+
+
+async def test_no_pack_goes_before_the_joined_one_is_synced(tmp_path: Path) -> None:
+    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+        await cluster.create()
+        store, go_on = cluster[A].store, asyncio.Event()
+        sync = store.sync
+
+        async def stalled(name: str) -> str:
+            await go_on.wait()
+            return str(await sync(name))
+
+        store.sync = stalled
+        await pushes(cluster, (A,) * 4)
+        replica = await cluster[A].replica()
+        await until(lambda: len(replica.register.packs) == 1)
+        await asyncio.sleep(0.5)
+        shown = [file for file in files(cluster, A) if file.endswith(".idx")]
+        go_on.set()
+        assert len(shown) == 5
+        await tidy(cluster, 1)
+
+
+async def test_hidden_packs_wait_for_their_time_and_the_scrub_finds_old_strays(tmp_path: Path) -> None:
+    async with Cluster((A,), disks=tmp_path, join_packs=4, replaced_packs_keep_s=1.0) as cluster:
+        await cluster.create()
+        await pushes(cluster, (A,) * 4)
+        await (await cluster[A].replica()).place()
+        await until(lambda: sum(file.endswith(".replaced") for file in files(cluster, A)) == 4, every_s=0.02)
+        insides.packing(cluster[A].runtime)._obsolete_in = lambda *_: None  # type: ignore[method-assign]  # as a restart forgets it
+        insides.packing(cluster[A].runtime)._obsolete_at.clear()
+        await asyncio.sleep(0.5)
+        assert len(files(cluster, A)) == 10
+        del insides.packing(cluster[A].runtime)._obsolete_in
+        insides.packing(cluster[A].runtime)._obsolete_at.clear()
+        cluster[A].runtime.integrity.begin(None)
+        await tidy(cluster, 1)
+
+
+async def test_a_join_gives_way_to_a_queue_of_pushes_but_not_for_ever(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """K8."""
+    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+        insides.packing(cluster[A].runtime)._pushes = SimpleNamespace(load=Load(1, 1, 1, 0))
+        await cluster.create()
+        await pushes(cluster, (A,) * 4)
+        await asyncio.sleep(0.5)
+        assert await joins(cluster) == []
+        monkeypatch.setattr(pack_scheduler, "GIVE_WAY_S_MAX", 0.5)
+        await tidy(cluster, 1)
+
+
+async def test_a_node_that_was_away_while_packs_were_deleted_catches_up(tmp_path: Path) -> None:
+    async with Cluster(disks=tmp_path, **SOON) as cluster:
+        await cluster.create()
+        tip = await pushes(cluster, (A, A))
+        await cluster.read(C)
+        away = cluster[C].release()
+        cluster.network.down.add(C)
+        tip = await pushes(cluster, (A, A), tip)
+        await tidy(cluster, 1)
+        for node in (A, B):
+            cluster[node].store._stage.small._held.clear()  # a minute later
+        cluster[C]._runtime = away
+        with capture_logs() as logs:
+            cluster.network.down.discard(C)
+            assert (await tidy(cluster, 1)).refs[MAIN].oid == tip.oid
+        reasons = [line["reason"] for line in logs if line["event"] == "history is not the way"]
+        assert reasons
+        assert not [reason for reason in reasons if "cannot be downloaded" in reason], "it is told that they are gone"
+
+
+async def test_access_rights_are_joined_too_and_can_be_read_afterwards(tmp_path: Path) -> None:
+    async with Cluster((A,), disks=tmp_path, access="tokens", **SOON) as cluster:
+        service, names = cluster[A].service, [f"user-{number}" for number in range(6)]
+        for name in names:
+            await service.edit_access(Credential(operator=A), {name: user(name)})
+        await until(lambda: insides.context(cluster[A].runtime).report.packs_deleted > 0)
+        rights = await cluster.read(A, REGISTER)
+        wanted = {ref.oid for ref in rights.refs.values()}
+        assert set(await (await cluster[A].replica(REGISTER)).read_blobs(rights, wanted)) == wanted
+        assert len(rights.packs) < len(names) <= len(wanted)
+
+
+def test_a_join_is_no_event_no_loss_and_one_row_of_an_audit() -> None:
+    first, second, joined = (pack_of(bytes([number]))[0] for number in range(3))
+    change = replacing(nothing(), joined, first, second)
+    span = events.Movement(0, 1)
+    span.take(change)
+    assert (span.is_event, span.exists, span.pushes, span.by) == (False, True, 0, set())
+    assert dataloss._moved(change) == ()
+    assert [(row["what"], row["change"]) for row in audit._of_request(change, change.requests[0])] == [("packs", "2 joined")]

@@ -1,0 +1,80 @@
+"""A file that a node may not use affects one repository, is named, and needs no restart once it is fixed."""
+
+import errno
+import os
+
+import pytest
+
+from node.ports.errors import PermissionDenied, ReadUnavailable
+from node.storage.errors import refusal
+from node.storage.journal.journal import SqliteJournal
+from tests.crash.subject import Subject
+from tests.crash.values import MAIN, NAME, A, packed
+from tests.kit.insides import context, registry
+from tests.kit.runtime import until
+
+
+@pytest.fixture
+def denied(monkeypatch):
+    """Paths that seem to belong to another user. Modes would not do: tests may run as root."""
+    paths, real_open, real_access, me = set(), os.open, os.access, os.geteuid()
+
+    def open_(path, *args, **kwargs):
+        if str(path) in paths:
+            raise OSError(errno.EACCES, "Permission denied", str(path))
+        return real_open(path, *args, **kwargs)
+
+    monkeypatch.setattr(os, "open", open_)
+    monkeypatch.setattr(os, "access", lambda path, mode: str(path) not in paths and real_access(path, mode))
+    monkeypatch.setattr(os, "geteuid", lambda: me + 1)
+    return paths
+
+
+@pytest.fixture
+async def node(tmp_path, denied):
+    node = Subject(tmp_path / "data", (A,), lambda kind, **facts: None, None, [], "first")
+    await node.start()
+    assert await node.create()
+    await node.settle()
+    yield node
+    await node.stop()
+
+
+async def test_a_folder_that_cannot_be_synced_does_not_fail_the_disk(node, denied, tmp_path):
+    alarms = context(node.runtime).alarms
+    denied.add(f"{node.store.path(str(NAME))}/objects/pack")
+    assert await node.push(MAIN, packed(tmp_path / "packs", "one", size=2000)[0])
+    await until(lambda: "alice/project.git/objects/pack belongs to" in alarms.last, every_s=0.02)
+    assert "chown -R" in alarms.last
+    assert not node.journal.failed
+    denied.clear()
+    await until(lambda: not alarms.last, every_s=0.02)
+    assert not await node.journal.unsynced()
+
+
+async def test_a_pack_that_cannot_be_read_is_not_damaged(node, denied, tmp_path):
+    assert await node.push(MAIN, packed(tmp_path / "packs", "one", size=2000)[0])
+    await node.settle()
+    replica = await registry(node.runtime).get(NAME.key)
+    (pack,) = node.store.path(str(NAME)).glob("objects/pack/*.pack")
+    pack.touch()
+    denied.add(str(pack))
+    with pytest.raises(ReadUnavailable, match=f"cannot be read on this node.*{pack.name}.*chown"):
+        await node.runtime.read_repair.whole(replica.register)
+    assert not replica.aside
+    denied.clear()
+    await node.runtime.read_repair.whole(replica.register)
+
+
+async def test_a_journal_of_another_user_is_named_and_stays(tmp_path, denied):
+    await SqliteJournal.open(tmp_path, node=A, cluster="test").close()
+    denied.add(f"{tmp_path}/.journal/journal.sqlite")
+    with pytest.raises(PermissionDenied, match=f"journal.sqlite belongs to .*chown -R .* {tmp_path}"):
+        SqliteJournal.open(tmp_path, node=A, cluster="test")
+    assert os.listdir(tmp_path / ".journal") == ["journal.sqlite"]
+
+
+def test_a_file_that_cannot_be_created_blames_its_folder(tmp_path):
+    (folder := tmp_path / "alice/project.git/refs").mkdir(parents=True)
+    said = str(refusal(OSError(errno.EACCES, "Permission denied", f"{folder}/main.lock")))
+    assert said.startswith("permission denied: alice/project.git/refs;")

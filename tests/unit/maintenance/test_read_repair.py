@@ -1,0 +1,531 @@
+"""Whatever meets damage reports it, and waits while it is repaired; a client that only says so causes a handful of looks."""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import aclosing
+from dataclasses import replace
+from itertools import count
+from unittest.mock import AsyncMock
+
+import pytest
+
+from node.maintenance.read_repair import HEAL_S, LOOKS_MAX, ReadRepair
+from node.ports.errors import DamagedPart, JournalDamaged, ReadUnavailable, RepositoryAbsent, WrongKind
+from node.ports.object_checker import Finding, Spend, Suspicion
+from node.ports.service import Wanted
+from node.protocol.change import PackRef
+from node.protocol.ids import NodeId, Oid, RepoId
+from node.protocol.outcome import OutcomeKind
+from node.protocol.register import Register
+from tests.kit.maintenance import FAST, KEY, pushed, scrub
+from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, chunks_of, oid, simulated
+
+FOREIGN = "upload-pack: not our ref 1234567890123456789012345678901234567890"
+
+
+def read_repair(cluster: Cluster) -> ReadRepair:
+    return cluster[B].runtime.read_repair
+
+
+def damaged_pack(cluster: Cluster, *, noticed: bool, node: NodeId = B) -> str:
+    """``noticed``: the file's stat tells."""
+    store = cluster[node].store
+    packs = store.repositories[str(NAME)].packs
+    sha256 = next(iter(packs))
+    packs[sha256] = replace(packs[sha256], pack=b"wrong")
+    store.small.clear()
+    name = f"pack-{sha256[:40]}"
+    if noticed:
+        store.suspicions[str(NAME)] = Suspicion(False, {f"objects/pack/{name}.pack": 1})
+    return name
+
+
+async def applied(cluster: Cluster) -> Register:
+    return (await cluster[B].replica()).applied_register
+
+
+@simulated
+async def test_a_fetch_waits_until_what_somebody_touched_is_repaired_and_votes_go_on() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        await cluster[C].crash()  # B's vote is needed
+        damaged_pack(cluster, noticed=True)
+        before = read_repair(cluster).repair_number(KEY)
+        fetch = cluster[B].service.upload_pack(await applied(cluster), Wanted(b"all", "", b"all"))
+        answer, outcome = await asyncio.gather(chunks_of(fetch), cluster.push(A, 3, 2))
+        assert answer == b"pack for all"
+        assert outcome.kind is OutcomeKind.COMMITTED
+        assert scrub(cluster, B).repaired == 1
+        assert read_repair(cluster).repair_number(KEY) != before
+        state = cluster[B].service.state()
+        assert state.last_repair.startswith("alice/project repaired at 2023-")
+        assert "alarm" not in state.problem
+
+
+@simulated
+async def test_a_push_waits_too_and_a_file_that_is_right_is_trusted_again() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        damaged_pack(cluster, noticed=True)
+        assert (await cluster.push(B, 3, 2)).kind is OutcomeKind.COMMITTED
+        assert scrub(cluster, B).repaired == 1
+        cluster[B].store.suspicions[str(NAME)] = Suspicion(False, {"HEAD": 1})
+        await read_repair(cluster).whole(await applied(cluster))
+        assert scrub(cluster, B).found == 1
+        assert not cluster[B].store.suspicions
+
+
+@simulated
+async def test_a_node_that_sends_a_rotten_pack_to_another_repairs_its_own() -> None:
+    """[the other asked the next node, and nobody told this one]"""
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        await cluster[B].journal.flush()  # drops its copies of small packs
+        damaged_pack(cluster, noticed=False)
+        damaged_pack(cluster, noticed=True, node=A)  # it asks B first
+        await cluster[A].runtime.read_repair.whole((await cluster[A].replica()).applied_register)
+        await cluster.settle(1)
+        assert [scrub(cluster, node).repaired for node in (A, B)] == [1, 1]
+
+
+@simulated
+async def test_a_repair_that_takes_long_goes_on_without_who_waited() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        repair = cluster[B].store.repairer.repair_refs
+
+        async def slow(register: Register) -> None:
+            await asyncio.sleep(2 * HEAL_S)
+            await repair(register)
+
+        cluster[B].store.repairer.repair_refs = slow  # type: ignore[method-assign]
+        cluster[B].store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
+        cluster[B].store.suspicions[str(NAME)] = Suspicion(False, {"refs/heads/main": 1})
+        began_at = asyncio.get_running_loop().time()
+        with pytest.raises(ReadUnavailable, match="is being repaired on this node; try again in a moment"):
+            await read_repair(cluster).whole(await applied(cluster))
+        assert asyncio.get_running_loop().time() - began_at == pytest.approx(HEAL_S, abs=0.1)
+        assert "damaged, being repaired" in cluster[B].service.state().problem
+        await cluster.settle(2 * HEAL_S)
+        await read_repair(cluster).whole(await applied(cluster))
+        assert cluster[B].store.repositories[str(NAME)].refs[MAIN] == oid(2)
+
+
+@simulated
+async def test_a_folder_that_goes_while_a_file_of_it_is_repaired_is_found_by_the_next_look() -> None:
+    """[the repair took it for a failing disk, set the replica aside, and read every pack before it took it back: 8 s]"""
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        store = cluster[B].store
+        repair = store.repairer.repair_refs
+
+        async def gone(register: Register) -> None:
+            store.repairer.repair_refs = repair
+            raise WrongKind("nothing is where a folder should be")
+
+        store.repairer.repair_refs = gone
+        store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
+        store.suspicions[str(NAME)] = Suspicion(False, {"refs/heads/main": 1})
+        await read_repair(cluster).whole(await applied(cluster))
+        (report,) = scrub(cluster, B).reports
+        assert "taken back" not in report.actions  # it was never set aside
+        assert store.repositories[str(NAME)].refs[MAIN] == oid(2)
+
+
+@simulated
+async def test_a_pack_whose_repair_was_disturbed_is_read_again() -> None:
+    """[its length was right, so the next look found nothing, and the wrong bytes stayed]"""
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        await cluster[B].journal.flush()
+        store = cluster[B].store
+        good = dict(store.repositories[str(NAME)].packs)
+        damaged_pack(cluster, noticed=True)
+        restage, disturbed = store.repairer.restage, 0
+
+        async def swept(pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
+            nonlocal disturbed
+            disturbed += 1
+            store.repairer.restage = restage
+            raise WrongKind("nothing is where a folder should be")
+
+        store.repairer.restage = swept
+        await read_repair(cluster).whole(await applied(cluster))
+        assert disturbed == 1
+        assert store.repositories[str(NAME)].packs == good
+
+
+@simulated
+async def test_what_nobody_can_repair_now_is_set_aside_and_said() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        name = damaged_pack(cluster, noticed=True)
+        cluster.network.down |= {A, C}
+        with pytest.raises(ReadUnavailable, match=f"damaged on this node, and not repaired yet: {name} cannot be downloaded"):
+            await read_repair(cluster).whole(await applied(cluster))
+        assert str((await cluster[B].replica()).aside).startswith("damaged")
+        cluster.network.down.clear()
+        await cluster.settle(60)
+        assert (await cluster[B].replica()).aside is None
+
+
+@pytest.mark.slow
+@simulated
+async def test_many_requests_for_unknown_objects_cause_few_looks_and_hide_no_damage() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        box, read = cluster[B], list[str]()
+        verify = box.store.checker.verify_pack
+
+        async def verified(name: str, pack: PackRef, spend: Spend) -> Finding | None:
+            read.append(pack.name)
+            return await verify(name, pack, spend)
+
+        box.store.checker.verify_pack = verified  # type: ignore[method-assign]
+        value = await applied(cluster)
+        for number in range(10_000):
+            assert not await read_repair(cluster).failed(value, FOREIGN)
+            assert not await read_repair(cluster).failed(value, "early EOF; index-pack failed")
+            read_repair(cluster).doubt(value, "a client hung up")
+            if number % 100 == 0:
+                await cluster.settle(10)
+        looks = len(read) / 2
+        assert 1 <= looks <= 6, "of two packs each"
+        assert scrub(cluster, B).found == 0
+        name = damaged_pack(cluster, noticed=False)
+        read.clear()
+        before = read_repair(cluster).repair_number(KEY)
+        assert await read_repair(cluster).failed(value, f"packed object 12 (stored in {name}.pack) is corrupt")
+        assert read == [name], "what git named, and nothing else"
+        assert scrub(cluster, B).repaired == 1
+        assert await read_repair(cluster).failed(value, "early EOF", before), "it began before the repair"
+        assert not await read_repair(cluster).failed(value, "early EOF")
+
+
+@simulated
+async def test_what_only_a_client_could_notice_is_found_in_the_background() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        damaged_pack(cluster, noticed=False)
+        read_repair(cluster).doubt(await applied(cluster), "the same fetch again")
+        await cluster.settle(1)
+        assert scrub(cluster, B).repaired == 1
+
+
+@simulated
+async def test_who_got_something_broken_and_asks_again_gets_what_is_right() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        store, found = cluster[B].store, list[bool]()
+        damaged_pack(cluster, noticed=False)
+        verify, answer = store.checker.verify_pack, store.reader.upload_pack
+
+        async def slow(name: str, pack: PackRef, spend: Spend) -> Finding | None:
+            await asyncio.sleep(0.1)
+            return await verify(name, pack, spend)
+
+        def answered(name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
+            found.append(all(pack.pack != b"wrong" for pack in store.repositories[name].packs.values()))
+            return answer(name, protocol=protocol, request=request)
+
+        store.checker.verify_pack = slow  # type: ignore[method-assign]
+        store.reader.upload_pack = answered  # type: ignore[method-assign]
+        for _ in range(2):
+            async with aclosing(cluster[B].service.upload_pack(await applied(cluster), Wanted(b"all", "", b"all"))) as fetch:
+                await chunks_of(fetch)
+        assert found == [False, True]
+
+
+@simulated
+async def test_a_read_waits_for_a_replica_that_is_set_aside_while_it_is_repaired() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        box = cluster[B]
+        verify = box.store.checker.verify_refs
+
+        async def slow(register: Register) -> Sequence[Finding]:
+            await asyncio.sleep(1)
+            return await verify(register)
+
+        box.store.checker.verify_refs = slow  # type: ignore[method-assign]
+        box.journal.damaged[KEY, DamagedPart.VALUE, 0] = JournalDamaged(KEY, DamagedPart.VALUE, "a test says so")
+        while not (await box.replica()).aside:  # noqa: ASYNC110  (there is nobody who could tell)
+            await asyncio.sleep(0.01)
+        assert await cluster.main(B) == 2
+        assert (await cluster.push(B, 3, 2)).kind is OutcomeKind.COMMITTED
+
+
+@simulated
+async def test_words_of_a_client_that_git_repeats_are_no_sign_of_damage() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        value, name = await applied(cluster), f"pack-{'0' * 40}"
+        for said in (
+            f"upload-pack: protocol error, expected to get object ID, not 'want {name}'",
+            f"unexpected line: '{name}'; 'Input/output error'",
+            f"object {'1' * 40}: gitmodulesUrl: disallowed submodule url: -{name} Input/output error",
+            "Invalid deepen: deepen repository corruption",
+            "Invalid deepen-since: deepen-since repository corruption",
+            f"git upload-pack: ambiguous deepen-not: deepen-not {name}",
+            "invalid shallow line: shallow repository corruption",
+        ):
+            assert not await read_repair(cluster).failed(value, said), said
+            read_repair(cluster).doubt(value, said)
+        await cluster.settle(1)
+        assert read_repair(cluster)._disk.over(KEY), "they hide no damage either"
+
+
+@simulated
+async def test_what_the_disk_says_never_waits_for_what_clients_cause() -> None:
+    """[the same fetch twice in each of 64 large repositories, and no damage was looked for any more]"""
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        value = await applied(cluster)
+        name = damaged_pack(cluster, noticed=False)
+        async with read_repair(cluster)._client.turn:  # as a look at all of a large repository takes it
+            for repository in (KEY, *(RepoId(f"mallory/{number}") for number in range(LOOKS_MAX))):
+                read_repair(cluster).doubt(replace(value, repository=repository), "the same fetch again")
+            assert await read_repair(cluster).failed(value, f"packed object 12 (stored in {name}.pack) is corrupt")
+            assert scrub(cluster, B).repaired == 1
+
+
+@simulated
+async def test_what_is_quickly_seen_is_repaired_before_all_packs_are_read() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+
+        async def large(name: str, pack: PackRef, spend: Spend) -> Finding | None:
+            await asyncio.sleep(60)
+            return None
+
+        cluster[B].store.checker.verify_pack = large  # type: ignore[method-assign]
+        cluster[B].store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
+        read_repair(cluster).doubt(
+            await applied(cluster), "version 3 cannot be applied: something else is where a file should be"
+        )
+        await cluster.settle(1)
+        assert scrub(cluster, B).repaired == 1
+
+
+@simulated
+async def test_a_pack_that_git_names_does_not_wait_for_a_look_at_all_of_another_repository() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        name = damaged_pack(cluster, noticed=False)
+        async with read_repair(cluster)._disk.turn:  # as a look at all of a large repository takes it
+            assert await read_repair(cluster).failed(
+                await applied(cluster), f"packed object 12 (stored in {name}.pack) is corrupt"
+            )
+        assert scrub(cluster, B).repaired == 1
+
+
+@simulated
+async def test_requests_that_meet_what_nobody_can_repair_do_not_put_off_the_next_try() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        damaged_pack(cluster, noticed=True)
+        cluster.network.down |= {A, C}
+        for _ in range(10):  # pushes: reads are refused as soon as the replica is set aside
+            with pytest.raises(ReadUnavailable):
+                await read_repair(cluster).whole(await applied(cluster))
+        cluster.network.down.clear()
+        await cluster.settle(20)
+        assert (await cluster[B].replica()).aside is None
+
+
+@simulated
+async def test_what_two_looks_find_is_repaired_once() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        name, fetched, fetch = damaged_pack(cluster, noticed=True), list[str](), cluster[B].store.repairer.restage
+
+        async def slow(pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
+            fetched.append(pack.name)
+            await asyncio.sleep(1)
+            await fetch(pack, read)
+
+        cluster[B].store.repairer.restage = slow  # type: ignore[method-assign]
+        value = await applied(cluster)
+        read_repair(cluster).doubt(value, f"{name} cannot be read")
+        await read_repair(cluster).whole(value)
+        await cluster.settle(5)
+        assert fetched == [name]
+
+
+@simulated
+async def test_a_pack_of_a_deleted_repository_is_not_put_into_its_successor() -> None:
+    """Else this node would take a push that stands on objects which no other node has."""
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        store = cluster[B].store
+        damaged_pack(cluster, noticed=True)
+        fetch = store.stage_downloaded
+
+        async def slow(pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
+            await fetch(pack, read)
+            await asyncio.sleep(2)
+
+        store.stage_downloaded = slow  # type: ignore[method-assign]
+        repair = asyncio.create_task(read_repair(cluster).whole(await applied(cluster)))
+        await cluster.settle(1)
+        assert (await cluster.delete(A)).kind is OutcomeKind.COMMITTED
+        await cluster.create()
+        await cluster.settle(2)
+        await repair
+        assert store.repositories[str(NAME)].packs == {}
+        assert (await cluster[B].replica()).aside is None
+
+
+@simulated
+async def test_a_refusal_for_unknown_objects_does_not_wait_for_a_look_at_everything() -> None:
+    """[it heard "is being repaired" of one that was whole]"""
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+
+        async def large(name: str, pack: PackRef, spend: Spend) -> Finding | None:
+            await asyncio.sleep(60)
+            return None
+
+        cluster[B].store.checker.verify_pack = large  # type: ignore[method-assign]
+        assert not await read_repair(cluster).failed(await applied(cluster), FOREIGN)
+
+
+@simulated
+async def test_a_fault_of_ours_in_a_look_refuses_nobody() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+
+        async def faulty(register: Register) -> Sequence[Finding]:
+            raise ValueError("a test says so")
+
+        cluster[B].store.checker.verify_refs = faulty  # type: ignore[method-assign]
+        cluster[B].store.suspicions[str(NAME)] = Suspicion(False, {"HEAD": 1})
+        fetch = cluster[B].service.upload_pack(await applied(cluster), Wanted(b"all", "", b"all"))
+        assert await chunks_of(fetch) == b"pack for all"
+
+
+@simulated
+async def test_a_fetch_whose_folder_was_removed_a_moment_ago_is_served_and_not_told_that_there_is_none() -> None:
+    """With thousands of files a node does not compare them before each fetch. [404, once in 100 damages under 16 clients]"""
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        del cluster[B].store.repositories[str(NAME)]
+        fetch = cluster[B].service.upload_pack(await applied(cluster), Wanted(b"all", "", b"all"))
+        assert await chunks_of(fetch) == b"pack for all"
+        assert scrub(cluster, B).repaired == 1
+
+        value = await applied(cluster)
+        assert (await cluster.delete(A)).kind is OutcomeKind.COMMITTED
+        await cluster.settle(1)
+        with pytest.raises(RepositoryAbsent):
+            await chunks_of(cluster[B].service.upload_pack(value, Wanted(b"more", "", b"more")))
+
+
+@simulated
+async def test_a_damaged_ref_is_repaired_without_a_look_at_every_pack() -> None:
+    """[two walks through the history for each repair: seconds, after a thousand pushes]"""
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        store = cluster[B].store
+        store.checker.verify_presence = AsyncMock(wraps=store.checker.verify_presence)
+        store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
+        store.suspicions[str(NAME)] = Suspicion(False, {"refs/heads/main": 1})
+        await read_repair(cluster).whole(await applied(cluster))
+        assert store.repositories[str(NAME)].refs[MAIN] == oid(2)
+        assert not store.checker.verify_presence.called
+
+
+@simulated
+async def test_fetches_share_a_comparison_but_none_that_began_before_them() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+
+        async def slow(name: str) -> Suspicion:
+            await asyncio.sleep(0.1)
+            return Suspicion(False, looked=10_000)
+
+        compared = cluster[B].store.checker.suspicion = AsyncMock(wraps=slow)
+        value = await applied(cluster)
+        await asyncio.gather(*(read_repair(cluster).whole(value) for _ in range(16)))
+        assert compared.call_count == 2
+        await read_repair(cluster).whole(value, lately=True)
+        assert compared.call_count == 2
+        await read_repair(cluster).whole(value)
+        assert compared.call_count == 3
+
+
+@simulated
+async def test_the_report_on_many_lost_packs_is_short() -> None:
+    async with Cluster(**FAST) as cluster:
+        await cluster.create()
+        for number in range(30):
+            await cluster.push(A, number + 1, number, content=b"%d" % number)
+        await cluster.settle(3)
+        cluster[B].store.repositories[str(NAME)].packs.clear()
+        cluster[B].store.suspicions[str(NAME)] = Suspicion(True)
+        await read_repair(cluster).whole(await applied(cluster))
+        (report,) = scrub(cluster, B).reports
+        assert report.found[20:] == ("and 10 more",)
+        assert len(cluster[B].store.repositories[str(NAME)].packs) == 30
+
+
+@simulated
+async def test_a_pack_that_is_lost_again_while_it_is_repaired_is_downloaded_again() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        store = cluster[B].store
+        packs, restore = store.repositories[str(NAME)].packs, store.repairer.restore_pack
+        before = dict(packs)
+
+        async def lost_again(name: str, pack: PackRef) -> None:
+            store.repairer.restore_pack = restore
+            del packs[pack.sha256]
+
+        store.repairer.restore_pack = lost_again
+        damaged_pack(cluster, noticed=True)
+        await read_repair(cluster).whole(await applied(cluster))
+        assert packs == before
+
+
+@simulated
+async def test_a_fetch_that_waited_reads_no_later_repository_of_that_name() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        allowed = await applied(cluster)
+        assert (await cluster.delete(A)).kind is OutcomeKind.COMMITTED
+        await pushed(cluster)
+        with pytest.raises(RepositoryAbsent, match="was deleted while this fetch waited"):
+            await chunks_of(cluster[B].service.upload_pack(allowed, Wanted(b"all", "", b"all")))
+
+
+@simulated
+async def test_what_git_read_while_a_pack_was_damaged_reaches_no_client() -> None:
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        runs = count()
+
+        async def answered(name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
+            if next(runs) < 2:
+                damaged_pack(cluster, noticed=True)
+            yield (
+                b"broken"
+                if any(each.pack == b"wrong" for each in cluster[B].store.repositories[name].packs.values())
+                else b"good"
+            )
+
+        cluster[B].store.reader.upload_pack = answered  # type: ignore[method-assign]
+        assert await chunks_of(cluster[B].service.upload_pack(await applied(cluster), Wanted(b"all", "", b"all"))) == b"good"
+        assert next(runs) == 3
+
+
+@simulated
+async def test_damage_right_after_a_repair_is_looked_for_too() -> None:
+    """[for ten seconds every failure was blamed on the damage before, and git ran again without a repair]"""
+    async with Cluster(**FAST) as cluster:
+        await pushed(cluster)
+        for repaired in (1, 2):
+            name = damaged_pack(cluster, noticed=False)
+            assert await read_repair(cluster).failed(
+                await applied(cluster), f"packed object 12 (stored in {name}.pack) is corrupt"
+            )
+            assert scrub(cluster, B).repaired == repaired

@@ -1,0 +1,43 @@
+"""A restore either keeps all of its objects from a sweep, or is refused."""
+
+import pytest
+
+from node.access.rules import Credential
+from node.maintenance.garbage_collection import GarbageCollector
+from node.protocol.change import RefUpdate
+from node.protocol.ids import ZERO_OID
+from node.protocol.outcome import OutcomeKind
+from node.service.undo import NotRestored, restore_ref
+from tests.kit.runtime import A, Cluster
+from tests.kit.storage import NAME
+from tests.unit.maintenance.test_garbage_collection import (
+    SOON,
+    TOPIC,
+    held_up,
+    mark,
+    names,
+    swept,
+    with_garbage,
+)
+
+
+async def test_a_branch_that_is_restored_during_a_sweep_keeps_its_objects(tmp_path, monkeypatch):
+    monkeypatch.setattr(GarbageCollector, "sweep", GarbageCollector.sweep)  # undoes held_up
+    reached, resume = held_up(GarbageCollector, "sweep")
+    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+        main, gone = await with_garbage(cluster)
+        await mark(cluster)
+        await reached.wait()
+        outcome = await restore_ref(cluster[A].service, NAME, RefUpdate(TOPIC, ZERO_OID, gone[-1].oid), Credential())
+        assert outcome.kind is OutcomeKind.COMMITTED
+        resume.set()
+        assert await swept(cluster) == names(*main, *gone)
+
+
+async def test_a_swept_branch_is_refused(tmp_path):
+    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+        _, gone = await with_garbage(cluster)
+        await mark(cluster)
+        await swept(cluster)
+        with pytest.raises(NotRestored, match="garbage collection"):
+            await restore_ref(cluster[A].service, NAME, RefUpdate(TOPIC, ZERO_OID, gone[-1].oid), Credential())

@@ -1,0 +1,382 @@
+"""The messages of one node, between a transport and an addressee that the test plays (rules M1 to M6)."""
+
+import asyncio
+from collections.abc import Sequence
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from node.peers import outbox
+from node.peers.breaker import FAILURES_MAX, Breakers
+from node.peers.epochs import SeenEpochs
+from node.peers.heartbeats import Heartbeats
+from node.peers.outbox import DOUBT_S, OWED_MAX, OWED_S, POLL_S, STOP_S, Outbox
+from node.peers.retry_budget import RetryBudget
+from node.peers.router import Router
+from node.ports.errors import PeerUnreachable
+from node.ports.transport import Mailbox, TaggedMessage
+from node.protocol.epochs import JournalEpoch
+from node.protocol.ids import NodeId, RepoId
+from node.protocol.messages import Claim, Message, Ping, Refused, TransportReply, TransportRequest
+from tests.fakes.fakes import LoopClock
+from tests.kit.broker_samples import claim, prepare, refused
+from tests.kit.runtime import simulated
+
+ONE, TWO, THREE = (NodeId(f"node-{number}") for number in (1, 2, 3))
+
+
+class Post:
+    """``ports.Transport``: keeps what it is given, or refuses it."""
+
+    name = "post"
+    detail = "in the test"
+
+    def __init__(self) -> None:
+        self.up = True
+        self.refuses = ""
+        self.stopped = False
+        self.posted: list[tuple[NodeId, list[TaggedMessage]]] = []
+
+    async def start(self, mailbox: Mailbox) -> None:
+        """The test delivers."""
+
+    async def stop(self) -> None:
+        self.stopped = True
+
+    async def renew_copies(self, *, empty: bool) -> None:
+        """There are none."""
+
+    def post(self, to: NodeId, batch: Sequence[TaggedMessage]) -> None:
+        assert not self.stopped
+        if self.refuses:
+            raise PeerUnreachable(self.refuses)
+        self.posted.append((to, list(batch)))
+
+    def sent(self) -> list[TaggedMessage]:
+        return [tagged for _, batch in self.posted for tagged in batch]
+
+
+class Reader:
+    """``outbox.MessageHandler``: fails at claims of round 13."""
+
+    def __init__(self) -> None:
+        self.requests: list[tuple[NodeId, str, TransportRequest]] = []
+        self.replies: list[tuple[NodeId, TransportReply]] = []
+
+    def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
+        if isinstance(message, Claim) and message.ballot.round == 13:
+            raise RuntimeError("a bug in one replica")
+        self.requests.append((sender, number, message))
+
+    def on_reply(self, sender: NodeId, message: TransportReply) -> None:
+        self.replies.append((sender, message))
+
+
+class Desk:
+    """The messages of node-1."""
+
+    def __init__(self) -> None:
+        self.post = Post()
+        self.reader = Reader()
+        self.doubted: list[NodeId] = []
+        epochs: Any = SimpleNamespace(epoch=JournalEpoch(1, "journal", 1, "start", 1), incarnations=(), seen={})
+        self.breakers = Breakers([TWO, THREE], needed=2, suspected=frozenset, on_change=lambda: None)
+        clock, heartbeats = LoopClock(), cast(Heartbeats, SimpleNamespace(mark_active=lambda: None, doubt=self.doubted.append))
+        router = Router(clock, [TWO, THREE], self.post, None)
+        self.outbox = Outbox(clock, router, SeenEpochs(epochs), self.breakers, RetryBudget(clock), heartbeats)
+
+    async def asked(self, *messages: TransportRequest, to: NodeId = TWO, wait_s: float = 2.0) -> list[TaggedMessage]:
+        """Send these requests, and let the turn end."""
+        before = len(self.post.sent())
+        for message in messages:
+            self.outbox.send(to, message, wait_s)
+        await asyncio.sleep(0)
+        return self.post.sent()[before:]
+
+    def answer(self, tagged: TaggedMessage, message: Message | None = None, sender: NodeId = TWO) -> None:
+        self.outbox.deliver(sender, [TaggedMessage(tagged.id, message or refused())])
+
+
+async def desk() -> Desk:
+    opened = Desk()
+    await opened.outbox.start(opened.reader)
+    return opened
+
+
+# ---------------------------------------------------------------- sending
+
+
+@simulated
+async def test_what_one_turn_sends_to_a_peer_is_posted_together_in_its_order_and_at_its_end() -> None:
+    """M2."""
+    here = await desk()
+    began = asyncio.get_running_loop().time()
+    messages = [claim(round_=number) for number in range(1, 101)]
+    for message in messages:
+        here.outbox.send(TWO, message, 2.0)
+        here.outbox.send(THREE, message, 2.0)
+    assert not here.post.posted
+    await asyncio.sleep(0)
+    assert [to for to, _ in here.post.posted] == [TWO, THREE]
+    assert all([tagged.message for tagged in batch] == messages for _, batch in here.post.posted)
+    assert len({tagged.id for tagged in here.post.sent()}) == 200
+    assert asyncio.get_running_loop().time() == began, "a lone push does not wait for company"
+
+
+@simulated
+async def test_requests_and_replies_of_one_turn_travel_apart() -> None:
+    """They have queues of their own."""
+    here = await desk()
+    here.outbox.deliver(TWO, [TaggedMessage("a", claim("node-2"))])
+    here.outbox.reply(TWO, "a", refused())
+    here.outbox.send(TWO, claim(), 2.0)
+    await asyncio.sleep(0)
+    assert [[type(tagged.message) for tagged in batch] for _, batch in here.post.posted] == [[Claim], [Refused]]
+
+
+@simulated
+async def test_a_peer_that_cannot_be_reached_is_told_in_the_next_turn() -> None:
+    """M4: emptying the boxes calls nobody who may want to send."""
+    here = await desk()
+    here.post.refuses = "no route"
+    here.outbox.send(TWO, claim(), 2.0)
+    asyncio.get_running_loop().call_soon(lambda: here.doubted.append(ONE))
+    await asyncio.sleep(0)
+    assert here.doubted == [ONE]
+    await asyncio.sleep(0)
+    assert here.doubted == [ONE, TWO]
+
+
+# ---------------------------------------------------------------- receiving
+
+
+@simulated
+async def test_every_letter_is_handled_alone() -> None:
+    """M3."""
+    here = await desk()
+    bad, good = claim("node-2", 13), claim("node-2", 14)
+    here.outbox.deliver(TWO, [TaggedMessage("a", bad), TaggedMessage("b", Ping()), TaggedMessage("c", good)])
+    assert here.reader.requests == [(TWO, "c", good)]
+    assert here.outbox.counters == {"unexpected": 1}, "questions do not come by mail"
+
+
+@simulated
+async def test_a_request_that_comes_twice_is_handled_twice_and_answered_once() -> None:
+    here = await desk()
+    for _ in range(2):
+        here.outbox.deliver(TWO, [TaggedMessage("a", claim("node-2"))])
+    assert len(here.reader.requests) == 2
+    for _ in range(2):
+        here.outbox.reply(TWO, "a", refused())
+    await asyncio.sleep(0)
+    assert here.post.posted == [(TWO, [TaggedMessage("a", refused())])]
+
+
+@simulated
+async def test_the_same_id_of_two_peers_is_two_requests() -> None:
+    here = await desk()
+    for node in (TWO, THREE):
+        here.outbox.deliver(node, [TaggedMessage("a", claim(node))])
+    here.outbox.reply(THREE, "a", refused())
+    await asyncio.sleep(0)
+    assert here.post.posted == [(THREE, [TaggedMessage("a", refused())])]
+
+
+@simulated
+async def test_a_reply_is_taken_once_and_only_for_its_own_request() -> None:
+    """M6."""
+    here = await desk()
+    first, second = await here.asked(claim(round_=1), claim(round_=2))
+    elsewhere = Refused(RepoId("bob/other"), claim().ballot, claim().ballot)
+    here.answer(first, sender=THREE)
+    here.answer(first, elsewhere)
+    here.answer(TaggedMessage("never-sent", claim()))
+    assert not here.reader.replies
+    assert here.outbox.counters == {"unexpected": 2, "late": 1}
+    here.answer(first, refused(7))
+    here.answer(first, refused(8))
+    here.answer(second, refused(9))
+    assert here.reader.replies == [(TWO, refused(7)), (TWO, refused(9))]
+
+
+@simulated
+async def test_a_reply_after_its_deadline_is_dropped() -> None:
+    here = await desk()
+    soon, later = [*await here.asked(claim(), wait_s=1.0), *await here.asked(claim(), wait_s=5.0)]
+    await asyncio.sleep(1.0 + POLL_S)
+    here.answer(soon)
+    assert (here.reader.replies, here.outbox.counters) == ([], {"late": 1})
+    here.answer(later)
+    assert here.reader.replies == [(TWO, refused())]
+
+
+# ---------------------------------------------------------------- silence
+
+
+@simulated
+async def test_a_peer_is_doubted_after_150_ms_of_silence_and_at_the_deadline() -> None:
+    here = await desk()
+    await here.asked(claim(), wait_s=1.0)
+    (answered,) = await here.asked(claim(), to=THREE)
+    here.answer(answered, sender=THREE)
+    await asyncio.sleep(DOUBT_S - POLL_S)
+    assert not here.doubted
+    await asyncio.sleep(2 * POLL_S)
+    assert here.doubted == [TWO]
+    await asyncio.sleep(10)
+    assert here.doubted == [TWO, TWO]
+
+
+@simulated
+async def test_a_peer_that_leaves_requests_unanswered_gets_none_any_more() -> None:
+    here = await desk()
+    for _ in range(FAILURES_MAX):
+        assert len(await here.asked(claim(), wait_s=1.0)) == 1
+    await asyncio.sleep(1.0 + POLL_S)
+    assert here.breakers.open == {TWO}
+    assert "no answer within 1.0 s" in here.breakers.reason(TWO)
+    assert await here.asked(claim()) == []
+    assert here.outbox.counters == {"refused": 1}
+    assert len(await here.asked(claim(), to=THREE)) == 1
+
+
+@simulated
+async def test_a_slow_vote_is_no_slow_peer() -> None:
+    """It may wait for objects or history."""
+    here = await desk()
+    for _ in range(10):
+        (tagged,) = await here.asked(prepare())
+        await asyncio.sleep(1.5)
+        here.answer(tagged)
+    assert not here.breakers.open
+
+
+@simulated
+async def test_mail_that_did_not_arrive_is_one_failure_and_ends_no_wait() -> None:
+    """Only some of the batch to that peer were in it."""
+    here = await desk()
+    first, *_ = await here.asked(*(claim(round_=number) for number in range(1, 2 * FAILURES_MAX)))
+    here.outbox.undeliverable(TWO, "connection refused")
+    assert (here.doubted, here.breakers.open) == ([TWO], frozenset())
+    here.answer(first)
+    assert len(here.reader.replies) == 1
+    for _ in range(FAILURES_MAX):
+        here.outbox.undeliverable(TWO, "connection refused")
+    assert here.breakers.open == {TWO}
+    assert "connection refused" in here.breakers.reason(TWO)
+
+
+@simulated
+async def test_a_peer_that_is_back_gets_mail_at_once_whatever_was_lost_before() -> None:
+    """Requests that went down with a connection neither hold the breaker's trials nor count again at their deadline."""
+    here = await desk()
+    lost = await here.asked(*(claim(round_=number) for number in range(1, 9)), wait_s=2.0)
+    for _ in range(FAILURES_MAX):
+        here.outbox.undeliverable(TWO, "connection refused")
+    assert here.breakers.open == {TWO}
+    await asyncio.sleep(1)
+    here.breakers.answered(TWO, 0.001, asyncio.get_running_loop().time(), ping=True)
+    assert len(await here.asked(claim(), wait_s=5.0)) == 1
+    here.answer(lost[0])
+    assert len(here.reader.replies) == 1, "a late vote counts"
+    await asyncio.sleep(2)
+    assert not here.breakers.open
+
+
+@simulated
+async def test_an_old_failure_does_not_speak_against_a_peer_that_has_answered_since() -> None:
+    here = await desk()
+    (tagged,) = await here.asked(claim())
+    await asyncio.sleep(1)
+    here.answer(tagged)
+    for _ in range(FAILURES_MAX):
+        here.outbox.undeliverable(TWO, "no answer within 3.0 s", 3.0)
+    assert not here.breakers.open
+
+
+@simulated
+async def test_a_node_without_its_broker_blames_no_peer() -> None:
+    here = await desk()
+    await here.asked(*(claim(round_=number) for number in range(1, 2 * FAILURES_MAX)), wait_s=1.0)
+    here.post.up, here.post.refuses = False, "no broker"
+    await here.asked(*(claim(round_=number) for number in range(1, 2 * FAILURES_MAX)), wait_s=1.0)
+    await asyncio.sleep(2)
+    assert not here.breakers.open
+
+
+@simulated
+async def test_a_failure_while_it_looks_does_not_end_the_watch(monkeypatch: pytest.MonkeyPatch) -> None:
+    here = await desk()
+    await here.asked(claim(), wait_s=0.5)
+    monkeypatch.setattr(here.breakers, "failed", None)
+    await asyncio.sleep(1)
+    monkeypatch.undo()
+    asyncio.get_running_loop().problems.clear()  # type: ignore[attr-defined]  # the error was reported
+    here.doubted.clear()
+    await here.asked(claim(), wait_s=0.5)
+    await asyncio.sleep(1)
+    assert here.doubted == [TWO, TWO]
+
+
+# ---------------------------------------------------------------- bounds, and the end
+
+
+@simulated
+async def test_beyond_the_bound_on_waiting_requests_nothing_is_sent(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(outbox, "WAITING_MAX", 3)
+    here = await desk()
+    sent = await here.asked(*(claim(round_=number) for number in range(1, 6)))
+    assert len(sent) == 3
+    assert here.outbox.counters == {"refused": 2}
+    here.answer(sent[0])
+    assert len(await here.asked(claim())) == 1
+
+
+@simulated
+async def test_beyond_the_bound_on_unanswered_requests_further_ones_are_ignored_for_a_while() -> None:
+    here = await desk()
+    batch = [TaggedMessage(str(number), claim("node-2", 100 + number)) for number in range(OWED_MAX + 1)]
+    here.outbox.deliver(TWO, batch)
+    assert len(here.reader.requests) == OWED_MAX
+    assert here.outbox.counters == {"overload": 1}
+    here.outbox.reply(TWO, "0", refused())
+    here.outbox.deliver(TWO, batch[-1:])
+    assert len(here.reader.requests) == OWED_MAX + 1
+    await asyncio.sleep(OWED_S + 1)
+    here.outbox.deliver(TWO, batch)
+    assert len(here.reader.requests) == 2 * OWED_MAX + 1, "nobody answers the first ones any more"
+
+
+@simulated
+async def test_a_request_that_broke_its_replica_is_owed_nothing() -> None:
+    here = await desk()
+    for number in range(OWED_MAX):
+        here.outbox.deliver(TWO, [TaggedMessage(str(number), claim("node-2", 13))])
+    here.outbox.deliver(THREE, [TaggedMessage("good", claim("node-3"))])
+    assert [number for _, number, _ in here.reader.requests] == ["good"]
+
+
+@simulated
+async def test_a_stopping_node_answers_what_it_has_and_takes_nothing_more() -> None:
+    here = await desk()
+    loop = asyncio.get_running_loop()
+    here.outbox.deliver(TWO, [TaggedMessage("a", claim("node-2")), TaggedMessage("b", claim("node-2"))])
+    loop.call_later(1, here.outbox.deliver, TWO, [TaggedMessage("c", claim("node-2"))])
+    loop.call_later(1, here.outbox.reply, TWO, "a", refused())
+    loop.call_later(2, here.outbox.reply, TWO, "b", refused())
+    began = loop.time()
+    await here.outbox.stop()
+    assert loop.time() - began == pytest.approx(2)
+    assert [tagged.id for tagged in here.post.sent()] == ["a", "b"], "the last one before the transport stopped"
+    assert here.outbox.counters == {"overload": 1}
+
+
+@simulated
+async def test_a_stopping_node_does_not_wait_for_ever() -> None:
+    here = await desk()
+    here.outbox.deliver(TWO, [TaggedMessage("a", claim("node-2"))])
+    began = asyncio.get_running_loop().time()
+    await here.outbox.stop()
+    assert asyncio.get_running_loop().time() - began == pytest.approx(STOP_S)
+    assert here.post.stopped

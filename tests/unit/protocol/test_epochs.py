@@ -1,0 +1,137 @@
+"""What a journal is worth (R4): which epoch of a node is older than another one, and when a cluster is founded."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from itertools import permutations
+
+import pytest
+
+from node.protocol.epochs import (
+    Found,
+    JournalEpoch,
+    Lost,
+    MemberRecord,
+    MemberState,
+    Undecided,
+    founding,
+    merge_epochs,
+    together,
+)
+from node.protocol.ids import NodeId
+
+A, B, C = NodeId("node-1"), NodeId("node-2"), NodeId("node-3")
+EPOCH = JournalEpoch(2, "journal", 5, "mine", 100, writes_at_boot=97)
+NEW = MemberRecord(MemberState.NEW)
+REJOINING = MemberRecord(MemberState.REJOINING)
+
+
+def member(*founders: str) -> MemberRecord:
+    return MemberRecord(MemberState.MEMBER, founders)
+
+
+@pytest.mark.parametrize(
+    ("seen", "reason"),
+    [
+        (EPOCH, ""),
+        (replace(EPOCH, boot=4, boot_id="before", writes=90), ""),
+        (replace(EPOCH, incarnation=1, writes=9999, boot=99), ""),
+        (replace(EPOCH, incarnation=3), "incarnation 3 of it is known"),
+        (replace(EPOCH, journal="another"), "journal another"),
+        (replace(EPOCH, writes=101), "101 writes"),
+        (replace(EPOCH, boot=6, boot_id="later"), "start 6"),
+        (replace(EPOCH, boot_id="theirs"), "another process"),
+        (replace(EPOCH, boot=4, boot_id="before", writes=98), "98 writes of its journal were seen before its start 5"),
+        (replace(EPOCH, writes=98, lost=True), "98 writes"),
+        (replace(EPOCH, incarnation=1, writes=9999, lost=True), ""),
+    ],
+)
+def test_what_was_seen_of_a_node_shows_whether_it_is_older(seen: JournalEpoch, reason: str) -> None:
+    assert EPOCH.behind(seen).startswith(reason) or reason in EPOCH.behind(seen)
+    assert bool(EPOCH.behind(seen)) == bool(reason)
+
+
+def test_a_slow_answer_of_the_same_start_is_taken_and_one_of_an_earlier_start_is_not() -> None:
+    assert EPOCH.answers_behind(replace(EPOCH, writes=500)) == ""
+    assert replace(EPOCH, boot=4, boot_id="before").answers_behind(EPOCH)
+    assert EPOCH.answers_behind(replace(EPOCH, boot_id="theirs"))
+
+
+EARLIER = replace(EPOCH, boot=4, boot_id="before", writes=98, writes_at_boot=90)
+
+
+@pytest.mark.parametrize(("first", "second"), [(EPOCH, EARLIER), (EARLIER, EPOCH)])
+def test_a_start_that_found_less_than_an_earlier_one_had_told_is_never_believed(
+    first: JournalEpoch, second: JournalEpoch
+) -> None:
+    """Whichever of the two is heard first (seed 116866): a late message of the earlier start counts no more, and proves it."""
+    counts, known = merge_epochs(None, first)
+    assert counts
+    counts, known = merge_epochs(known, second)
+    assert not counts
+    assert EPOCH.behind(known), "the node is told, whatever it has written since"
+    for heard in (
+        EPOCH,
+        EARLIER,
+        replace(EPOCH, writes=10_000),
+        replace(EPOCH, boot=6, boot_id="next", writes_at_boot=10_000, writes=10_001),
+    ):
+        counts, known = merge_epochs(known, heard)
+        assert not counts, heard
+        assert heard.behind(known), heard
+    rejoined = replace(EPOCH, incarnation=3, writes=3)
+    assert merge_epochs(known, rejoined) == (True, rejoined)
+    assert rejoined.behind(known) == ""
+
+
+def test_an_honest_start_holds_all_that_was_told_before() -> None:
+    for earlier in (replace(EARLIER, writes=97), replace(EARLIER, incarnation=1, writes=500), replace(EARLIER, writes=0)):
+        assert merge_epochs(earlier, EPOCH) == (True, EPOCH)
+        assert merge_epochs(EPOCH, earlier) == (False, EPOCH)
+
+
+def test_what_several_have_seen_is_put_together_whatever_its_order() -> None:
+    between = replace(EPOCH, boot=6, boot_id="later", writes=140, writes_at_boot=120)
+    rejoined = replace(EPOCH, incarnation=3, boot=1, writes=0, writes_at_boot=0)
+    honest = replace(EARLIER, writes=97)
+    for epochs, known in (
+        ((honest, EPOCH), EPOCH),
+        ((EARLIER, EPOCH), replace(EPOCH, writes=100, lost=True)),
+        ((EARLIER, EPOCH, between), replace(EPOCH, writes=100, lost=True)),  # the last start alone contradicts neither
+        ((EPOCH, replace(EPOCH, boot_id="theirs", writes=90)), replace(EPOCH, boot_id="theirs", writes=100, lost=True)),
+        ((EARLIER, EPOCH, rejoined), rejoined),
+        ((EPOCH, replace(EPOCH, incarnation=1, lost=True)), EPOCH),
+    ):
+        for order in permutations(epochs):
+            assert together(*order) == known, order
+        assert together(known, *epochs) == known, epochs
+
+
+def test_the_later_life_is_remembered() -> None:
+    assert EPOCH.later(None) == EPOCH
+    assert EPOCH.later(replace(EPOCH, writes=99)) == EPOCH
+    assert EPOCH.later(replace(EPOCH, incarnation=3, writes=0)).incarnation == 3
+
+
+@pytest.mark.parametrize(
+    ("heard", "verdict"),
+    [
+        ({}, Undecided((B, C))),
+        ({B: ("b", NEW)}, Undecided((C,))),
+        ({B: ("b", NEW), C: ("c", NEW)}, Found(("a", "b", "c"))),
+        ({B: ("b", member("a", "b", "c"))}, Found(("a", "b", "c"))),
+        ({B: ("b", member("a", "b", "c")), C: ("other", REJOINING)}, Found(("a", "b", "c"))),
+        ({B: ("b", member("gone", "b", "c")), C: ("c", NEW)}, Lost("")),
+        ({B: ("b", member("a", "b", "c")), C: ("c", member("gone", "b", "c"))}, Lost("")),
+        ({B: ("b", NEW), C: ("c", REJOINING)}, Undecided((C,))),
+    ],
+)
+def test_a_cluster_is_founded_by_all_or_not_at_all(
+    heard: Mapping[NodeId, tuple[str, MemberRecord]], verdict: Found | Lost | Undecided
+) -> None:
+    decided = founding("a", (B, C), heard)
+    assert type(decided) is type(verdict)
+    assert isinstance(decided, Lost) or decided == verdict
+
+
+def test_a_cluster_of_one_is_founded_at_once() -> None:
+    assert founding("a", (), {}) == Found(("a",))

@@ -1,0 +1,56 @@
+"""Which packs are repacked."""
+
+from dataclasses import replace
+from random import Random
+
+from node.protocol.change import REPLACED_MAX, PackRef
+from node.protocol.ids import Digest
+from node.protocol.repack import Thresholds, chosen, size_of
+
+MIB = 1024**2
+USUAL = Thresholds(packs=128, small_bytes=4 * MIB, quiet_packs=20, bytes_max=2048 * MIB)
+
+
+def packs(*sizes: int, first: int = 0) -> list[PackRef]:
+    sha256 = Digest("0" * 64)
+    return [PackRef(f"pack-{number:040x}", sha256, size - 32, sha256, 32) for number, size in enumerate(sizes, first)]
+
+
+def sizes(*each: int, quiet: bool = False, thresholds: Thresholds = USUAL) -> list[int]:
+    return [size_of(pack) for pack in chosen(packs(*each), thresholds, quiet=quiet)]
+
+
+def test_small_packs_are_joined_at_their_number_or_their_size() -> None:
+    assert sizes(*[2000] * 127) == []
+    assert sizes(*[2000] * 128) == [2000] * 128
+    assert sizes(*[60_000] * 69) == []
+    assert sizes(*[60_000] * 70) == [60_000] * 70
+
+
+def test_a_quiet_repository_is_joined_beyond_twenty_packs() -> None:
+    assert sizes(*[2000] * 20, quiet=True) == []
+    assert sizes(*[2000] * 21, quiet=True) == [2000] * 21
+
+
+def test_a_pack_stays_if_it_is_twice_as_large_as_all_smaller_ones() -> None:
+    assert sizes(*[2000] * 128, 511_999, 100 * MIB)[-1] == 511_999
+    assert sizes(*[2000] * 128, 512_000, 100 * MIB)[-1] == 2000
+
+
+def test_a_join_is_bounded_in_number_and_size() -> None:
+    assert len(sizes(*[2000] * 5000)) == REPLACED_MAX
+    assert sizes(*[900 * MIB] * 30, quiet=True) == [900 * MIB] * 2
+    assert sizes(*[1500 * MIB] * 200, 2000, 2000) == [], "packs that cannot be joined do not make each push a join"
+
+
+def test_ten_thousand_pushes_end_in_few_packs_and_write_each_byte_a_few_times() -> None:
+    chance, pushed, written = Random(1), 0, 0
+    held: list[PackRef] = []
+    for number in range(10_000):
+        size = chance.choice((2000, 2000, 2000, 5000, 300_000))
+        held, pushed = [*held, *packs(size, first=2 * number)], pushed + size
+        if len(held) >= 32 and (some := chosen(held, replace(USUAL, packs=32), quiet=False)):
+            joined = sum(map(size_of, some))
+            held, written = [*set(held) - set(some), *packs(joined, first=2 * number + 1)], written + joined
+    assert len(held) - len(chosen(held, USUAL, quiet=True)) <= 20
+    assert written < 8 * pushed

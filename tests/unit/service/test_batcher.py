@@ -1,0 +1,50 @@
+"""A lone write never waits; those of a crowd leave together."""
+
+import asyncio
+
+import pytest
+
+from node.service.batcher import WAIT_S, Batcher
+from tests.kit.runtime import simulated
+
+
+async def write(batcher: Batcher, comes_s: float, takes_s: float) -> float:
+    """When it was submitted."""
+    loop = asyncio.get_running_loop()
+    began = loop.time()
+    await asyncio.sleep(comes_s)
+    batch = await batcher.join()
+    left = loop.time() - began
+    try:
+        await asyncio.sleep(takes_s)
+    finally:
+        batcher.ended(batch)
+    return left
+
+
+@simulated
+async def test_writes_that_follow_each_other_never_wait() -> None:
+    batcher = Batcher()
+    assert [await write(batcher, 0, 0.004) for _ in range(3)] == [0, 0, 0]
+
+
+@simulated
+async def test_writes_that_come_during_a_wave_leave_together_when_it_has_ended() -> None:
+    batcher = Batcher()
+    left = await asyncio.gather(*(write(batcher, comes_s, 0.01) for comes_s in (0, 0.002, 0.005, 0.012, 0.019)))
+    assert left == pytest.approx([0, 0.01, 0.01, 0.02, 0.02])
+
+
+@simulated
+async def test_a_write_that_is_stuck_delays_others_once_and_briefly() -> None:
+    batcher = Batcher()
+    left = await asyncio.gather(write(batcher, 0, 60), write(batcher, 0.001, 0.001), write(batcher, 1, 0.001))
+    assert left == pytest.approx([0, WAIT_S, 1])
+
+
+@simulated
+async def test_a_write_that_is_cancelled_while_it_waits_holds_nobody_up() -> None:
+    batcher = Batcher()
+    gone = asyncio.create_task(write(batcher, 0.001, 1))
+    asyncio.get_running_loop().call_later(0.002, gone.cancel)
+    assert await asyncio.gather(write(batcher, 0, 0.01), write(batcher, 0.011, 0.01)) == pytest.approx([0, 0.011])

@@ -1,0 +1,212 @@
+"""K4 on one disk: the steps that take a pack out of a repository, beside git and beside changes that need it again."""
+
+import asyncio
+import os
+import threading
+from collections.abc import Collection
+from contextlib import aclosing
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from node.ports.object_checker import INDEX_OVER_PACKS
+from node.ports.object_reader import Export
+from node.protocol.register import Register
+from node.storage.git import obsolete_packs, ref_targets
+from node.storage.git.multi_pack_index import NEW_PACKS, named_in_index
+from node.storage.git.obsolete_packs import DiskObsoletePacks
+from node.storage.git.packfile import EntryKind
+from node.storage.git.store import DiskObjects
+from tests.kit.repacked import all_repacked, files_of, pack_files, with_pushes
+from tests.kit.runtime import chunks_of
+from tests.kit.storage import MAIN, NAME, blob, change_of, git, history, pack_of, pushed
+
+REPOSITORY = str(NAME)
+
+
+class Joined:
+    """A repository with an index over all packs, in which one pack has replaced the others."""
+
+    def __init__(self, objects: DiskObjects, before: Register, after: Register) -> None:
+        assert objects.obsolete_packs is not None
+        self.obsolete_packs: DiskObsoletePacks = objects.obsolete_packs
+        self.objects, self.before, self.after = objects, before, after
+        self.folder = objects.path(REPOSITORY)
+        self.old = frozenset(before.packs)
+        self.first = before.needs(0).packs[0]
+
+    async def hide(self, needed: Collection[str] | None = ()) -> None:
+        await self.obsolete_packs.leave_out(REPOSITORY, self.old)
+        await self.obsolete_packs.remove(self.after, self.old, set(), lambda: needed)
+
+    async def delete(self) -> int:
+        return (await self.obsolete_packs.remove(self.after, set(), self.old, lambda: ()))[0]
+
+    async def shown(self) -> set[str]:
+        return set((await self.obsolete_packs.survey(REPOSITORY)).shown)
+
+
+@pytest.fixture
+async def joined(objects: DiskObjects) -> Joined:
+    before, _ = await with_pushes(objects, 4)
+    after = await all_repacked(objects, before)
+    git("-C", objects.path(REPOSITORY), "multi-pack-index", "write")
+    await objects.checker.trust(REPOSITORY, await objects.checker.suspicion(REPOSITORY))
+    return Joined(objects, before, after)
+
+
+async def test_each_step_leaves_a_repository_that_is_whole_and_not_suspected(joined: Joined) -> None:
+    objects = joined.objects
+    for step in (lambda: joined.obsolete_packs.leave_out(REPOSITORY, joined.old), joined.hide, joined.delete):
+        await step()
+        assert not named_in_index(joined.folder) & joined.old
+        assert git("-C", joined.folder, "fsck", "--strict", "--no-progress") == ""
+        assert not await objects.checker.suspicion(REPOSITORY)
+    assert pack_files(joined.folder) == files_of(joined.after)
+
+
+async def test_the_age_of_a_hidden_pack_counts_from_then_whatever_happens_to_its_links(joined: Joined, tmp_path: Path) -> None:
+    base = f"{joined.folder}/objects/pack/{joined.first.name}"
+    os.utime(f"{base}.idx", (0, 0))
+    os.link(f"{base}.idx", tmp_path / "staged")
+    await joined.hide()
+    await asyncio.sleep(0.3)
+    os.unlink(tmp_path / "staged")
+    assert 0.25 < (await joined.obsolete_packs.survey(REPOSITORY)).hidden_s[joined.first.name] < 600
+
+
+async def test_a_pack_of_another_user_is_hidden_like_any_other(joined, monkeypatch):
+    os.utime(f"{joined.folder}/objects/pack/{joined.first.name}.idx", (0, 0))
+    monkeypatch.setattr(os, "utime", Mock(side_effect=PermissionError(13, "Permission denied")))  # names no file
+    await joined.hide()
+    assert (await joined.obsolete_packs.survey(REPOSITORY)).hidden_s[joined.first.name] < 600
+    await joined.delete()
+    assert pack_files(joined.folder) == files_of(joined.after)
+
+
+async def test_peers_get_a_hidden_pack_and_git_does_not(joined: Joined) -> None:
+    (whole,) = await joined.objects.reader.read_small(REPOSITORY, [joined.first])
+    await joined.hide()
+    assert "packs: 1\n" in git("-C", joined.folder, "count-objects", "-v")
+    assert await joined.objects.reader.read_small(REPOSITORY, [joined.first]) == (whole,)
+    index = await joined.objects.reader.open_pack(REPOSITORY, joined.first, True, 0)
+    assert index is not None
+    assert await chunks_of(index) == whole.index
+
+
+async def test_a_pack_stays_while_the_index_over_all_packs_names_it(joined: Joined) -> None:
+    await joined.obsolete_packs.remove(joined.after, joined.old, set(), lambda: ())
+    assert joined.old <= await joined.shown()
+
+
+async def test_the_regular_rewrite_of_that_index_does_not_take_strays_back(joined: Joined) -> None:
+    await joined.obsolete_packs.leave_out(REPOSITORY, joined.old)
+    register = joined.after
+    for number in range(NEW_PACKS):
+        thing = blob(b"%d" % number)
+        register = await pushed(joined.objects, register, pack_of(thing), {"refs/tags/t": thing.oid}, f"more-{number}")
+    assert await joined.objects.sync(REPOSITORY) == ""
+    assert named_in_index(joined.folder) == set(register.packs)
+
+
+async def test_a_pack_stays_if_it_is_needed_at_the_last_moment_or_nobody_knows(joined: Joined) -> None:
+    await joined.hide(needed=None)
+    assert joined.old <= await joined.shown()
+    await joined.hide(needed={joined.first.name})
+    assert await joined.shown() == {*joined.after.packs, joined.first.name}
+
+
+async def test_a_pack_stays_that_a_change_has_found_in_the_repository(joined: Joined) -> None:
+    change = change_of(joined.after, packs=[joined.first])
+    assert await joined.objects.missing(change) == ()
+    await joined.hide()
+    await joined.delete()
+    await joined.objects.apply((change,), after := joined.after.applied(change), ())
+    assert pack_files(joined.folder) == files_of(after)
+
+
+async def test_a_change_that_is_placed_already_keeps_no_pack(joined: Joined) -> None:
+    await joined.objects.missing(joined.before.needs(0))
+    await joined.hide()
+    assert await joined.shown() == set(joined.after.packs)
+
+
+async def test_a_change_that_looks_during_a_removal_does_not_rely_on_it(
+    joined: Joined, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It looks after the choice, and before the files go. Its pack is placed before they do, too."""
+    began, go_on = threading.Event(), threading.Event()
+
+    def stalled(folder: Path) -> set[str]:
+        began.set()
+        assert go_on.wait(10)
+        return named_in_index(folder)
+
+    small = await joined.objects.reader.read_small(REPOSITORY, [joined.first])
+    monkeypatch.setattr(obsolete_packs, "named_in_index", stalled)
+    hiding = asyncio.create_task(joined.hide())
+    await asyncio.to_thread(began.wait, 10)
+    change = change_of(joined.after, packs=[joined.first])
+    missing = await joined.objects.missing(change)
+    await joined.objects.apply((change,), after := joined.after.applied(change), small)
+    go_on.set()
+    await hiding
+    assert missing == (joined.first,)
+    assert await joined.shown() == set(after.packs)
+
+
+async def test_a_hidden_pack_that_is_pushed_again_is_not_deleted(joined: Joined) -> None:
+    await joined.hide()
+    things = history(1)
+    after = await pushed(joined.objects, joined.after, pack_of(*things), {"refs/heads/again": things[-1].oid}, "again")
+    assert joined.first.name in after.packs
+    assert await joined.delete() == len(joined.old) - 1
+    assert pack_files(joined.folder) == files_of(after), "its hidden index is gone"
+    assert not await joined.objects.checker.suspicion(REPOSITORY)
+
+
+async def test_it_waits_for_a_git_that_began_before_and_for_no_later_one(joined: Joined) -> None:
+    large = blob(bytes(4 * 1024**2))
+    await pushed(joined.objects, joined.after, pack_of(large), {"refs/tags/large": large.oid}, "large")
+    earlier, later = (joined.objects.reader.export(REPOSITORY, Export("blob", large.oid)) for _ in range(2))
+    async with aclosing(earlier), aclosing(later):
+        await anext(earlier)
+        waiting = asyncio.create_task(joined.obsolete_packs.outlast_gits(REPOSITORY))
+        await asyncio.sleep(3 * obsolete_packs.POLL_S)
+        await anext(later)
+        assert not waiting.done()
+        await earlier.aclose()
+        await asyncio.wait_for(waiting, 60)
+
+
+async def test_no_pack_goes_while_fsck_runs(joined: Joined, monkeypatch: pytest.MonkeyPatch) -> None:
+    await joined.obsolete_packs.leave_out(REPOSITORY, joined.old)
+    go_on = threading.Event()
+    monkeypatch.setattr("node.storage.git.verify.verify_objects", lambda *_: go_on.wait(10))
+    checking = asyncio.create_task(joined.objects.checker.verify_objects(REPOSITORY))
+    hiding = asyncio.create_task(joined.obsolete_packs.remove(joined.after, joined.old, set(), lambda: ()))
+    await asyncio.sleep(0.2)
+    shown = await joined.shown()
+    go_on.set()
+    await asyncio.gather(checking, hiding)
+    assert joined.old <= shown
+
+
+async def test_a_push_finds_an_object_although_a_listed_pack_is_hidden_meanwhile(joined: Joined) -> None:
+    packs = joined.folder / "objects" / "pack"
+    with ref_targets.ObjectLookup([packs], [packs / joined.first.name]) as lookup:
+        await joined.hide()
+        assert lookup.kind(joined.after.refs[MAIN].oid) is EntryKind.COMMIT
+
+
+@pytest.mark.parametrize("suffix", [".pack", ".idx"])
+async def test_a_replay_drops_a_torn_stray_and_the_index_that_names_it(joined: Joined, suffix: str) -> None:
+    torn = joined.folder / "objects" / "pack" / f"{joined.first.name}{suffix}"
+    size = torn.stat().st_size
+    torn.unlink()
+    torn.write_bytes(bytes(size))
+    await joined.obsolete_packs.drop_torn(REPOSITORY, joined.after.packs)
+    assert await joined.shown() == {*joined.after.packs, *joined.old} - {joined.first.name}
+    assert not (joined.folder / INDEX_OVER_PACKS).exists()
+    assert git("-C", joined.folder, "fsck", "--no-progress") == ""

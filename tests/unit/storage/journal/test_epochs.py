@@ -1,0 +1,166 @@
+"""What a journal remembers of epochs (R4), on SQLite and in memory: its own, its member record, and those of the other
+nodes."""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+
+import pytest
+
+from node.protocol.acceptor import Accepted, RejoinOp
+from node.protocol.epochs import JournalEpoch, MemberState
+from node.protocol.ids import NodeId
+from node.protocol.messages import Enrolment
+from node.protocol.set_aside import Cause, SetAside
+from node.storage.journal.codec import epoch_from_text, epoch_to_text
+from node.storage.journal.journal import SqliteJournal
+from tests.fakes.journal import MemoryJournal
+from tests.kit.journal_values import ME, MEMBERS, REPO, accept, ballot, commit, create, pack, point, promise, update
+
+B = NodeId("node-2")
+Open = Callable[[], Awaitable[SqliteJournal | MemoryJournal]]
+
+
+@pytest.fixture(params=["sqlite", "memory"])
+async def open_(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Open]:
+    memory = MemoryJournal(ME, "test")
+    opened: list[SqliteJournal | MemoryJournal] = []
+
+    async def again() -> SqliteJournal | MemoryJournal:
+        for journal in opened:
+            await journal.close()
+        if request.param == "memory":
+            journal: SqliteJournal | MemoryJournal = memory
+        else:
+            journal = await asyncio.to_thread(SqliteJournal.open, tmp_path, node=ME, cluster="test")
+        opened.append(journal)
+        return journal
+
+    yield again
+    await opened[-1].close()
+
+
+async def test_every_start_is_counted_and_has_a_name_of_its_own(open_: Open) -> None:
+    first = (await open_()).epochs.epoch
+    second = (await open_()).epochs.epoch
+    assert (first.boot, second.boot) == (1, 2)
+    assert first.boot_id != second.boot_id
+    assert (first.journal, first.incarnation, first.writes) == (second.journal, 1, 0)
+    assert second.behind(first) == ""
+    assert first.behind(second)
+
+
+async def test_every_durable_write_of_a_record_is_counted_once(open_: Open) -> None:
+    journal = await open_()
+    for op in (promise(ballot(1)), promise(ballot(1)), accept(ballot(1, 1), create()), commit(create())):
+        await journal.write(op, at_ms=1)
+    assert (journal.epochs.epoch.writes, journal.epochs.epoch.writes_at_boot) == (3, 0)  # a repeated promise writes nothing
+    journal = await open_()
+    assert (journal.epochs.epoch.writes, journal.epochs.epoch.writes_at_boot) == (3, 3)
+
+
+async def test_a_mark_written_again_undoes_a_clearing_that_nobody_waited_for(open_: Open) -> None:
+    """[the write was made all the same, memory said that the mark stood, and it was not written again]"""
+    journal = await open_()
+    await journal.mark_rejoining("lost", 6)
+    await journal.epochs.keep_attempt(2)
+    clearing = asyncio.create_task(journal.epochs.clear_rejoining(2, (), ("a",), 8))
+    await asyncio.sleep(0)
+    clearing.cancel()
+    await asyncio.gather(clearing, return_exceptions=True)
+    await journal.mark_rejoining("later", 9)
+    journal = await open_()
+    record = journal.epochs.member_record
+    assert (record.state, record.reason, record.since_ms, record.tried) == (MemberState.REJOINING, "lost", 6, 2)
+
+
+async def test_a_journal_is_new_until_it_is_a_members_and_keeps_the_first_reason_to_rejoin(open_: Open) -> None:
+    journal = await open_()
+    assert journal.epochs.member_record.state is MemberState.NEW
+    await journal.epochs.found(("a", "b"), 5)
+    journal = await open_()
+    assert (journal.epochs.member_record.state, journal.epochs.member_record.founders) == (MemberState.MEMBER, ("a", "b"))
+    await journal.mark_rejoining("lost", 6)
+    await journal.mark_rejoining("later", 7)
+    await journal.epochs.keep_attempt(3)
+    await journal.epochs.keep_attempt(2)
+    journal = await open_()
+    record = journal.epochs.member_record
+    assert (record.state, record.reason, record.since_ms, record.tried) == (MemberState.REJOINING, "lost", 6, 3)
+    await journal.epochs.clear_rejoining(3, ((B, 4),), ("a",), 8)
+    journal = await open_()
+    assert journal.epochs.member_record.state is MemberState.MEMBER
+    assert journal.epochs.member_record.founders == tuple(sorted(("a", journal.identity.journal)))
+    assert journal.identity.incarnation == journal.epochs.epoch.incarnation == 3
+    assert journal.epochs.incarnations == ((B, 4),)  # what others had granted is known here again
+
+
+async def test_an_incarnation_is_granted_to_one_life_only(open_: Open) -> None:
+    journal = await open_()
+    assert await journal.epochs.enrol(B, 0, "") == Enrolment(False, 1)
+    assert await journal.epochs.enrol(B, 2, "one") == Enrolment(True, 2)
+    assert await journal.epochs.enrol(B, 2, "other") == Enrolment(False, 2)
+    journal = await open_()
+    assert journal.epochs.incarnations == ((B, 2),)
+    assert await journal.epochs.enrol(B, 2, "one") == Enrolment(True, 2)
+    assert await journal.epochs.enrol(B, 4, "other") == Enrolment(True, 4)
+    assert await journal.epochs.enrol(B, 3, "one") == Enrolment(False, 4)
+    assert journal.epochs.incarnations == ((B, 4),)
+
+
+async def test_a_grant_counts_as_a_write_so_that_others_notice_a_journal_that_has_lost_it(open_: Open) -> None:
+    journal = await open_()
+    before = journal.epochs.epoch.writes
+    await journal.epochs.enrol(B, 2, "one")
+    assert journal.epochs.epoch.writes == before + 1
+    for incarnation, epoch in ((2, "one"), (2, "other"), (1, "one")):
+        await journal.epochs.enrol(B, incarnation, epoch)
+    assert journal.epochs.epoch.writes == before + 1, "a repetition writes nothing"
+    journal = await open_()
+    assert journal.epochs.epoch.writes == before + 1
+
+
+async def test_what_was_seen_of_others_is_remembered(open_: Open) -> None:
+    journal = await open_()
+    epoch = JournalEpoch(1, "journal", 2, "boot id", 7)
+    await journal.epochs.keep_seen({B: epoch})
+    journal = await open_()
+    assert journal.epochs.seen == {B: epoch}
+
+
+def test_a_life_is_stored_with_the_names_of_the_journals_format() -> None:
+    epoch = JournalEpoch(1, "j", 2, "x", 7, writes_at_boot=5)
+    text = '{"incarnation":1,"journal":"j","boot":2,"nonce":"x","writes":7,"began":5,"lost":false}'
+    assert (epoch_to_text(epoch), epoch_from_text(text)) == (text, epoch)
+
+
+async def test_records_are_listed_in_order_those_only_promised_too(open_: Open) -> None:
+    journal = await open_()
+    other, third = type(REPO)("bob/a"), type(REPO)("bob/b")
+    await journal.write(promise(ballot(7), third), at_ms=1)
+    for op in (accept(ballot(1, 1), create(repository=other)), commit(create())):
+        await journal.write(op, at_ms=1)
+    await journal.set_aside(other, SetAside(Cause.HISTORY, "an alarm"))
+    first, more = await journal.epochs.records("", 2, MEMBERS)
+    assert [record.set_aside for record in first] == [False, True]
+    assert [record.repository for record in first] == [REPO, other]
+    assert more
+    last, more = await journal.epochs.records(other, 2, MEMBERS)
+    assert ([record.repository for record in last], more) == ([third], False)
+    assert (first[0].voters, first[0].committed.version, first[0].accepted) == (create().voters, 1, None)
+    assert first[1].accepted == Accepted(ballot(1, 1), create(repository=other).base, create(repository=other))
+    assert (last[0].voters, last[0].promised, last[0].committed.version) == (MEMBERS, ballot(7), 0)
+
+
+async def test_a_record_taken_over_is_kept_with_its_packs(open_: Open) -> None:
+    journal = await open_()
+    await journal.write(commit(create()), at_ms=1)
+    reference, inline = pack(1)
+    change = update(create(), "t1", point(), packs=(reference,))
+    op = RejoinOp(REPO, ballot(9), Accepted(ballot(4, 1), change.base, change))
+    _, record = await journal.write(op, at_ms=1, packs=(inline,))
+    assert (record.promised, record.in_doubt) == (ballot(9), change)
+    journal = await open_()
+    assert (await journal.load(REPO, MEMBERS)).record == record
+    assert await journal.inline_pack(reference) == inline
+    assert await journal.in_doubt() == [REPO]

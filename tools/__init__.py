@@ -1,0 +1,1 @@
+"""Set-up scripts, and generators of files that are committed. None of it is installed."""

@@ -1,0 +1,314 @@
+"""All messages through the broker as an AsyncAPI 3 document, generated from the tables that the code itself uses.
+
+Exchanges, queues and their arguments come from ``topology.py``, kinds and sizes from ``kinds.py``, the envelope from
+``codec.py``, bodies from the message classes, properties and headers from ``publisher.py``. ``docs/asyncapi.json`` is this
+document for one node; ``docs/generate_asyncapi.py`` writes it. Messages over direct HTTP are not included.
+
+Each AMQP message is one envelope. The last word of its routing key says what is in it: one message of that kind, or several.
+"""
+
+from collections.abc import Sequence
+from dataclasses import fields
+from inspect import cleandoc, getdoc
+from typing import Any
+
+import msgspec
+
+from broker.codec import MESSAGES_BYTES_MAX, MESSAGES_MAX, VERSION, VERSIONS, Envelope, Item
+from broker.kinds import MANY, REPLIES, REQUESTS, TRANSPORT_REPLIES, TRANSPORT_REQUESTS, Kind
+from broker.publisher import EXPIRATION_MS, NAMED_MAX, VERSIONED
+from broker.topology import DEAD_QUEUE, EXCHANGE, INSPECT_QUEUE, VHOST, Queue, Topology, inbox, replies, whole
+from node.protocol.epochs import JournalEpoch
+from node.protocol.ids import NodeId
+from node.protocol.messages import Prepare
+
+EXAMPLE = NodeId("node-1")
+INSPECT_LENGTH = 1000
+KINDS = (*TRANSPORT_REQUESTS, *TRANSPORT_REPLIES)
+REQUEST_WORDS = (*(kind.word for kind in TRANSPORT_REQUESTS), REQUESTS)
+REPLY_WORDS = (*(kind.word for kind in TRANSPORT_REPLIES), REPLIES)
+ANYTHING = "anything"
+_SCHEMAS = "#/components/schemas/{name}"
+
+
+def document() -> dict[str, Any]:
+    """The document of a cluster, with the queues of one node. Those of the others differ only in its name."""
+    topology = whole([EXAMPLE], INSPECT_LENGTH)
+    return {
+        "asyncapi": "3.0.0",
+        "info": {
+            "title": "gitquorum between nodes",
+            "version": str(VERSION),
+            "description": (
+                "Claim, prepare, abort and commit, and their replies, as signed JSON envelopes through RabbitMQ. The broker "
+                "is a wake-up channel that is trusted with nothing: it may lose, duplicate and delay anything."
+            ),
+        },
+        "defaultContentType": "application/json",
+        "servers": {
+            "rabbitmq": {
+                "host": "127.0.0.1:5672",
+                "pathname": f"/{VHOST}",
+                "protocol": "amqp",
+                "protocolVersion": "0.9.1",
+                "description": "RabbitMQ 3.10 to 4.x; every node has a user of its own name.",
+                "security": [{"type": "userPassword"}],
+            }
+        },
+        "channels": _channels(topology),
+        "operations": _operations(),
+        "components": {
+            "messages": {
+                **{kind.word: _single(kind) for kind in KINDS},
+                REQUESTS: _several(REQUESTS, TRANSPORT_REQUESTS),
+                REPLIES: _several(REPLIES, TRANSPORT_REPLIES),
+                ANYTHING: _anything(),
+            },
+            "schemas": _schemas(),
+        },
+    }
+
+
+# ---------------------------------------------------------------- channels
+
+
+def _channels(topology: Topology) -> dict[str, Any]:
+    queues = {queue.name: queue for queue in (*topology.queues, topology.inspect) if queue}
+    keys: dict[str, list[str]] = {}
+    for binding in (*topology.bindings, *topology.inspect_bindings):
+        keys.setdefault(binding.queue, []).append(f"{binding.source}: {binding.key}")
+    everything = REQUEST_WORDS + REPLY_WORDS
+    return {
+        "requests": _routed("Requests of a node to another.", REQUEST_WORDS),
+        "answers": _routed("The answer to a request, to its sender.", REPLY_WORDS),
+        "inbox": _queue(queues[inbox(EXAMPLE)], keys, "Where requests for a node arrive.", REQUEST_WORDS),
+        "replies": _queue(queues[replies(EXAMPLE)], keys, "Where answers to a node's own requests arrive.", REPLY_WORDS),
+        "inspect": _queue(queues[INSPECT_QUEUE], keys, "Copies of the last messages, for people.", everything),
+        "deadLetters": _queue(
+            queues[DEAD_QUEUE],
+            keys,
+            "What was no envelope of ours, forged, expired, or pushed out, with RabbitMQ's x-death headers.",
+            (ANYTHING,),
+        ),
+    }
+
+
+def _routed(description: str, words: tuple[str, ...]) -> dict[str, Any]:
+    return {
+        "address": "{sender}.{receiver}.{kind}",
+        "description": description,
+        "parameters": {
+            "sender": {
+                "description": (
+                    "The node that sends; a dot in its id is written %2E. RabbitMQ refuses to publish by any but one's own, "
+                    "but a queue may dead-letter by any: who spoke is said by the signature, with user_id."
+                )
+            },
+            "receiver": {"description": "The node that is meant, written the same way."},
+            "kind": {"enum": list(words)},
+        },
+        "messages": _references(words),
+        "bindings": {
+            "amqp": {
+                "is": "routingKey",
+                "exchange": {"name": EXCHANGE, "type": "topic", "durable": True, "autoDelete": False, "vhost": VHOST},
+            }
+        },
+    }
+
+
+def _queue(queue: Queue, keys: dict[str, list[str]], description: str, words: tuple[str, ...]) -> dict[str, Any]:
+    name = queue.name.replace(EXAMPLE, "{node}")
+    described: dict[str, Any] = {
+        "address": name,
+        "description": description,
+        "messages": _references(words),
+        "bindings": {
+            "amqp": {
+                "is": "queue",
+                "queue": {"name": queue.name, "durable": True, "exclusive": False, "autoDelete": False, "vhost": VHOST},
+            }
+        },
+        "x-arguments": dict(queue.arguments),
+        "x-bindings": keys[queue.name],
+    }
+    if name != queue.name:
+        described["parameters"] = {"node": {"description": "A node's id."}}
+    return described
+
+
+def _references(words: tuple[str, ...]) -> dict[str, Any]:
+    return {word: {"$ref": f"#/components/messages/{word}"} for word in words}
+
+
+# ---------------------------------------------------------------- operations
+
+
+def _operations() -> dict[str, Any]:
+    """The operations of a node, and those of a person who inspects the traffic."""
+    found: dict[str, Any] = {}
+    for word in REQUEST_WORDS:
+        found[f"send{word.capitalize()}"] = {
+            **_sent(word, "requests", f"Send a request to another node: {word}."),
+            "reply": {"channel": {"$ref": "#/channels/replies"}, "messages": _of("replies", REPLY_WORDS)},
+        }
+        found[f"receive{word.capitalize()}"] = {
+            "action": "receive",
+            "channel": {"$ref": "#/channels/inbox"},
+            "summary": f"Receive a request: {word}. It is acknowledged soon, and answered when its effects are durable.",
+            "messages": _of("inbox", (word,)),
+            "reply": {"channel": {"$ref": "#/channels/answers"}, "messages": _of("answers", REPLY_WORDS)},
+            "bindings": {"amqp": {"ack": True}},
+        }
+    del found["sendCommit"]["reply"], found["receiveCommit"]["reply"]
+    found["receiveCommit"]["summary"] = "Receive a commit. It is acknowledged soon, and has no reply."
+    for word in REPLY_WORDS:
+        found[f"send{word.capitalize()}"] = _sent(word, "answers", f"Answer a request: {word}.")
+    for operation, channel, words in (
+        ("lookAtTraffic", "inspect", REQUEST_WORDS + REPLY_WORDS),
+        ("lookAtDeadLetters", "deadLetters", (ANYTHING,)),
+    ):
+        found[operation] = {
+            "action": "receive",
+            "channel": {"$ref": f"#/channels/{channel}"},
+            "summary": "For people: look, and put everything back.",
+            "messages": _of(channel, words),
+            "bindings": {"amqp": {"ack": False}},
+        }
+    return found
+
+
+def _sent(word: str, channel: str, summary: str) -> dict[str, Any]:
+    return {
+        "action": "send",
+        "channel": {"$ref": f"#/channels/{channel}"},
+        "summary": summary,
+        "messages": _of(channel, (word,)),
+        "bindings": {"amqp": {"expiration": EXPIRATION_MS, "mandatory": True, "deliveryMode": 1, "timestamp": True}},
+    }
+
+
+def _of(channel: str, words: tuple[str, ...]) -> list[dict[str, str]]:
+    return [{"$ref": f"#/channels/{channel}/messages/{word}"} for word in words]
+
+
+# ---------------------------------------------------------------- messages
+
+
+def _message(word: str, name: str, summary: str, *, messages: Any, headers: Any, bytes_max: int) -> dict[str, Any]:
+    """One envelope."""
+    return {
+        "name": name,
+        "title": word.capitalize(),
+        "summary": summary,
+        "contentType": "application/json",
+        "correlationId": {
+            "description": "A request's is its own id. A reply has the id of the request that it answers.",
+            "location": "$message.payload#/letters/0/id",
+        },
+        "headers": headers,
+        "payload": _payload({"type": "array", **messages}),
+        "bindings": {"amqp": {"messageType": name}},
+        "x-bytes-max": bytes_max,
+    }
+
+
+def _single(kind: Kind) -> dict[str, Any]:
+    """An envelope with one message."""
+    messages = {"items": _tagged(kind), "minItems": 1, "maxItems": 1}
+    summary = cleandoc(getdoc(kind.message) or "")
+    about = _about(kind)
+    headers = _headers(about, list(about))
+    return _message(kind.word, kind.name, summary, messages=messages, headers=headers, bytes_max=kind.bytes_max)
+
+
+def _several(word: str, kinds: Sequence[Kind]) -> dict[str, Any]:
+    """An envelope with several messages."""
+    messages = {"items": {"oneOf": [_tagged(kind) for kind in kinds]}, "minItems": 2, "maxItems": MESSAGES_MAX}
+    counts = {kind.word: {"type": "integer", "minimum": 1, "description": "Messages of this kind."} for kind in kinds}
+    names = {"type": "array", "items": {"type": "string"}}
+    about = {"repositories": {**names, "maxItems": NAMED_MAX, "description": f"The first {NAMED_MAX} that it is about."}}
+    if word == REPLIES:
+        about["answers"] = {**names, "description": "The ids of the requests that it answers."}
+    headers = _headers(counts | about, list(about))
+    summary = f"Several {'replies' if word == REPLIES else 'requests'} to one node, which were made at the same moment."
+    return _message(word, MANY, summary, messages=messages, headers=headers, bytes_max=MESSAGES_BYTES_MAX)
+
+
+def _anything() -> dict[str, Any]:
+    return {
+        "name": ANYTHING,
+        "title": "Anything",
+        "summary": "What ended as a dead letter: an envelope, or any bytes that somebody published.",
+        "headers": {"type": "object"},
+        "payload": {},
+    }
+
+
+def _about(kind: Kind) -> dict[str, Any]:
+    """The headers of an envelope with one message of this kind."""
+    names = {field.name for field in fields(kind.message)}
+    found: dict[str, Any] = {"repository": {"type": "string"}}
+    if "ballot" in names:
+        pattern = r"^[0-9]+\.[A-Za-z0-9._-]*\.[0-9]+$"
+        found["ballot"] = {"type": "string", "pattern": pattern, "description": "Round, node, attempt."}
+    if kind.message is Prepare or names & set(VERSIONED):
+        found["version"] = {"type": "integer", "description": "The version of the repository that it is about."}
+    if "deadline_s" in names:
+        found["deadline_s"] = {"type": "string", "description": "How long the sender waits for the reply."}
+    return found
+
+
+def _headers(properties: dict[str, Any], required: list[str]) -> dict[str, Any]:
+    """For people; no signature covers the headers. RabbitMQ adds the number of deliveries and the reason for a dead letter."""
+    return {
+        "type": "object",
+        "properties": {"sender": {"type": "string"}, "receiver": {"type": "string"}, **properties},
+        "required": ["sender", "receiver", *required],
+        "patternProperties": {"^x-": {}},
+        "additionalProperties": False,
+    }
+
+
+def _payload(messages: dict[str, Any]) -> dict[str, Any]:
+    """The envelope around these messages."""
+    signature = {
+        "type": "string",
+        "contentEncoding": "base64",
+        "description": "Ed25519, by the sender, of all bytes before it.",
+    }
+    return _described(Envelope, v={"enum": list(VERSIONS.values())}, letters=messages, signature=signature)
+
+
+def _tagged(kind: Kind) -> dict[str, Any]:
+    return _described(Item, kind={"const": kind.name}, body={"$ref": _SCHEMAS.format(name=kind.message.__name__)})
+
+
+def _described(wire: type, **properties: dict[str, Any]) -> dict[str, Any]:
+    """The schema of a class of ``codec.py``, with some properties described better."""
+    schema = _draft_07(msgspec.json.schema_components([wire], ref_template=_SCHEMAS)[1][wire.__name__])
+    kept = {name: value for name, value in schema.items() if name not in ("title", "description")}
+    return {**kept, "properties": {**schema["properties"], **properties}}
+
+
+def _schemas() -> dict[str, Any]:
+    """The bodies, and the types in them. A node ignores unknown fields, so fields can be added."""
+    _, components = msgspec.json.schema_components([JournalEpoch, *(kind.message for kind in KINDS)], ref_template=_SCHEMAS)
+    return {name: _plain(components[name]) for name in sorted(components)}
+
+
+def _plain(schema: dict[str, Any]) -> dict[str, Any]:
+    told = {"description": cleandoc(schema["description"])} if "description" in schema else {}
+    return {**_draft_07(schema), **told}
+
+
+def _draft_07(schema: Any) -> Any:
+    """AsyncAPI uses schemas of draft 7, which writes a tuple's ``prefixItems`` as a list in ``items``."""
+    if isinstance(schema, list):
+        return [_draft_07(each) for each in schema]
+    if not isinstance(schema, dict):
+        return schema
+    plain = {name: _draft_07(value) for name, value in schema.items()}
+    if "prefixItems" in plain:
+        plain["items"], plain["additionalItems"] = plain.pop("prefixItems"), False
+    return plain
