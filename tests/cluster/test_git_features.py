@@ -174,7 +174,7 @@ def test_an_atomic_push_with_one_bad_ref_changes_nothing_on_any_node(served: Clu
     before, version = served.refs(1, pushed), served.agree(pushed)
     ran = work.git("push", "--atomic", served.url(2, pushed), "main:good", "main:refs/changes/1", ok=False)
     assert "main -> good (atomic push failure)" in ran.err
-    assert f"main -> refs/changes/1 {NOT_WRITABLE}" in ran.err
+    assert f"main -> refs/changes/1 (refs/changes{NOT_WRITABLE}" in ran.err
     assert served.agree(pushed) == version
     assert same_everywhere(served, pushed) == before
     work.git("push", "--atomic", served.url(3, pushed), "main:a", "main~1:refs/heads/b", "main:refs/tags/c")

@@ -498,8 +498,7 @@ def test_messages_signed_with_a_made_up_key_are_refused_and_move_nothing(aimed: 
     with moving_nothing(cluster, name):
         for node in (1, 3):
             statuses = [forger.send(message, node) for message in forger.messages(base, oid)]
-            closed = 403 if cluster.broker == "direct" else 404
-            assert statuses == [closed] * 4 + [403] * 3
+            assert statuses == [403] * 7
     assert_nobody_was_moved(cluster, name, work)
 
 

@@ -71,7 +71,7 @@ def test_a_repository_is_created_once_by_whatever_node(rabbitmq: Cluster) -> Non
         assert problem(again, 409, "repository-exists")["repo_id"] == name
         shown = get(rabbitmq, node, f"/repos/{name}").json
         assert (shown["exists"], shown["version"], shown["head"]) == (True, 1, "refs/heads/main")
-        assert "path" not in shown
+        assert shown["path"] == str(rabbitmq.bare(node, name))
         assert rabbitmq.bare(node, name).is_dir()
     assert rabbitmq.agree(name) == 1
 
