@@ -1,4 +1,4 @@
-"""What a release stored opens in this one, with nothing missing."""
+"""What a release stored opens in this one, with nothing missing (U1)."""
 
 import hashlib
 import shutil

@@ -1,4 +1,4 @@
-"""The journal's format follows the cluster level, in one transaction."""
+"""The journal's format follows the cluster level, in one transaction (U3)."""
 
 import signal
 import sqlite3
