@@ -279,9 +279,9 @@ def _bounds(length: int, size_bytes: int, age_ms: int) -> dict[str, Any]:
 
 def _kind(queue_type: QueueType, deliveries_max: int, *, dead_letters: bool = False) -> dict[str, Any]:
     """Every argument that RabbitMQ 3.10 and 4.x both know for this kind of queue, but with different defaults."""
-    messages = {"x-dead-letter-exchange": DEAD_EXCHANGE} if dead_letters else {}
+    dead_lettering = {"x-dead-letter-exchange": DEAD_EXCHANGE} if dead_letters else {}
     if queue_type == "classic":
-        return {"x-queue-type": "classic", **messages}
+        return {"x-queue-type": "classic", **dead_lettering}
     if dead_letters:
         # At least once is for messages that must not be lost, and needs another x-overflow.
         messages["x-dead-letter-strategy"] = "at-most-once"

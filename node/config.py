@@ -337,10 +337,10 @@ class Config(BaseSettings):
     )
 
     join_packs: int = Field(
-        default=128, ge=0, le=2048, description="Packs of a repository at which they are joined. 0: this node joins none."
+        default=128, ge=0, le=2048, description="Number of packs that triggers a repack. 0: this node never repacks."
     )
-    join_bytes: int = Field(default=4 * 1024**2, ge=1, description="Size of its small packs together at which they are joined.")
-    join_quiet_packs: int = Field(default=20, ge=1, description="More packs than these are joined when a repository is quiet.")
+    join_bytes: int = Field(default=4 * 1024**2, ge=1, description="Total size of small packs that triggers a repack.")
+    join_quiet_packs: int = Field(default=20, ge=1, description="An idle repository with more packs than this is repacked.")
     join_quiet_s: Positive = Field(default=120.0, description="Time without a change after which a repository is quiet.")
     bitmap_objects: int = Field(
         default=50_000,

@@ -22,7 +22,7 @@ from node.platform.machine import Sampler
 from node.platform.system import VERSION
 from node.ports.service import NodeState, Service
 
-Role = Annotated[Literal["read", "write"], Query(description="read: this node serves; write: a quorum is in reach as well.")]
+Role = Annotated[Literal["read", "write"], Query(description="read: this node serves; write: a quorum is reachable as well.")]
 
 
 class HealthRoutes:
@@ -127,7 +127,7 @@ class HealthRoutes:
         """Whether this node serves reads, or (``role=write``) whether a write quorum is reachable as well."""
         state, access = self._service.state(), self._service.access
         if not state.ready or (role == "write" and not state.write_ready):
-            kind, reason = "not-ready", "no write quorum is in reach" if state.ready else "the node is starting"
+            kind, reason = "not-ready", "no write quorum is reachable" if state.ready else "the node is starting"
         elif access.known or await access.ask():
             return answer(Ready(role=role))
         else:

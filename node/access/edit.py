@@ -255,7 +255,7 @@ def _check_keys(access: Snapshot, changed: Changed) -> None:
     holders: dict[str, list[str]] = {}
     for name, after in changed.items():
         if len(keys_of(after)) > KEYS_MAX:
-            raise RecordRefused(f"{name} has {KEYS_MAX} SSH keys already: remove one that nobody uses")
+            raise RecordRefused(f"{name} has {KEYS_MAX} SSH keys already: remove an unused one")
         for key in keys_of(after).values():
             holders.setdefault(key.fingerprint, []).append(name)
     for name, after in changed.items():
@@ -290,4 +290,4 @@ def _check_size(name: str, record: Record | None) -> None:
     if record is not None and len(encode(record)) > RECORD_BYTES_MAX:
         raise RecordRefused(f"{name} has more than {RECORD_BYTES_MAX} bytes of settings: grant to groups, not to accounts")
     if len(tokens_of(record)) > TOKENS_MAX:
-        raise RecordRefused(f"{name} has {TOKENS_MAX} tokens already: revoke one that nobody uses")
+        raise RecordRefused(f"{name} has {TOKENS_MAX} tokens already: revoke an unused one")

@@ -32,7 +32,7 @@ def obstacle_to_sweep(context: Context, register: Register) -> str:
         return f"the git of {context.config.me} is too old: a sweep needs 2.34"
     size = sum(map(size_of, register.needs(0).packs))
     if context.store.free_bytes() - size < context.config.free_bytes_min:
-        return f"a sweep writes the repository anew, and {context.config.me} has no room for {size // 10**6:,} MB"
+        return f"a sweep rewrites the repository, and {context.config.me} has no room for {size // 10**6:,} MB"
     return ""
 
 

@@ -80,7 +80,7 @@ class PackReplacement:
         if context.store.free_bytes() - sum(map(size_of, packs)) < context.config.free_bytes_min:
             raise DiskFull("too little space is free")
         if len(context.config.members) - len(context.peers.suspected) < context.config.write_quorum:
-            raise NotReplaced("no quorum is in reach")
+            raise NotReplaced("no quorum is reachable")
         await self._placed(register, register.position.version)
         self._making = making = _Making(register, frozenset(pack.name for pack in packs), marked, asyncio.timeout(None))
         try:

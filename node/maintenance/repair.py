@@ -263,7 +263,7 @@ class Repair:
             await self._context.journal.integrity.rebuild()
         except Exception as error:
             log.error("not repaired", repository="", reason=str(error), exc_info=not isinstance(error, StorageError))
-            self._context.journal.fail(f"its file could not be written anew: {error}")
+            self._context.journal.fail(f"its file could not be rewritten: {error}")
         else:
             log.warning("repaired", repository="", actions=["the journal's file written anew"])
 

@@ -89,7 +89,7 @@ class JournalRepair:
             with suppress(TransportError, HistoryRefused):
                 page = await history_up_to(self._context, peer, repository, last, count)
                 return leading_to(repository, last, [await self._believed(entry, register.voters) for entry in page])
-        raise Unrepaired(f"no voter in reach has version {last.version} of {repository} as it was committed here")
+        raise Unrepaired(f"no reachable voter has version {last.version} of {repository} as it was committed here")
 
     async def _believed(self, entry: HistoryEntry, voters: VoterSet) -> HistoryEntry:
         """The entry, without its certificate if that is flawed."""

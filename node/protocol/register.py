@@ -169,9 +169,7 @@ class Register:
         if kind is ChangeKind.MARK:
             if not self.deleted_at_version < request.keeps_from <= self.position.version:
                 return f"{request.keeps_from} is no version of this repository"
-            return (
-                f"it has more than {REPLACED_MAX} packs: let them be joined first" if len(self.packs) > REPLACED_MAX else None
-            )
+            return f"it has more than {REPLACED_MAX} packs: wait for a repack" if len(self.packs) > REPLACED_MAX else None
         if kind is ChangeKind.SWEEP:
             return None if request.replaces == self.marked_packs else "other packs wait for the sweep by now"
         if gone := [name for name in request.replaces if name not in self.packs]:

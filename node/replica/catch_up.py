@@ -216,7 +216,7 @@ async def staged_history(
                 return
     if refused is not None:
         raise refused
-    raise failed("; ".join(failures) or "no peer in reach")
+    raise failed("; ".join(failures) or "no reachable peer")
 
 
 async def _pages(

@@ -151,7 +151,7 @@ class FileCopies:
         finally:
             if arriving is not None:
                 arriving.close()
-        return "; ".join(failures.values()) or "no other node is in reach"
+        return "; ".join(failures.values()) or "no other node is reachable"
 
     @property
     def _holders(self) -> list[NodeId]:
@@ -217,7 +217,7 @@ class FileCopies:
                         yield piece
                         offset += len(piece)
                 return
-        raise ReadUnavailable("no node in reach has this large file; try again, and tell an admin to run: gitquorum doctor")
+        raise ReadUnavailable("no reachable node has this large file; try again, and tell an admin to run: gitquorum doctor")
 
 
 def _upload_of(request: Request) -> str:

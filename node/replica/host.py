@@ -112,10 +112,10 @@ class ReplicaHost:
         self._closed: SetAside | None = None
         self._settling = False
         self.packs = Packs(context, repository)
-        self._messages = Messaging(context, repository, self.packs, self._tasks)
+        self._messaging = Messaging(context, repository, self.packs, self._tasks)
         self._applier = Applier(context, self, loaded, self.packs, self._tasks)
         self._answers = WaitingClients(context, self._applier, self._tasks)
-        self._writer = JournalWriter(context, self, self._messages, self._applier, self._tasks)
+        self._writer = JournalWriter(context, self, self._messaging, self._applier, self._tasks)
         self._commits = Commits(context, self, self._applier, self._answers, self._tasks)
         self._staging = Staging(context, self.packs, self.feed, self._tasks)
         self._catching_up = CatchingUp(context, self, self._writer, self.packs, self._applier, self._tasks)
@@ -137,7 +137,7 @@ class ReplicaHost:
     @property
     def busy(self) -> bool:
         """Whether this object must stay in memory. An alarm, for example, may not be in the journal yet."""
-        waiting = self._messages.owed or self._answers or self._writer.pending or self._tasks or self.readers or self.aside
+        waiting = self._messaging.owed or self._answers or self._writer.pending or self._tasks or self.readers or self.aside
         return bool(waiting) or self._applier.busy or self.coordinator.busy or self.voter.record.in_doubt is not None
 
     @property
@@ -177,16 +177,16 @@ class ReplicaHost:
         if isinstance(message, Commit) and (flaw := message.certificate.flaw(self.register.voters, verify)):
             self.alarm(f"a commit of {sender} carries a worthless certificate: {flaw}", set_aside=False)
             return
-        request = self._messages.receive(sender, number, message)
+        request = self._messaging.receive(sender, number, message)
         try:
             self.feed(Requested(request, sender, message, obstacle))
         except NodeError as error:
             if not isinstance(message, Commit):
-                self._messages.reply(request, refused(message, str(error)))
+                self._messaging.reply(request, refused(message, str(error)))
 
     def reply(self, sender: NodeId, message: TransportReply) -> None:
         """Handle a peer's verified reply."""
-        if not self._messages.genuine(sender, message):
+        if not self._messaging.genuine(sender, message):
             log.warning("reply refused", peer=sender, repository=self.repository, kind=type(message).__name__)
             return
         if not isinstance(message, Promise):
@@ -327,7 +327,7 @@ class ReplicaHost:
         self._closed = SetAside(Cause.CLOSED, reason)  # a read that still holds this object must not be answered from it
         if self._timer is not None:
             self._timer.cancel()
-        self._messages.refuse_all(reason)
+        self._messaging.refuse_all(reason)
         await self._tasks.end()
         await self._alarms.finished()
         self._answers.close(reason, self.register.voters)
@@ -350,7 +350,7 @@ class ReplicaHost:
             raise NodeError(f"this replica is set aside: {self.aside}")
         for effect in self._machine.handle(event, self._context.clock.now()):
             self._perform(effect)
-        self._messages.sent()
+        self._messaging.sent()
         while self._next:
             self.feed(self._next.popleft())
 
@@ -359,7 +359,7 @@ class ReplicaHost:
         is set aside. Clients get what the machine still answers within their time, or ``unknown``."""
         log.error("machine failed", repository=self.repository, exc_info=error)
         reason = str(self.aside)
-        self._messages.refuse_all(reason)
+        self._messaging.refuse_all(reason)
         self._tasks.spawn(self._answers.give_up(reason, self.register.voters))
 
     def _perform(self, effect: Effect) -> None:
@@ -371,9 +371,9 @@ class ReplicaHost:
             case Decide():
                 self._decide(effect)
             case Send(to, message):
-                self._messages.send(to, message)
+                self._messaging.send(to, message)
             case Reply(number, message):
-                self._messages.reply(number, message)
+                self._messaging.reply(number, message)
             case StageObjects(change, holders, packs):
                 if staged := self._staging.stage(change, holders, packs):
                     self._next.append(staged)
@@ -419,7 +419,7 @@ class ReplicaHost:
         context = self._context
         context.transactions.decided(self.repository, decision.ballot)
         context.faults.hit(FaultPoint.BEFORE_DECISION)
-        self._next.append(Decided(decision.change, self._messages.certificate(decision, self.register.voters.digest)))
+        self._next.append(Decided(decision.change, self._messaging.certificate(decision, self.register.voters.digest)))
 
     def _settle(self) -> None:
         if not self._settling:

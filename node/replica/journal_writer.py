@@ -54,10 +54,10 @@ class Host(Protocol):
 class JournalWriter:
     """One repository's writes. Nothing is accepted or committed before its objects are on this node."""
 
-    def __init__(self, context: Context, host: Host, messages: Messaging, applier: Applier, tasks: Tasks) -> None:
+    def __init__(self, context: Context, host: Host, messaging: Messaging, applier: Applier, tasks: Tasks) -> None:
         self._context = context
         self._host = host
-        self._messages = messages
+        self._messaging = messaging
         self._applier = applier
         self._tasks = tasks
         self.pending = 0
@@ -168,7 +168,7 @@ class JournalWriter:
         if op.ballot.node == self._host.voter.me:
             self._context.transactions.accepted(op, now - began_at)
         else:
-            self._messages.accepted(op.ballot, now - began_at)
+            self._messaging.accepted(op.ballot, now - began_at)
 
     def _not_written(self, op: Op, error: BaseException) -> None:
         """This node will never say that it promised anything here: for the machine this is a refusal."""

@@ -58,7 +58,7 @@ async def staged_snapshot(
             version = snapshot.register.position.version
             log.info("taking a snapshot", repository=here.repository, peer=holder, version=version)
             return snapshot
-    raise NoSnapshot("; ".join(failures) or "no peer in reach")
+    raise NoSnapshot("; ".join(failures) or "no reachable peer")
 
 
 async def snapshot_pages(context: Context, here: Register, holder: NodeId) -> list[SnapshotPage]:

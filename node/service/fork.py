@@ -79,7 +79,7 @@ class Forks:
         async with self._limiter.turn(name.key, client_of((await admit()).name)):
             parent = await self.reads.read(source, Consistency.LINEARIZABLE)
             if len(parent.packs) > PACKS_PER_REQUEST_MAX:
-                raise ReadUnavailable(f"{source} has too many packs for a fork; try again when they are joined")
+                raise ReadUnavailable(f"{source} has too many packs for a fork; try again after the next repack")
             if await self.context.store.files.lacking([each.file for each in parent.files.values() if not each.file.upload]):
                 raise ReadUnavailable(f"this node lacks large files of {source}; ask another node, or see: gitquorum doctor")
             created = await self._edits.create(name, by=by, head=parent.head, key=key, parent=source.key)

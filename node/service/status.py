@@ -114,9 +114,9 @@ class NodeStatus:
             return "starting: replaying the journal"
         if refusal:
             return refusal
-        broker = "" if transport.up else f"{transport.name} is not in reach: {transport.detail}"
+        broker = "" if transport.up else f"{transport.name} is unreachable: {transport.detail}"
         if not write_ready:
-            quorum = f"a write needs {context.config.write_quorum} nodes, {self._in_reach} are in reach"
+            quorum = f"a write needs {context.config.write_quorum} nodes, {self._in_reach} are reachable"
             return f"{quorum}; {broker}" if broker else quorum
         if broker and context.peers.on_fallback:
             broker += "; messages go over HTTP"

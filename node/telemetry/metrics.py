@@ -91,7 +91,7 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
             "Time of each phase of a write, as tx show names them.",
             phase=PHASES,
         ),
-        gauge("ready", "1 if this node serves reads; 1 if it has a write quorum in reach.", role=("read", "write")),
+        gauge("ready", "1 if this node serves reads; 1 if it has a reachable write quorum.", role=("read", "write")),
     ),
     "Nodes": (
         gauge("member", "1 for this node's standing.", state=("member", "new", "starting", "rejoining", "stopped")),
@@ -141,10 +141,10 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
         counter("history_saved_bytes_total", "Bytes of the journal that compressing old history has freed for new rows."),
         counter(
             "packs_total",
-            "Packs that joins and sweeps have replaced, and those whose files are deleted.",
+            "Packs that repacks and sweeps have replaced, and those whose files are deleted.",
             fate=("replaced", "deleted"),
         ),
-        counter("packs_saved_bytes_total", "How much smaller joined and swept packs are than those that they replaced."),
+        counter("packs_saved_bytes_total", "Space saved by repacks and sweeps."),
         gauge("history_whole", "1 if this node's disk has all past changes. Take no other disk away while it is 0."),
         optional(gauge("lfs_missing", "Large files that are not on this node's disk yet. Absent until they are counted.")),
     ),

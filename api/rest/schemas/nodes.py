@@ -79,7 +79,7 @@ class Health(BaseModel):
     )
     status: Literal["ok", "degraded", "starting"] = Field(description="degraded: a peer, the broker or the quorum is missing.")
     ready: bool = Field(description="Replayed, swept, serving.")
-    write_ready: bool = Field(description="A quorum is in reach.")
+    write_ready: bool = Field(description="A quorum is reachable.")
     timestamp: datetime = Field(description="Now, by this node's clock.")
     node_id: str = ""
     cpu_percent: float = Field(default=0.0, description="Of the whole machine, sampled every two seconds.")
@@ -93,7 +93,7 @@ class Health(BaseModel):
     voters: list[str] = []
     problem: str = ""
     standing: Literal["member", "new", "starting", "rejoining", "stopped"] = Field(
-        default="member", description="member: it speaks for its repositories. All others answer nothing for any."
+        default="member", description="Only a member serves repositories and votes."
     )
     standing_reason: str = ""
     standing_since: datetime | None = Field(default=None, description="By this node's clock; null where it is not kept.")
@@ -101,7 +101,7 @@ class Health(BaseModel):
     last_repair: str = Field(
         default="", description="What was damaged last on this node's disk and is repaired, and when; or empty."
     )
-    maintenance: str = Field(default="", description="Joins and sweeps that run, and what upkeep has saved since the start.")
+    maintenance: str = Field(default="", description="Running repacks and sweeps, and the space saved since the start.")
     encrypted: bool | None = Field(
         default=None, description="Whether data_dir lies on an encrypted disk (LUKS, fscrypt). null: the node cannot tell."
     )

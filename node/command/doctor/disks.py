@@ -42,5 +42,5 @@ def disks_encrypted(statuses: Statuses) -> list[Check]:
     if nodes := found.get(False):
         checks.append(Check("encryption", "note", f"no encrypted disk: {nodes}", "docs/deployment.md, Encrypted disks"))
     if nodes := found.get(None):
-        checks.append(Check("encryption", "note", f"nobody can tell whether the disk is encrypted: {nodes}"))
+        checks.append(Check("encryption", "note", f"cannot tell whether the disk is encrypted: {nodes}"))
     return checks

@@ -238,7 +238,7 @@ async def test_a_node_that_is_ready_says_whether_its_history_is_whole(monkeypatc
     """The operator asks that before the next disk goes."""
 
     async def nobody_has_it(*_: object) -> None:
-        raise Unrepaired("no peer in reach")
+        raise Unrepaired("no reachable peer")
 
     async with Cluster() as cluster:
         await away(cluster, 2 * FAR)
