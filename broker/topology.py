@@ -284,13 +284,13 @@ def _kind(queue_type: QueueType, deliveries_max: int, *, dead_letters: bool = Fa
         return {"x-queue-type": "classic", **dead_lettering}
     if dead_letters:
         # At least once is for messages that must not be lost, and needs another x-overflow.
-        messages["x-dead-letter-strategy"] = "at-most-once"
+        dead_lettering["x-dead-letter-strategy"] = "at-most-once"
     return {
         "x-queue-type": "quorum",
         "x-delivery-limit": deliveries_max,
         "x-quorum-initial-group-size": QUORUM_MEMBERS,
         "x-queue-leader-locator": "balanced",
-        **messages,
+        **dead_lettering,
     }
 
 

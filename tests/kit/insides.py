@@ -87,7 +87,7 @@ def repair(runtime: Runtime) -> Repair:
 
 def unanswered(replica: ReplicaHost) -> int:
     """The clients and the peers that wait for an answer of this replica."""
-    return len(replica._answers) + replica._messages.owed
+    return len(replica._answers) + replica._messaging.owed
 
 
 # ---------------------------------------------------------------- its journal

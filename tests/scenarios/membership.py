@@ -7,9 +7,9 @@ it marks itself.
 
 Every message of a node carries its state, requests included. Its receiver remembers that until its process ends (a real node
 writes it to its disk every few seconds). If an answering node has received any later message, a disk that was set back must be
-noticed; that is a law here. If no reachable node has, nothing is guaranteed: then the operator runs ``rejoin``, as the documents
-demand (``World.unnoticed`` counts these). Of the heartbeats, only those are simulated that tell a node why its messages are
-refused.
+noticed; that is a law here. If no reachable node has, nothing is guaranteed: then the operator runs ``rejoin``, as the
+documents demand (``World.unnoticed`` counts these). Of the heartbeats, only those are simulated that tell a node why its
+messages are refused.
 """
 
 from dataclasses import replace

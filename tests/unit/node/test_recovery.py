@@ -462,4 +462,4 @@ async def test_whatever_crashes_nothing_acknowledged_is_lost_and_nothing_aborted
             replica = await cluster[node].replica()
             assert not replica.aside
             assert not replica.in_doubt
-            assert not replica.busy, f"{replica!r} {replica._tasks} {replica._messages.owed} {replica._answers}"
+            assert not replica.busy, f"{replica!r} {replica._tasks} {replica._messaging.owed} {replica._answers}"
