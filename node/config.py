@@ -127,7 +127,7 @@ class Config(BaseSettings):
         description="Name of the cluster. It is part of every signature.",
     )
     members: tuple[Member, ...] = Field(
-        description="All members, including this node. They vote on repositories created from now on."
+        description="All members, including this node. The set of IDs cannot change once the cluster holds data."
     )
     data_dir: Path = Field(description="Folder for repositories and journal. Only one process may use it.")
     private_key: Path = Field(description="File with this node's Ed25519 private key (PEM). Only its owner may have access.")
@@ -143,8 +143,8 @@ class Config(BaseSettings):
     )
     tls_certificate: Path | None = Field(
         default=None,
-        description="File with this node's TLS certificate and those that vouch for it (PEM). Clients and peers then use "
-        "https://. A changed file is read again without a restart.",
+        description="File with this node's TLS certificate chain (PEM). Clients and peers then use https://. A changed file "
+        "is reloaded without a restart.",
     )
     tls_key: Path | None = Field(default=None, description="File with the private key of tls_certificate (PEM, not encrypted).")
 
@@ -181,14 +181,14 @@ class Config(BaseSettings):
         default=0.01,
         ge=0,
         le=1,
-        description="The share of ordinary transactions that otlp_url gets. It gets all that are aborted, unknown or slower "
-        "than 1 s.",
+        description="Fraction of ordinary transactions that are traced. Those that are aborted, unknown or slower than 1 s "
+        "always are.",
     )
     log_level: Literal["debug", "info", "warning"] = Field(
-        default="info", description="The least level that is logged. debug adds lines for every request and every vote."
+        default="info", description="Minimum log level. debug adds a line for every request and vote."
     )
 
-    pages: bool = Field(default=True, description="Whether browsers get pages (docs/web-ui.md).")
+    pages: bool = Field(default=True, description="Enables the web UI (docs/web-ui.md).")
 
     plaintext: bool = Field(
         default=False,
@@ -228,13 +228,13 @@ class Config(BaseSettings):
     )
     access_max_age_s: Positive = Field(
         default=10.0,
-        description="How long a node that is cut off from the others still decides by the access rights that it knows.",
+        description="How long a node that is cut off keeps using its cached permissions.",
     )
 
     issuers: tuple[Issuer, ...] = Field(
         default=(),
-        description="Who signs company logins and names CI jobs: name, url, audience. The same on all nodes. Never give "
-        "one the name of another.",
+        description="OIDC issuers for single sign-on and CI jobs: name, url, audience. The same on all nodes. Never reuse a "
+        "name for another issuer.",
     )
 
     pre_receive: Path | None = Field(
@@ -249,8 +249,8 @@ class Config(BaseSettings):
     )
     hook_key: Path = Field(
         default=Path("hook.key"),
-        description="File with the key from which the secrets of webhooks follow; init makes it. It is read if hook_targets "
-        "is set. The same on all nodes.",
+        description="File with the key from which webhook secrets are derived; init creates it. Read only if hook_targets is"
+        " set. The same on all nodes.",
     )
 
     consistency: Literal["linearizable", "local"] = Field(
@@ -299,8 +299,8 @@ class Config(BaseSettings):
     client_requests_per_s: int = Field(
         default=1000,
         ge=0,
-        description="Requests per second of one account, repository's token or address. Those of ten seconds may come at once; "
-        "more get 429. 0: no limit.",
+        description="Rate limit per account, repository token or address, with bursts of ten seconds' worth. Excess requests"
+        " get 429. 0: no limit.",
     )
     turn_wait_s: Positive = Field(default=5.0, description="How long a read or write may wait before it gets 503.")
     git_memory_bytes_max: int = Field(
@@ -312,8 +312,8 @@ class Config(BaseSettings):
     git_memory_together_bytes_max: int = Field(
         default=0,
         ge=0,
-        description="Memory that the git processes of all pushes and fetches may take together. Beyond it the largest is "
-        "ended. 0: half the memory of the machine or container.",
+        description="Total memory for the git processes of pushes and fetches. Above it, the largest is killed. 0: half the "
+        "memory of the machine or container.",
     )
     git_cpu_s_max: int = Field(default=600, ge=1, description="CPU time that one git process may use.")
     plain_packs: bool = Field(
@@ -341,29 +341,30 @@ class Config(BaseSettings):
     )
     join_bytes: int = Field(default=4 * 1024**2, ge=1, description="Total size of small packs that triggers a repack.")
     join_quiet_packs: int = Field(default=20, ge=1, description="An idle repository with more packs than this is repacked.")
-    join_quiet_s: Positive = Field(default=120.0, description="Time without a change after which a repository is quiet.")
+    join_quiet_s: Positive = Field(default=120.0, description="Time without a change after which a repository is idle.")
     bitmap_objects: int = Field(
         default=50_000,
         ge=0,
-        description="Objects from which a repository gets a bitmap, for cheap clones. 0: no new ones.",
+        description="Object count at which a repository gets a reachability bitmap, which speeds up clones. 0: no new bitmaps.",
     )
     sweep_days: float = Field(
-        default=14.0, gt=0, le=36_500, description="A sweep keeps what any ref has reached within so many days."
+        default=14.0, gt=0, le=36_500, description="Garbage collection keeps objects that were reachable within this many days."
     )
     sweep_share: float = Field(
         default=0.25,
         ge=0,
         lt=1,
-        description="A repository is swept unasked if that frees this share of its bytes, and 1 MiB. 0: this node begins none.",
+        description="Garbage collection starts automatically if it would free this fraction of a repository, and at least 1 "
+        "MiB. 0: this node never starts it.",
     )
     replaced_packs_keep_s: Positive = Field(
         default=600.0,
         description="How long replaced packs stay on disk, for nodes that are behind. Below 5 s a page may miss an object.",
     )
 
-    lfs_file_bytes_max: int = Field(default=4 * 1024**3, ge=1, description="Largest large file of Git LFS (docs/lfs.md).")
+    lfs_file_bytes_max: int = Field(default=4 * 1024**3, ge=1, description="Maximum size of a Git LFS file (docs/lfs.md).")
     lfs_repository_bytes_max: int = Field(
-        default=0, ge=0, description="Size of a repository's large files together at which uploads are refused. 0: no limit."
+        default=0, ge=0, description="Maximum total size of a repository's LFS files. 0: no limit."
     )
     lfs_store: str | None = Field(
         default=None,
@@ -373,7 +374,7 @@ class Config(BaseSettings):
     lfs_endpoint: str | None = Field(default=None, description="URL of the bucket's S3 server. Unset: Amazon's, in lfs_region.")
     lfs_region: str = Field(default="us-east-1", pattern=r"^[a-z0-9-]{1,64}$", description="Region of the bucket.")
     lfs_access_key: str = Field(default="", description="Access key for the bucket.")
-    lfs_secret_key: str = Field(default="", repr=False, description="Its secret.")
+    lfs_secret_key: str = Field(default="", repr=False, description="Secret key for the bucket.")
 
     drills: bool = Field(
         default=False,

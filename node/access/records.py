@@ -216,7 +216,7 @@ def for_logs(record: Record, *, hashes: bool = False) -> dict[str, Any]:
 
 
 def as_json(record: Record, *, hashes: bool) -> dict[str, Any]:
-    """Hashes of tokens are for back-ups by admins of the cluster."""
+    """Hashes of tokens are for backups by admins of the cluster."""
     shown: dict[str, Any] = msgspec.to_builtins(record)
     if not hashes:
         for token in tokens_of(record):

@@ -17,7 +17,7 @@ LARGE_BYTES = 20 * 10**6
 AFTER_NOW = (
     "In a minute, check it: in an empty repository, git fetch URL OLD_COMMIT must fail with 'not our ref'.\n"
     "Each node that is up deletes the old files after replaced_packs_keep_s (10 minutes); the others when they are back.\n"
-    "Clones and back-ups still have what was removed, and a clone can push it again. If it was a password, change it."
+    "Clones and backups still have what was removed, and a clone can push it again. If it was a password, change it."
 )
 
 

@@ -35,6 +35,7 @@ def finalize(urls: Sequence[str], output: Output, confirm: Callable[[str], None]
     question = f"At level {level}, no node can go back to an older version, except from a backup made before now. Finalize?"
     if state["state"] == "ready":
         confirm(question)
+        output.progress(f"raising the cluster from level {state['level']} to {level} …")
     try:
         answer = request(url, "POST", f"{PATH}/finalize", body={"level": level}, timeout_s=FINALIZE_TIMEOUT_S)
     except NodeSilent as error:

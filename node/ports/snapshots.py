@@ -1,4 +1,4 @@
-"""What a back-up reads of a node. Nothing here checks rights: the caller has."""
+"""What a backup reads of a node. Nothing here checks rights: the caller has."""
 
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass

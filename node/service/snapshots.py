@@ -1,4 +1,4 @@
-"""``ports.Snapshots``: what a back-up reads. It holds no lock and no turn while bytes travel, so no push waits for it."""
+"""``ports.Snapshots``: what a backup reads. It holds no lock and no turn while bytes travel, so no push waits for it."""
 
 from collections.abc import AsyncIterator
 from contextlib import suppress

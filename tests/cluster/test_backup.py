@@ -116,7 +116,7 @@ def fill(site: Site, tmp_path: Path) -> tuple[Work, dict[str, str]]:
 
 
 def while_clients_push(site: Site, tmp_path: Path, path: Path) -> dict[str, dict[str, str]]:
-    """Makes a back-up; returns the refs that each busy repository had at the saved version."""
+    """Makes a backup; returns the refs that each busy repository had at the saved version."""
     stop, pushes = threading.Event(), [0] * CLIENTS
     copy, waited = Source.copy, list[int]()
 
@@ -130,7 +130,7 @@ def while_clients_push(site: Site, tmp_path: Path, path: Path) -> dict[str, dict
     def slowly(source: Source, name: RepoId, pack: PackRef, folder: Folder) -> bool:
         if not waited:
             waited.append(sum(pushes))
-            wait(lambda: sum(pushes) > waited[0] + CLIENTS, 90, "pushes go on during the back-up")
+            wait(lambda: sum(pushes) > waited[0] + CLIENTS, 90, "pushes go on during the backup")
         return copy(source, name, pack, folder)
 
     def versions() -> list[int]:
@@ -165,7 +165,7 @@ def test_a_cluster_that_has_lost_all_disks_comes_back(site: Site, tmp_path: Path
     assert {each.stat().st_mode & 0o777 for each in (path, *path.rglob("*"))} == {0o700, 0o600}
 
     site.cluster.cli("down")
-    assert "all is whole" in site.cluster.cli("backup", "verify", str(path)).out
+    assert "no damage found" in site.cluster.cli("backup", "verify", str(path)).out
     shutil.rmtree(site.cluster.home)
     site.up("new")
     site.wallet = CredentialStore(Home(site.cluster.home))
@@ -277,9 +277,9 @@ def test_later_backups_copy_what_is_new_and_damage_is_named(
     assert not (path / pack).exists()
     verify(path, output)
 
-    # A pack that this node cannot give costs one repository, and no old back-up.
+    # A pack that this node cannot give costs one repository, and no old backup.
     work.git("push", site.address("acme/r2"), "HEAD:refs/heads/newer")
     monkeypatch.setattr(Source, "copy", lambda *_: False)
-    with pytest.raises(CommandError, match="back-up 6 has missed 1") as missed:
+    with pytest.raises(CommandError, match="backup 6 has missed 1") as missed:
         backup(site.url, path, 1, output)
     assert (missed.value.code, Folder(path).numbers()) == (Exit.FAILED, [5, 6])

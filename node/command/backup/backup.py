@@ -3,7 +3,7 @@
 Each repository is as it was at one moment of the run; no two need share a moment. The access records are read before and after.
 A repository whose record has changed in between is read again: old refs must not get the rights of a later repository.
 
-A repository that cannot be read does not stop the others. The back-up names it, and the command fails.
+A repository that cannot be read does not stop the others. The backup names it, and the command fails.
 """
 
 from collections.abc import Iterable
@@ -31,7 +31,7 @@ MISSED_IN_A_ROW_MAX = 10
 
 
 def backup(url: str, path: Path, keep: int | None, output: Output) -> dict[str, Any]:
-    """Raises ``CommandError``; also after a back-up that has missed a repository."""
+    """Raises ``CommandError``; also after a backup that has missed a repository."""
     with closing(Source(url)) as source, writing(path) as folder:
         run = Run(source, folder, _latest(folder, output), output)
         made = run.everything()
@@ -48,15 +48,15 @@ def backup(url: str, path: Path, keep: int | None, output: Output) -> dict[str, 
         "missed": made.missed,
         "removed": removed,
     }
-    told = f"back-up {number} in {path}: {made.contents}; {run.packs} new packs" + f", {run.files} new large files" * bool(
+    told = f"backup {number} in {path}: {made.contents}; {run.packs} new packs" + f", {run.files} new large files" * bool(
         run.files
     )
-    output.result(result, f"{told}, {megabytes(run.size_bytes)}" + (f"; {len(removed)} old back-ups removed" * bool(removed)))
+    output.result(result, f"{told}, {megabytes(run.size_bytes)}" + (f"; {len(removed)} old backups removed" * bool(removed)))
     if made.missed:
-        raise CommandError(f"back-up {number} has missed {len(made.missed)} repositories: run it again, with another --node")
+        raise CommandError(f"backup {number} has missed {len(made.missed)} repositories: run it again, with another --node")
     if run.incomplete:
         raise CommandError(
-            f"back-up {number} lacks large files of {', '.join(sorted(run.incomplete))}: see docs/lfs.md, Lost files"
+            f"backup {number} lacks large files of {', '.join(sorted(run.incomplete))}: see docs/lfs.md, Lost files"
         )
     return result
 
@@ -71,7 +71,7 @@ def _latest(folder: Folder, output: Output) -> dict[RepoId, Saved]:
 
 
 class Run:
-    """One back-up under way. It keeps one snapshot in memory at a time, and a line for each repository."""
+    """One backup under way. It keeps one snapshot in memory at a time, and a line for each repository."""
 
     def __init__(self, source: Source, folder: Folder, before: dict[RepoId, Saved], output: Output) -> None:
         self.packs = self.files = self.size_bytes = 0
@@ -99,7 +99,7 @@ class Run:
             if not (due := {name for name in names if tag_of(name) in moved}):
                 break
         for name in sorted(due):
-            self._output.warning(f"the rights of {name} keep changing: a restore of this back-up leaves them out")
+            self._output.warning(f"the rights of {name} keep changing: a restore of this backup leaves them out")
         unsure = tuple(sorted(due | self._missed.keys()))
         return Backup(at, self._source.signers, dict(sorted(self._saved.items())), self._missed, unsure)
 
@@ -139,7 +139,7 @@ class Run:
                 raise self._other_cluster(name)
             pack = self._copy_packs(register)
             lacking = pack or self._copy_files(register)
-            if not lacking or (lacking == failed and not pack):  # a lost file must not cost the commits their back-up
+            if not lacking or (lacking == failed and not pack):  # a lost file must not cost the commits their backup
                 if lacking:
                     self._output.warning(f"{name} is saved, but no node gives its large file {lacking}")
                     self.incomplete.add(name)
@@ -180,6 +180,6 @@ class Run:
         path = self._folder.path
         return CommandError(
             f"{path} has a version of {name} that this cluster never had. A restored cluster, or another one, needs a new "
-            f"folder for its back-ups. If the cluster has lost data and is not restored yet, run: gitquorum restore {path}",
+            f"folder for its backups. If the cluster has lost data and is not restored yet, run: gitquorum restore {path}",
             Exit.USAGE,
         )

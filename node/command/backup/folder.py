@@ -1,13 +1,13 @@
-"""The folder of back-ups. It knows files, checksums and the lock, and nothing of nodes.
+"""The folder of backups. It knows files, checksums and the lock, and nothing of nodes.
 
     gitquorum-backups-1          empty: says what this folder is; the lock
-    backups/000007.json          one back-up: the public keys, and the snapshot of each repository
+    backups/000007.json          one backup: the public keys, and the snapshot of each repository
     files/3f/3f9a….snapshot      a repository's value, last change and certificate
     files/c0/c04e….pack, .idx    as git reads them
     files/9d/9d41….lfs           a large file
     partial/                     what is being written
 
-Everything in ``files`` is named by its SHA-256, and gets that name only when it is whole and synced. A back-up gets its name
+Everything in ``files`` is named by its SHA-256, and gets that name only when it is whole and synced. A backup gets its name
 last. So an interrupted one does not exist, and the next one uses its files.
 
 Each backup has its own format, which is the level of its cluster. An older program refuses the newer backups in a folder, and
@@ -55,7 +55,7 @@ class Damaged(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Saved:
-    """One repository in a back-up."""
+    """One repository in a backup."""
 
     position: Position
     snapshot: str
@@ -70,7 +70,7 @@ class Backup:
     signers: Signers
     repositories: dict[RepoId, Saved]
     missed: dict[RepoId, str]
-    """What could not be read, and why. ``repositories`` has its snapshot of the back-up before, if there was one."""
+    """What could not be read, and why. ``repositories`` has its snapshot of the backup before, if there was one."""
 
     @property
     def contents(self) -> str:
@@ -114,7 +114,7 @@ class Folder:
         self.path = path
 
     def numbers(self) -> list[int]:
-        """Of its back-ups, the oldest first."""
+        """Of its backups, the oldest first."""
         return sorted(int(file.stem) for file in self.path.glob("backups/*.json") if re.fullmatch("[0-9]+", file.stem))
 
     def backup(self, number: int) -> Backup:
@@ -132,7 +132,7 @@ class Folder:
         raise Damaged(file, "does not have its checksum")
 
     def files(self) -> Iterator[str]:
-        """Those that a back-up may have written. A link in the folder must not make ``--keep`` remove anything else."""
+        """Those that a backup may have written. A link in the folder must not make ``--keep`` remove anything else."""
         found = (file for file in self.path.glob("files/*/*") if not file.parent.is_symlink())
         return filter(_FILE.fullmatch, (str(file.relative_to(self.path)) for file in found))
 
@@ -168,7 +168,7 @@ class Folder:
         return digest
 
     def add(self, backup: Backup, level: int = LOWEST) -> int:
-        """Makes a back-up visible, after all its files are durable. Returns its number."""
+        """Makes a backup visible, after all its files are durable. Returns its number."""
         for folder in (*self.path.glob("files/*"), self.path / "files", self.path):
             fsync(folder)
         with suppress(PermissionError):  # then its owner has made the folder, and not this command
@@ -201,12 +201,12 @@ def writing(path: Path) -> Iterator[Folder]:
     if os.path.isfile(path):
         raise CommandError(f"{path} is a file: name a new or an empty folder", Exit.USAGE)
     if data := next((each for each in Path(os.path.realpath(path)).parents if os.path.isfile(each / _JOURNAL)), None):
-        raise CommandError(f"{data} is a node's data, and a back-up there would be lost with it: name another disk", Exit.USAGE)
+        raise CommandError(f"{data} is a node's data, and a backup there would be lost with it: name another disk", Exit.USAGE)
     try:
         path.mkdir(0o700, parents=True, exist_ok=True)
         found = set(os.listdir(path)) - {"lost+found"}
         if found and MARK not in found:
-            raise CommandError(f"{path} has other files, and no back-ups: name a new or an empty folder", Exit.USAGE)
+            raise CommandError(f"{path} has other files, and no backups: name a new or an empty folder", Exit.USAGE)
         with _locked(path, os.O_RDWR | os.O_CREAT, fcntl.LOCK_EX):
             for name in ("backups", "files", "partial"):
                 (path / name).mkdir(0o700, exist_ok=True)
@@ -216,18 +216,18 @@ def writing(path: Path) -> Iterator[Folder]:
                 (path / "partial" / "file").unlink(missing_ok=True)
     except OSError as error:
         advice = "make room, and run it again" if error.errno in (errno.ENOSPC, errno.EDQUOT) else "check the folder"
-        raise CommandError(f"{path} cannot be written: {error.strerror}; earlier back-ups are whole; {advice}") from error
+        raise CommandError(f"{path} cannot be written: {error.strerror}; earlier backups are whole; {advice}") from error
 
 
 @contextmanager
 def reading(path: Path) -> Iterator[Folder]:
     """Writes nothing, so the disk may be read-only. Raises ``CommandError``."""
     if not (path / MARK).is_file():
-        raise CommandError(f"{path} is no folder of back-ups: name the one that gitquorum backup wrote", Exit.NOT_FOUND)
+        raise CommandError(f"{path} is no folder of backups: name the one that gitquorum backup wrote", Exit.NOT_FOUND)
     with _locked(path, os.O_RDONLY, fcntl.LOCK_SH):
         folder = Folder(path)
         if not folder.numbers():
-            raise CommandError(f"no back-up in {path} was finished", Exit.NOT_FOUND)
+            raise CommandError(f"no backup in {path} was finished", Exit.NOT_FOUND)
         yield folder
 
 

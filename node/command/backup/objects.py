@@ -28,7 +28,7 @@ class Objects:
         for _ in oids:
             start = output.index(b"\n", at) + 1
             if not (size := output[at : start - 1]).isdigit():
-                raise CommandError(f"an object of the back-up cannot be read: {size.decode()}")
+                raise CommandError(f"an object of the backup cannot be read: {size.decode()}")
             found.append(output[start : start + int(size)])
             at = start + int(size) + 1
         return found

@@ -1,4 +1,4 @@
-"""``--keep``: removes old back-ups, and then the files that no kept one names."""
+"""``--keep``: removes old backups, and then the files that no kept one names."""
 
 from node.command.backup.folder import Damaged, Folder, backup_file, file_of, needed_by
 from node.command.backup.proof import saved_value
@@ -7,7 +7,7 @@ from node.storage.files import fsync
 
 
 def prune(folder: Folder, keep: int) -> list[int]:
-    """The numbers of the back-ups that it has removed. It removes nothing unless it knows all that the kept ones name."""
+    """The numbers of the backups that it has removed. It removes nothing unless it knows all that the kept ones name."""
     numbers = folder.numbers()
     named: set[str] = set()
     try:
@@ -18,7 +18,7 @@ def prune(folder: Folder, keep: int) -> list[int]:
                     named.add(file)
                     named.update(needed_by(saved_value(folder, name, saved, backup.signers)))
     except Damaged as error:
-        said = f"back-up {numbers[-1]} is made, but no old one was removed: {error}"
+        said = f"backup {numbers[-1]} is made, but no old one was removed: {error}"
         raise CommandError(f"{said}; see: gitquorum backup verify {folder.path}") from error
     for number in numbers[:-keep]:
         (folder.path / backup_file(number)).unlink()

@@ -38,18 +38,18 @@ def restore(
     with reading(path) as folder, closing(Source(url)) as source:
         number = number or folder.numbers()[-1]
         if number not in folder.numbers():
-            raise CommandError(f"{path} has no back-up {number}; see: gitquorum backup verify {path}", Exit.NOT_FOUND)
+            raise CommandError(f"{path} has no backup {number}; see: gitquorum backup verify {path}", Exit.NOT_FOUND)
         try:
             backup = folder.backup(number)
             rights = Rights(source, folder, backup, trust_names=trust_names)
         except (Damaged, RecordRefused) as error:
-            raise CommandError(f"nothing was restored: {error}; choose another back-up with --number") from error
+            raise CommandError(f"nothing was restored: {error}; choose another backup with --number") from error
         names = sorted(set(map(repository_key, only))) or [name for name in backup.repositories if not _is_system(name)]
         if absent := [name for name in names if name not in backup.repositories or name == REGISTER.key]:
-            raise CommandError(f"back-up {number} has no {absent[0]} to restore: check the name and --number", Exit.NOT_FOUND)
-        output.progress(f"restoring back-up {number} of {backup.at}")
+            raise CommandError(f"backup {number} has no {absent[0]} to restore: check the name and --number", Exit.NOT_FOUND)
+        output.progress(f"restoring backup {number} of {backup.at}")
         for name in backup.missed:
-            output.warning(f"this back-up has missed {name}: it has an older state of it, or none")
+            output.warning(f"this backup has missed {name}: it has an older state of it, or none")
         run = Run(source, folder, backup, output)
         run.all(names, rights)
         said = "accounts and grants are not restored with --only" if only else rights.restore(run.own, run.others())
@@ -72,7 +72,7 @@ def restore(
     if run.failed:
         raise CommandError(f"{len(run.failed)} repositories are not restored, for the reasons above; it is safe to try again")
     if run.lacking:
-        raise CommandError(f"the back-up lacks {counted(run.lacking, 'large file')}: see docs/lfs.md, Lost files")
+        raise CommandError(f"the backup lacks {counted(run.lacking, 'large file')}: see docs/lfs.md, Lost files")
     return result
 
 
@@ -99,7 +99,7 @@ class Run:
 
     @property
     def own(self) -> set[str]:
-        """Repositories that are whole, and from this back-up."""
+        """Repositories that are whole, and from this backup."""
         return self._begun - self.failed.keys()
 
     def others(self) -> set[str]:

@@ -66,9 +66,9 @@ class Rights:
         return "" if harmless or self._trust_names else owner
 
     def restore(self, restored: AbstractSet[str], others: AbstractSet[str]) -> str:
-        """Says what it has done. ``others``: repositories here that are not from the back-up."""
+        """Says what it has done. ``others``: repositories here that are not from the backup."""
         if not self._saved:
-            return "the back-up has no accounts"
+            return "the backup has no accounts"
         if not self._is_new or others:
             own = "accounts" if not self._is_new else f"repositories ({min(others)})"
             return f"this cluster has {own} of its own, so no accounts or rights were restored"
@@ -82,7 +82,7 @@ class Rights:
         }
         for step in steps_of(patch, {}):
             change(self._source.url, step, "not all accounts and rights are restored", look="gitquorum user list")
-        said = [f"{len(patch)} records of accounts, groups, settings and hooks restored", *self._keys_left_out]
+        said = [f"accounts, groups, settings and hooks restored: {len(patch)}", *self._keys_left_out]
         for name in self._own.keys() & self._saved.keys():
             said.append(f"{name} exists here, so its old tokens do not work; run: gitquorum token create NAME --user {name}")
         return "; ".join(said)

@@ -38,7 +38,7 @@ class Source:
     def __init__(self, url: str) -> None:
         self.url = url
         self._connection = connection_to(url, SILENCE_S)
-        self.signers = msgspec.json.decode(self._get("", "back-ups cannot be made or restored", self._all), type=Signers)
+        self.signers = msgspec.json.decode(self._get("", "backups cannot be made or restored", self._all), type=Signers)
 
     def close(self) -> None:
         self._connection.close()
@@ -59,7 +59,7 @@ class Source:
                 continue
             if not (needed := needed - 1):
                 return found
-        said = f"a back-up needs a majority of the nodes, and has no list from {', '.join(refusals)}; see: gitquorum status"
+        said = f"a backup needs a majority of the nodes, and has no list from {', '.join(refusals)}; see: gitquorum status"
         raise CommandError(f"{said}\n{refusals.popitem()[1]}", Exit.UNAVAILABLE)
 
     def _known(self, member: NodeId) -> Iterator[RepoId]:

@@ -35,16 +35,16 @@ def verify(path: Path, output: Output) -> dict[str, Any]:
     ]
     result = {"folder": str(path), "backups": backups, "files": len(look.good), "bytes": look.size_bytes, "damaged": damaged}
     lines = [*map(_backup_line, backups), *(_damage_line(file, damage) for file, damage in sorted(look.harms.items()))]
-    whole = f"all is whole: {len(look.good)} files, {megabytes(look.size_bytes)}"
+    whole = f"no damage found: {len(look.good)} files, {megabytes(look.size_bytes)}"
     output.result(result, "\n".join(lines if damaged else [*lines, whole]))
     if damaged:
-        advice = "remove them, and the next back-up copies again what the cluster still has"
+        advice = "remove them, and the next backup copies again what the cluster still has"
         raise CommandError(f"{len(damaged)} files in {path} are damaged: {advice}")
     return result
 
 
 class _Verification:
-    """Reads each file once, however many back-ups name it."""
+    """Reads each file once, however many backups name it."""
 
     def __init__(self, folder: Folder, pace: Progress) -> None:
         self.harms: dict[str, Damage] = {}
@@ -56,7 +56,7 @@ class _Verification:
         """By repository and snapshot: the damaged files that it needs."""
 
     def at_files(self) -> None:
-        """Also those that no back-up names: the next one would trust them."""
+        """Also those that no backup names: the next one would trust them."""
         for file in self._folder.files():
             self._pace.tell(f"{len(self.good)} files read, {megabytes(self.size_bytes)}")
             try:
@@ -73,7 +73,7 @@ class _Verification:
             self.harms[error.file] = Damage(error.flaw, {number}, {"all repositories"})
             return None
         for name, saved in backup.repositories.items():
-            self._pace.tell(f"back-up {number}: {name}")
+            self._pace.tell(f"backup {number}: {name}")
             if (name, saved.snapshot) not in self._needs:
                 self._needs[name, saved.snapshot] = self._damaged_of(backup, name)
             for file in self._needs[name, saved.snapshot]:
@@ -103,14 +103,12 @@ class _Verification:
 
 def _backup_line(shown: dict[str, Any]) -> str:
     missed = f"; it has missed {', '.join(shown['missed'])}" if shown["missed"] else ""
-    return f"back-up {shown['number']} of {shown['at']}: {shown['contents']}{missed}"
+    return f"backup {shown['number']} of {shown['at']}: {shown['contents']}{missed}"
 
 
 def _damage_line(file: str, damage: Damage) -> str:
     numbers = ", ".join(map(str, sorted(damage.backups)))
     hurts = (
-        f"it hurts {', '.join(sorted(damage.repositories))} in back-up {numbers}"
-        if numbers
-        else "no back-up is known to need it"
+        f"it hurts {', '.join(sorted(damage.repositories))} in backup {numbers}" if numbers else "no backup is known to need it"
     )
     return f"{file} {damage.flaw}: {hurts}"

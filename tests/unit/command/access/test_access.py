@@ -457,7 +457,7 @@ def test_what_was_exported_comes_back_by_an_import(node: AccessNode, capsys: Cap
 def test_an_older_file_locks_out_whom_it_says_and_leaves_out_what_is_gone(
     node: AccessNode, capsys: Capture, tmp_path: Path
 ) -> None:
-    """As after the restore of a back-up. [one repository that did not exist any more kept everybody in]"""
+    """As after the restore of a backup. [one repository that did not exist any more kept everybody in]"""
     wanted = {
         **WORLD,
         "bob": {**user("bob"), "disabled": True},

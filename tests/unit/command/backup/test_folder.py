@@ -1,4 +1,4 @@
-"""The folder of back-ups, without a cluster: what it refuses, what an accident leaves, and what a forger cannot do."""
+"""The folder of backups, without a cluster: what it refuses, what an accident leaves, and what a forger cannot do."""
 
 import errno
 import os
@@ -57,7 +57,7 @@ def test_a_folder_with_other_files_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "thesis").touch()
     with pytest.raises(CommandError, match="has other files"), writing(tmp_path):
         pass
-    with pytest.raises(CommandError, match="is no folder of back-ups"), reading(tmp_path):
+    with pytest.raises(CommandError, match="is no folder of backups"), reading(tmp_path):
         pass
     assert os.listdir(tmp_path) == ["thesis"]
 

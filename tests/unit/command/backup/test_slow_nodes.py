@@ -1,4 +1,4 @@
-"""What a back-up and a restore do about a node that lacks something."""
+"""What a backup and a restore do about a node that lacks something."""
 
 from dataclasses import replace
 from pathlib import Path

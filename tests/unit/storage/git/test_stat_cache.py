@@ -81,7 +81,7 @@ def flipped(path: Path) -> None:
 
 
 def replaced(path: Path) -> None:
-    """By a copy with its times, as a back-up does."""
+    """By a copy with its times, as a backup does."""
     shutil.copy2(path, path.with_name("copy"))
     path.with_name("copy").replace(path)
 

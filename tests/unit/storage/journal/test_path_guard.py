@@ -171,7 +171,7 @@ async def closed_copy(data: Path, old: Path) -> SqliteJournal:
 
 
 async def backed_up(data: Path, old: Path) -> SqliteJournal:
-    """By SQLite's own back-up of the running node, as ``docs/backup.md`` has it."""
+    """By SQLite's own backup of the running node, as ``docs/backup.md`` has it."""
     journal = await asyncio.to_thread(open_, data)
     await promised(journal, 1)
     with closing(sqlite3.connect(old)) as copy, closing(sqlite3.connect(data / DATABASE)) as db:
