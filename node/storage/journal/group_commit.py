@@ -162,8 +162,8 @@ class GroupCommit:
         if not (self.gone or self._closed) and (reason := self._moved()):
             self.lose(reason)
 
-    def close(self) -> None:
-        """The same, and closes the connection."""
+    def write_last(self) -> None:
+        """The same, and makes the closing write. Afterwards ``failure`` is final."""
         self.finish()
         try:
             if not self.failure and not self._closed:
@@ -172,6 +172,12 @@ class GroupCommit:
             self.failure = f"the journal could not be closed cleanly: {error}"
         finally:
             self._closed = True
+
+    def close(self) -> None:
+        """The same, and closes the connection."""
+        try:
+            self.write_last()
+        finally:
             self._connection.close()
 
     def check_open(self) -> None:

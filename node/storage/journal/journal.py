@@ -356,16 +356,17 @@ class SqliteJournal:
             return
         self._closed = True
         self._integrity.close()
-        self._writer.finish()
-        if self.gone:
+        self._writer.write_last()
+        if self.failed:
             # SQLite's last connection copies the log back and removes the file that has its name now, unless it is read-only.
+            # That file may belong to another journal. If it is ours, the next start needs it: the stamp is still set.
             self._writer.close()
             self._reads.close()
         else:
             self._reads.close()
             self._writer.close()
             after_close(self._file)
-            damaged = self.failed or self._damages or self._integrity.verdict
+            damaged = self._damages or self._integrity.verdict
             if not (damaged or self.epochs.member_record.state is MemberState.REJOINING):
                 seal(self._file)
         self._lock.release()

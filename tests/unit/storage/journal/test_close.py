@@ -1,0 +1,29 @@
+"""A journal that cannot be marked as closed keeps its log. Without the log, the next start would take it for damaged."""
+
+import errno
+import sqlite3
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from node.protocol.levels import FINAL
+from node.storage.journal import startup_check
+from node.storage.journal.journal import SqliteJournal
+
+
+@pytest.mark.parametrize("fails", ["while running", "while closing"])
+async def test_the_journal_survives_a_disk_that_can_create_no_file(tmp_path, monkeypatch, fails):
+    journal = SqliteJournal.open(tmp_path, node="node-1", cluster="test")
+    await journal.levels.raise_to(FINAL)
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "touch", Mock(side_effect=OSError(errno.ENOSPC, "No space left on device")))
+        if fails == "while running":
+            journal.fail("an fsync failed")
+        else:
+            patch.setattr(startup_check, "mark_closed", Mock(side_effect=sqlite3.OperationalError("database or disk is full")))
+        await journal.close()
+    assert journal.failed
+    reopened = SqliteJournal.open(tmp_path, node="node-1", cluster="test")
+    await reopened.close()
+    assert (reopened.identity, reopened.levels.current) == (journal.identity, FINAL)
