@@ -55,7 +55,7 @@ from node.ports.lfs import Forked
 from node.ports.service import Consistency, Service
 from node.protocol.change import ChangeKind
 from node.protocol.ids import RefName
-from node.protocol.names import RepositoryName, check_repo_id, check_writable_ref
+from node.protocol.names import RESTORE_KEY_PREFIX, RepositoryName, check_repo_id, check_writable_ref
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
 from node.protocol.repack import size_of
@@ -191,7 +191,8 @@ class RepositoryRoutes:
         check_media_type(request)
         body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
         asked = decode_json(body, CreateRepository)
-        name = RepositoryName.new(asked.repo_id)
+        restoring = (key or "").startswith(RESTORE_KEY_PREFIX) and is_admin(self._service.access, request)
+        name = RepositoryName.parse(asked.repo_id) if restoring else RepositoryName.new(asked.repo_id)
         head = None if asked.head is None else _branch(asked.head)
         content = Content(ChangeKind.CREATE, name.key, head)
         self._keys.check(_of(request, key), content)

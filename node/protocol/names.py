@@ -29,6 +29,9 @@ REFUSED_NAMESPACES = {
 
 REF_NAME_LENGTH_MAX = 1024
 
+RESTORE_KEY_PREFIX = "restore-"
+"""Begins the idempotency key of a creation by ``gitquorum restore``, which may use any name that a release has allowed."""
+
 _SEGMENT = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _REPOSITORY = re.compile(r"[A-Za-z0-9._][A-Za-z0-9._-]{0,63}")
 """An owner cannot begin with a dot: the data directory keeps its own folders beside those of owners."""

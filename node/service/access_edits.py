@@ -214,6 +214,8 @@ class AccessEdits:
                 return None
             adds_keys = bool(new_keys(self._access.snapshot, changed))
             for name, record in changed.items():
+                if "/" in name and name.endswith("."):
+                    raise RecordRefused(f"{name} ends in a dot, so it cannot have settings of its own; fork it to another name")
                 check_level(record, self._levels.current.active)
                 if isinstance(record, Hook):
                     self._hooks.check_all_able()

@@ -28,6 +28,7 @@ from node.command.output import CommandError, Exit, Output
 from node.command.repos import counted
 from node.command.writes import settled
 from node.protocol.ids import RepoId
+from node.protocol.names import RESTORE_KEY_PREFIX
 from node.protocol.register import Register
 
 
@@ -122,7 +123,7 @@ class Run:
     def _one(self, name: RepoId, rights: Rights) -> bool:
         """Whether anything was written."""
         saved = self._backup.repositories[name]
-        mark = f"restore-{saved.position.digest}-"
+        mark = f"{RESTORE_KEY_PREFIX}{saved.position.digest}-"
         found = self._source.snapshot(name)
         named = set() if found is None else self._named(found[0], mark)
         if named is None:
