@@ -1,4 +1,4 @@
-"""K2: repacks one repository. The new pack has exactly their objects."""
+"""Repacking (K2): combines packs of one repository into a new pack with exactly the same objects."""
 
 from collections.abc import Sequence
 
