@@ -43,7 +43,7 @@ OF_THE_SITE = ("/", "/?q=e", "/?page=2", "/town", "/-/cluster", "/-/sign-in", "/
 OF_A_REPOSITORY = (
     *("", "/files/main:", "/files/main:drill.txt", "/files/main:none", "/blob/main/drill.txt", "/raw/main:drill.txt", "/log"),
     *("/commit/main", "/commit/main.patch", "/compare/main...main", "/refs", "/pushes", "/settings", "/find/main:?q=e"),
-    *("/blame/main:drill.txt", "/archive/main.tar.gz"),
+    *("/blame/main:drill.txt", "/archive/main.tar.gz", "/restore"),
 )
 
 
@@ -60,7 +60,7 @@ class Got:
         return " ".join(unescape(re.sub(r"<[^>]*>", " ", html)).split())
 
     @property
-    def supervisor(self) -> object:
+    def stable(self) -> object:
         """All but what differs between any two answers."""
         return self.status, self.body, {k: v for k, v in self.headers.items() if k not in ("date", "x-request-id")}
 
@@ -136,7 +136,7 @@ class Tally:
         if 503 not in (got[right].status, got[wrong].status):
             self.pairs += 1
             self.times_s[what].append((got[right].took_s, got[wrong].took_s))
-            if got[right].supervisor != got[wrong].supervisor:
+            if got[right].stable != got[wrong].stable:
                 self.leaks.append(f"{right} differs from {wrong}")
 
 

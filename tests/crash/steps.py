@@ -67,7 +67,7 @@ class Place:
 
     def _make_template(self) -> None:
         self.fresh(empty=True)
-        told = self.epoch(lambda tell, room: asyncio.run(self._prepare(tell)))
+        told = self.run_process(lambda tell, room: asyncio.run(self._prepare(tell)))
         assert not told.code, told.told
         shutil.copytree(self.data, self.template)
 
@@ -87,7 +87,7 @@ class Place:
     def subject(self, tell: Any, epoch: str) -> Subject:
         return Subject(self.data, self.script.nodes, tell, self.script.chain, self.script.packs, epoch)
 
-    def epoch(self, function: Callable[..., None], fault: Fault | None = None, lost: watch.Lost | None = None) -> Seen:
+    def run_process(self, function: Callable[..., None], fault: Fault | None = None, lost: watch.Lost | None = None) -> Seen:
         return watch.run(function, self.data, fault, lost)
 
     # ------------------------------------------------------------ one run
@@ -155,7 +155,7 @@ class Place:
     def strike(self, fault: Fault, report: Report, *, restart_first: bool = False) -> bool:
         """One run, and the look at what it left. Returns whether the fault struck."""
         self.fresh()
-        seen = self.epoch(lambda tell, room: asyncio.run(self._operate(tell, room, fault)), fault)
+        seen = self.run_process(lambda tell, room: asyncio.run(self._operate(tell, room, fault)), fault)
         if not seen.fired:
             return False
         report.struck[fault.call] += 1
@@ -170,11 +170,11 @@ class Place:
             self.data.with_name(watch.KEPT).rename(self.data)
         if seen.lost is not None:
             if restart_first:
-                self.epoch(lambda tell, room: asyncio.run(self._restart(tell)), lost=seen.lost)
+                self.run_process(lambda tell, room: asyncio.run(self._restart(tell)), lost=seen.lost)
             report.pages_lost += seen.lost.forget()
             seen.lost.close()
         check = self._check_promises if struck_at_start else self._check
-        look = self.epoch(lambda tell, room: asyncio.run(check(tell, seen.told)))
+        look = self.run_process(lambda tell, room: asyncio.run(check(tell, seen.told)))
         problems += [problem for one in look.told for problem in one.get("problems", [])]
         problems += [f"broke in the check: {one['error']}" for one in look.told if one["kind"] == "broke"]
         if not any(one["kind"] == "checked" for one in look.told):
@@ -220,7 +220,7 @@ def outcome_of(seen: Seen) -> str:
 def points_of(place: Place) -> Counter[str]:
     """A clean run."""
     place.fresh()
-    seen = place.epoch(lambda tell, room: asyncio.run(place._operate(tell, room, None)))
+    seen = place.run_process(lambda tell, room: asyncio.run(place._operate(tell, room, None)))
     assert [one["done"] for one in seen.told if one["kind"] == "first"] == [True], seen.told
     assert seen.code == 0, seen.told
     return seen.points

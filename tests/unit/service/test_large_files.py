@@ -166,7 +166,7 @@ async def test_a_repository_gets_a_file_only_for_its_bytes() -> None:
 async def test_limits_are_told_before_the_first_byte() -> None:
     async with Cluster(lfs_file_bytes_max=5000, lfs_repository_bytes_max=9000) as cluster:
         await cluster.create()
-        files = [file_of(tagged * size) for tagged, size in ((b"a", 5001), (b"b", 5000), (b"c", 4001), (b"d", 4000))]
+        files = [file_of(letter * size) for letter, size in ((b"a", 5001), (b"b", 5000), (b"c", 4001), (b"d", 4000))]
         refusals = await cluster[A].service.files.offer(await cluster.read(A), files)
         assert [isinstance(each, FileTooLarge) for each in refusals.values()] == [True, False, True, False]
         cluster[A].store.free = cluster.config(A).free_bytes_min + 100

@@ -31,7 +31,7 @@ def app(service: FakeService, tmp_path: Path) -> Any:
     return create_app(service, make_config(tmp_path))
 
 
-def supervisor(answer: Answer) -> dict[str, str]:
+def stable_headers(answer: Answer) -> dict[str, str]:
     return {name: value for name, value in answer.headers.items() if not name.startswith(("content-", "x-request-id"))}
 
 
@@ -40,7 +40,7 @@ async def test_a_read_that_the_client_has_is_304_with_the_same_headers(app: Any,
     first = await ask(app, "GET", template.format_map(PARTS))
     assert (first.status, first.headers["cache-control"]) == (200, "private, no-cache")
     again = await ask(app, "GET", template.format_map(PARTS), headers={"If-None-Match": first.headers["etag"]})
-    assert (again.status, again.body, supervisor(again)) == (304, b"", supervisor(first))
+    assert (again.status, again.body, stable_headers(again)) == (304, b"", stable_headers(first))
     assert "content-length" not in again.headers
     assert "ETag" in READS[template]["responses"]["304"]["headers"]
     assert [each["name"] for each in READS[template]["parameters"]].count("If-None-Match") == 1
