@@ -5,6 +5,7 @@ something was found (repaired or not), or the replicas differ.
 """
 
 import time
+from functools import partial
 from typing import Any
 from urllib.parse import quote
 
@@ -20,6 +21,8 @@ POLL_S = 0.2
 SHOWN_S = 5.0
 """Pause between two lines of progress."""
 REPOSITORIES_MAX = 10_000
+CATCH_UP_S = 10.0
+"""How long lagging replicas get, for all repositories together."""
 
 
 def verify(home: Home, name: str | None, output: Output) -> dict[str, Any]:
@@ -73,17 +76,35 @@ def _scrub(node: NodePlace, path: str, output: Output) -> dict[str, Any]:
 
 
 def _compare(url: str, name: str | None) -> list[dict[str, Any]]:
-    """Every repository's position on every node."""
+    """Every repository's position on every node.
+
+    While pushes run, the replicas may never be at the same version. So each must only reach the newest one of the first answer.
+    """
     names = [str(parse(name))] if name is not None else [repo["repo_id"] for repo in list_repos(url, REPOSITORIES_MAX)[0]]
-    answers = at_once(lambda repo: get(url, f"/repos/{quote(repo)}/replicas", local=True), names)
-    compared = []
-    for repo, answer in zip(names, answers, strict=True):
-        if not answer.ok:
-            raise refuse(answer, repo)
-        replicas = answer.body["replicas"]
-        agree = len({(r["version"], r["digest"], r["applied"]) for r in replicas}) == 1
-        compared.append({"repo_id": repo, "agree": agree, "replicas": replicas})
-    return compared
+    found = dict(zip(names, at_once(partial(_replicas, url), names), strict=True))
+    targets = {repo: max(each["version"] or 0 for each in replicas) for repo, replicas in found.items()}
+
+    def reached(repo: str) -> bool:
+        return all((each["applied"] or 0) >= targets[repo] for each in found[repo])
+
+    deadline = time.monotonic() + CATCH_UP_S
+    while time.monotonic() < deadline and (behind := [r for r in names if _consistent(found[r]) and not reached(r)]):
+        time.sleep(POLL_S)
+        found.update(zip(behind, at_once(partial(_replicas, url), behind), strict=True))
+    return [{"repo_id": repo, "agree": _consistent(found[repo]) and reached(repo), "replicas": found[repo]} for repo in names]
+
+
+def _replicas(url: str, repo: str) -> list[dict[str, Any]]:
+    answer = get(url, f"/repos/{quote(repo)}/replicas", local=True)
+    if not answer.ok:
+        raise refuse(answer, repo)
+    return list(answer.body["replicas"])
+
+
+def _consistent(replicas: list[dict[str, Any]]) -> bool:
+    """Whether all answered, and no version has two digests."""
+    digests = {each["version"]: each["digest"] for each in replicas}
+    return None not in digests and all(digests[each["version"]] == each["digest"] for each in replicas)
 
 
 def _verdict(nodes: list[dict[str, Any]], replicas: list[dict[str, Any]]) -> str:
