@@ -11,9 +11,11 @@ from time import monotonic
 
 from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
+from api.git.pkt import FLUSH_PKT, TooManyBytes, pkt
 from api.git.push_parser import BadPushRequest, PushRequest, PushRequestParser
 from api.git.report_status import LimitExceeded, remark, report
 from api.git.side_band import RESULT, SideBand
+from api.problems import Problem
 from api.request_log import RequestLogEntry, Told
 from node.access.rules import Credential, Ruling
 from node.config import Config
@@ -75,14 +77,24 @@ async def answer_push(
     await band.finish(said if request.wants_report else b"", remarks)
 
 
+async def refuse_oversized(exchange: GitExchange, what: Problem) -> None:
+    """Uses the error side-band, because git shows only the number of a status, and a report would have to name every ref."""
+    exchange.log_entry.refuse(what)
+    exchange.linger = (exchange.config.pack_bytes_max, LINGER_S)
+    await exchange.answer(HTTPStatus.OK, RESULT, pkt(f"\x03nothing was written: {what.detail}\n".encode()) + FLUSH_PKT)
+
+
 async def read_commands(pieces: AsyncIterator[bytes], bytes_max: int, share: Share) -> tuple[PushRequest, bytes]:
     """The commands, and the first bytes of the pack that came with them."""
     parser = PushRequestParser(bytes_max)
-    async for piece in pieces:
-        if request := parser.feed(piece):
-            share.complete()
-            return request, parser.rest()
-        await share.take(len(piece))
+    try:
+        async for piece in pieces:
+            if request := parser.feed(piece):
+                share.complete()
+                return request, parser.rest()
+            await share.take(len(piece))
+    except TooManyBytes:
+        raise TooManyBytes(f"the list of refs exceeds {bytes_max} bytes: push fewer refs at a time") from None
     raise BadPushRequest("the request ends before its commands do")
 
 

@@ -24,7 +24,7 @@ from api.git.exchange import ClientStalled, GitExchange
 from api.git.fetch_answer import RESULT
 from api.git.pkt import FLUSH_PKT, pkt
 from api.git.problems import FAILURES, git_problem, problem_of
-from api.git.receive_pack import receive_pack
+from api.git.receive_pack import receive_pack, refuse_oversized
 from api.git.upload_pack import send_pieces, upload_pack
 from api.hosts import check_host
 from api.problems import problem
@@ -68,8 +68,11 @@ class SmartHttp:
                     return
                 if isinstance(error, ReadRefused) and error.position is not None:
                     exchange.position = error.position
-                fetching = scope["path"].endswith(".git/git-upload-pack")
-                await exchange.refuse(problem_of(error), in_band=RESULT if fetching else b"")
+                what, fetching = problem_of(error), scope["path"].endswith(".git/git-upload-pack")
+                if what.kind.slug == "body-too-large" and exchange.stock_git and not fetching:
+                    await refuse_oversized(exchange, what)
+                else:
+                    await exchange.refuse(what, in_band=RESULT if fetching else b"")
         except ClientStalled as stalled:
             exchange.log_entry.alias = "client gave up on"
             exchange.log_entry.tell("left", str(stalled))

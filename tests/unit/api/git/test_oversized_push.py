@@ -1,0 +1,23 @@
+"""Git shows only the number of a 413, so it gets the limit in the error side-band."""
+
+from api.git.pkt import FLUSH_PKT, packets, pkt
+from api.git.smart_http import SmartHttp
+from node.protocol.ids import ZERO_OID
+from tests.kit.asgi import ask
+from tests.kit.git_node import git_node
+from tests.kit.wire import PUSH_TYPE
+
+
+async def test_an_oversized_list_of_refs_is_refused_with_the_limit(tmp_path):
+    body = b"".join(pkt(f"{ZERO_OID} {'1' * 40} refs/tags/{n}".encode()) for n in range(100)) + FLUSH_PKT
+    async with git_node(tmp_path) as node:
+        await node.make("alice/project")
+        app = SmartHttp(node, node.config.model_copy(update={"push_commands_bytes_max": 4096}))
+        git, other = [
+            await ask(
+                app, "POST", "/alice/project.git/git-receive-pack", body, [("Content-Type", PUSH_TYPE), ("User-Agent", agent)]
+            )
+            for agent in ("git/2.39.5", "curl/8")
+        ]
+    assert (git.status, other.status) == (200, 413)
+    assert next(packets(git.body)).startswith(b"\x03nothing was written: the list of refs exceeds 4096 bytes")
