@@ -4,7 +4,7 @@ All rules that match a ref must allow its update, so one more rule never opens a
 changes the rule first, and history shows that.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from node.access.records import Protection
@@ -26,8 +26,10 @@ class RefusedUpdates(NamedTuple):
     """Only if the new value does not descend from the old one, which git has to say."""
 
 
-def refused(access: Snapshot, who: Who, repository: RepoId, head: RefName, updates: Iterable[RefUpdate]) -> RefusedUpdates:
-    """Validates the updates of a client that has the right to push. ``head`` is the default branch."""
+def refused(
+    access: Snapshot, who: Who, repository: RepoId, head: RefName, updates: Iterable[RefUpdate], refs: Container[str] = ()
+) -> RefusedUpdates:
+    """Validates the updates of a client that has the right to push. ``head`` is the default branch; ``refs`` exist."""
     rules, has = {**ALWAYS, **access.repository(repository).protect}, right_of(access, who, repository)
 
     def barred(how: str, allowed: Mapping[str, Sequence[str]]) -> Callable[[RefName], str]:
@@ -43,9 +45,17 @@ def refused(access: Snapshot, who: Who, repository: RepoId, head: RefName, updat
 
     push = barred("push", {pattern: rule.push for pattern, rule in rules.items()})
     force = barred("force", {pattern: rule.force for pattern, rule in rules.items()})
+
+    def hides(update: RefUpdate) -> str:
+        """Taking over the short name of a protected ref is like moving it. Admins may, so that restore and import work."""
+        for hidden in () if update.deletes or has >= Right.ADMIN else _hidden_by(update.ref):
+            if hidden in refs and (why := push(hidden) or (force(hidden) if hidden.startswith("refs/tags/") else "")):
+                return f"its name would hide {hidden}, which is {why}"
+        return ""
+
     found = RefusedUpdates({}, {})
     for update in updates:
-        if why := push(update.ref):
+        if why := push(update.ref) or hides(update):
             found.anyway[update.ref] = why
         elif update.old != ZERO_OID and (why := force(update.ref)):
             forced = update.deletes or update.ref.startswith("refs/tags/")
@@ -64,6 +74,14 @@ def _with_shadow(pattern: str) -> tuple[str, ...]:
     shadow = f"refs/{short}"
     shadowed = namespace in ("heads", "tags") and "/" in short and not shadow.startswith(STANDARD_NAMESPACES)
     return (pattern, shadow) if shadowed else (pattern,)
+
+
+def _hidden_by(ref: str) -> tuple[RefName, ...]:
+    """The refs that have the same short name and lower precedence."""
+    if ref.startswith("refs/tags/"):
+        return (RefName(ref.replace("refs/tags/", "refs/heads/", 1)),)
+    kinds = () if ref.startswith(STANDARD_NAMESPACES) else ("tags", "heads")
+    return tuple(RefName(ref.replace("refs/", f"refs/{kind}/", 1)) for kind in kinds)
 
 
 def _needs(how: str, names: Sequence[str], who: Who) -> str:

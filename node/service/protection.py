@@ -92,9 +92,9 @@ class Protector:
     async def _by_rules(
         self, name: RepositoryName, who: Who, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
-        head = (await self._registry.get(name.key)).applied_register.head
-        grounds = self.grounds(name, who)
-        found, if_rewound = refused(self._access.snapshot, who, name.key, head, updates)
+        register = (await self._registry.get(name.key)).applied_register
+        head, grounds = register.head, self.grounds(name, who)
+        found, if_rewound = refused(self._access.snapshot, who, name.key, head, updates, register.refs)
         doubtful = [update for update in updates if update.ref in if_rewound]
         for update in doubtful[:REWINDS_MAX]:
             descends = await quarantine.descends(update.old, update.new)

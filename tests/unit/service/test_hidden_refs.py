@@ -1,0 +1,40 @@
+"""A writer cannot change what the short name of a protected ref delivers by creating a ref that git prefers."""
+
+import pytest
+
+from node.access.rules import Credential
+from node.ports.service import Command
+from node.protocol.ids import ZERO_OID
+from tests.kit.access import user
+from tests.kit.runtime import MAIN, NAME, A, Cluster, oid, simulated, stream
+from tests.kit.site import OPERATOR
+
+
+@pytest.mark.parametrize(
+    ("existing", "new", "refused"),
+    [
+        ("refs/tags/sub/v1.0", "refs/sub/v1.0", True),
+        ("refs/heads/main", "refs/tags/main", True),
+        ("refs/heads/release/1", "refs/release/1", True),
+        ("refs/heads/1.0", "refs/tags/1.0", False),
+        ("refs/tags/1.0", "refs/heads/1.0", False),
+        ("refs/heads/main", "refs/tags/release/2", False),
+    ],
+)
+@simulated
+async def test_only_admins_may_hide_a_protected_ref(existing, new, refused):
+    async def create(ref, by):
+        return dict((await service.push(NAME, [Command(ref, ZERO_OID, oid(1))], stream(b""), by=by)).rejections)
+
+    async with Cluster(access="tokens") as cluster:
+        service = cluster[A].service
+        await service.edit_access(OPERATOR, {"bob": user("bob")})
+        await service.create(NAME, by=OPERATOR, head=MAIN, key=None)
+        protect = {pattern: {"push": ["admin"]} for pattern in ("refs/heads/main", "refs/heads/rel*")}
+        await service.edit_access(OPERATOR, {str(NAME): {"grants": {"bob": "write"}, "protect": protect}})
+        assert not await create(existing, OPERATOR)
+        rejections = await create(new, Credential.of("bob-all"))
+        assert bool(rejections) == refused
+        if refused:
+            assert f"would hide {existing}" in rejections[new]
+            assert not await create(new, OPERATOR)
