@@ -43,7 +43,8 @@ def charset_of(raw: bytes) -> str:
             return "ISO-2022-JP"
     if raw.startswith(codecs.BOM_UTF8) or _is_mostly_utf_8(raw):
         return UTF_8
-    return str(detect(sample(b"".join(line + b"\n" for line in raw.split(b"\n") if not line.isascii()))))
+    guess = str(detect(sample(b"".join(line + b"\n" for line in raw.split(b"\n") if not line.isascii()))))
+    return "windows-874" if guess == "cp874" else guess
 
 
 def sample(raw: bytes) -> bytes:
