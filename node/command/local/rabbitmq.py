@@ -74,7 +74,10 @@ def server_script() -> Path | None:
     if shutil.which("erl") is None:
         return None
     found = shutil.which("rabbitmq-server")
-    candidates = [*_SCRIPTS, *([found] if found and not found.startswith("/usr/sbin/") else [])]
+    # The one on the path belongs to the Erlang on the path. A distribution's may be a wrapper that needs root.
+    candidates = list(_SCRIPTS)
+    if found and (folder := Path(found).parent.resolve()) != Path("/usr/sbin"):
+        candidates.insert(len(candidates) if folder == Path("/usr/bin") else 0, found)
     return next((Path(script) for script in candidates if os.access(script, os.X_OK)), None)
 
 
