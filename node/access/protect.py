@@ -4,7 +4,8 @@ All rules that match a ref must allow its update, so one more rule never opens a
 changes the rule first, and history shows that.
 """
 
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from types import MappingProxyType
 from typing import NamedTuple
 
 from node.access.records import Protection
@@ -13,6 +14,7 @@ from node.access.snapshot import Snapshot
 from node.protocol.change import RefUpdate
 from node.protocol.ids import ZERO_OID, RefName, RepoId
 from node.protocol.names import STANDARD_NAMESPACES
+from node.protocol.refs import Ref
 
 ALWAYS = {"HEAD": Protection(), "refs/tags/*": Protection()}
 """Every repository has these rules. One of its own for the same pattern replaces them."""
@@ -27,7 +29,12 @@ class RefusedUpdates(NamedTuple):
 
 
 def refused(
-    access: Snapshot, who: Who, repository: RepoId, head: RefName, updates: Iterable[RefUpdate], refs: Container[str] = ()
+    access: Snapshot,
+    who: Who,
+    repository: RepoId,
+    head: RefName,
+    updates: Iterable[RefUpdate],
+    refs: Mapping[RefName, Ref] = MappingProxyType({}),
 ) -> RefusedUpdates:
     """Validates the updates of a client that has the right to push. ``head`` is the default branch; ``refs`` exist."""
     rules, has = {**ALWAYS, **access.repository(repository).protect}, right_of(access, who, repository)
@@ -47,9 +54,14 @@ def refused(
     force = barred("force", {pattern: rule.force for pattern, rule in rules.items()})
 
     def hides(update: RefUpdate) -> str:
-        """Taking over the short name of a protected ref is like moving it. Admins may, so that restore and import work."""
+        """Taking over the short name of a protected ref is like moving it. Admins may, so that restore and import work.
+
+        Anyone may tag the tip of a branch with its name, as release scripts do: that adds no content under the name.
+        """
         for hidden in () if update.deletes or has >= Right.ADMIN else _hidden_by(update.ref):
-            if hidden in refs and (why := push(hidden) or (force(hidden) if hidden.startswith("refs/tags/") else "")):
+            if hidden not in refs or refs[hidden].oid == (update.peeled or update.new):
+                continue
+            if why := push(hidden) or (force(hidden) if hidden.startswith("refs/tags/") else ""):
                 return f"its name would hide {hidden}, which is {why}"
         return ""
 

@@ -23,8 +23,8 @@ from tests.kit.site import OPERATOR
 )
 @simulated
 async def test_only_admins_may_hide_a_protected_ref(existing, new, refused):
-    async def create(ref, by):
-        return dict((await service.push(NAME, [Command(ref, ZERO_OID, oid(1))], stream(b""), by=by)).rejections)
+    async def create(ref, by, number=2):
+        return dict((await service.push(NAME, [Command(ref, ZERO_OID, oid(number))], stream(b""), by=by)).rejections)
 
     async with Cluster(access="tokens") as cluster:
         service = cluster[A].service
@@ -32,9 +32,12 @@ async def test_only_admins_may_hide_a_protected_ref(existing, new, refused):
         await service.create(NAME, by=OPERATOR, head=MAIN, key=None)
         protect = {pattern: {"push": ["admin"]} for pattern in ("refs/heads/main", "refs/heads/rel*")}
         await service.edit_access(OPERATOR, {str(NAME): {"grants": {"bob": "write"}, "protect": protect}})
-        assert not await create(existing, OPERATOR)
+        assert not await create(existing, OPERATOR, 1)
         rejections = await create(new, Credential.of("bob-all"))
         assert bool(rejections) == refused
         if refused:
             assert f"would hide {existing}" in rejections[new]
             assert not await create(new, OPERATOR)
+            await service.push(NAME, [Command(new, oid(2), ZERO_OID)], stream(b""), by=OPERATOR)
+            if new.startswith("refs/tags/"):
+                assert not await create(new, Credential.of("bob-all"), 1), "the tip of the branch may be tagged"
