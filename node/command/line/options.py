@@ -3,6 +3,7 @@
 import os
 import sys
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -96,5 +97,21 @@ def confirm(question: str, what: str) -> bool:
 def confirm_on_terminal(question: str, *, yes: bool) -> None:
     """For destructive commands that scripts may run without ``--yes``. Raises ``CommandError`` if the user declines."""
     interactive = all(stream and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))
-    if interactive and not yes and not confirm(question, "continue"):
+    if interactive and not yes and not _run_by_script() and not confirm(question, "continue"):
         raise CommandError("canceled; nothing was changed")
+
+
+def _run_by_script() -> bool:
+    """Whether make or a shell script started this command. They pass their terminal on, but expect no question.
+
+    An interactive shell puts each command into a process group of its own; a script does not.
+    """
+    parent = os.getppid()
+    try:
+        program, *arguments = Path(f"/proc/{parent}/cmdline").read_text(errors="replace").rstrip("\0").split("\0")
+        if os.getpgid(parent) != os.getpgrp():
+            return False
+    except OSError:
+        return False
+    runs_a_file = "-c" not in arguments and any(not each.startswith("-") for each in arguments)
+    return "MAKELEVEL" in os.environ or (Path(program).name in ("sh", "bash", "dash", "ksh", "zsh") and runs_a_file)

@@ -1,6 +1,9 @@
 """No advice destroys data. Destructive commands ask on a terminal, and run unasked in scripts."""
 
 import io
+import os
+import shlex
+import subprocess
 import sys
 
 import pytest
@@ -21,6 +24,7 @@ def home(tmp_path, monkeypatch):
 
 
 def type_on_terminal(monkeypatch, answer):
+    monkeypatch.setattr("node.command.line.options._run_by_script", lambda: False)
     monkeypatch.setattr(sys, "stdin", type("Keyboard", (io.StringIO,), {})(answer))
     for stream in (sys.stdin, sys.stdout, sys.stderr):
         monkeypatch.setattr(stream, "isatty", lambda: True)
@@ -38,6 +42,21 @@ def test_deleting_a_cluster_names_what_goes(home, monkeypatch, capsys, command, 
     assert ("1 repository (ada/web)" in capsys.readouterr().err) == bool(answer)
     assert (home.folder / "node-1/data/ada/web.git").exists() != deleted
     assert (home.folder / "node-fetch").exists()
+
+
+@pytest.mark.parametrize("in_script", [False, True])
+def test_a_script_on_a_real_terminal_is_not_asked(home, monkeypatch, in_script):
+    monkeypatch.delenv("MAKELEVEL", raising=False)
+    command = [sys.executable, "-m", "node", "down", "--purge"]
+    if in_script:
+        (script := home.folder / "clean.sh").write_text(f"{shlex.join(command)}\nexit $?\n")
+        command = ["sh", script]
+    keyboard, terminal = os.openpty()
+    with open(keyboard, "wb", buffering=0) as keys, open(terminal) as tty:
+        keys.write(b"n\n")
+        code = subprocess.call(command, stdin=tty, stdout=tty, stderr=tty, timeout=120)
+    assert code == (Exit.OK if in_script else Exit.FAILED)
+    assert (home.folder / "node-1/data/ada/web.git").exists() != in_script
 
 
 @pytest.mark.parametrize(
