@@ -104,6 +104,14 @@ async def test_an_archive_is_of_a_ref_as_it_is_now(here: SshSite) -> None:
     assert "Repository not found" in (await here.git("archive", f"--remote={here.url}", "main", key="bob", ok=False)).err
 
 
+async def test_an_archive_prefers_a_tag_to_a_branch_of_the_same_name(here: SshSite) -> None:
+    await here.site.commit(WEB, {"later": "1"}, more=f"reset refs/tags/main\nfrom {here.tip}\n\n".encode())
+    for name in ("main", "refs/tags/main", "refs/heads/main"):
+        await here.git("archive", f"--remote={here.url}", "-o", "web.tar", name)
+        with tarfile.open(here.folder / "web.tar") as archive:
+            assert ("later" in archive.getnames()) == (name == "refs/heads/main")
+
+
 async def test_a_key_has_the_rights_of_its_holder_and_its_own_limits(here: SshSite) -> None:
     client = here.site.client(WEB)
     await here.add_key(WEB, "ci", may="read")

@@ -1,0 +1,99 @@
+"""Pages show READMEs, legacy encodings and long files as their authors meant them."""
+
+import re
+
+import pytest
+
+from tests.kit.site import site
+
+WEB = "acme/web"
+TEXTS = {
+    "latin-1": "Die Größe wird geprüft",
+    "cp1251": "Проверка остатка на складе",
+    "shift_jis": "在庫を確認する",
+    "iso2022_jp": "バグを修正する",
+    "utf-16": "上 wide text",
+}
+
+
+@pytest.fixture
+async def here(tmp_path):
+    async with site(tmp_path, access="open") as made:
+        yield made
+
+
+async def html(here, path=""):
+    answer = await here.stranger().get(f"/{WEB}{path}")
+    assert answer.status == 200
+    return answer.body.decode()
+
+
+async def test_markdown_keeps_its_first_heading_and_its_anchors(here):
+    text = (
+        '\ufeff# First\r\n[a](#Own) [b](#gone) [c](gone.md) :tada:[^1]\n## <a name="Own"></a>Setup\n- [x] done\n\n[^1]: Note\n'
+    )
+    await here.create(WEB, {"README.md": text})
+    prose = (await html(here)).partition("<article")[2]
+    for wanted in ('<h2 id="md-first">First', 'id="md-own"', 'id="md-setup"', 'id="md-fn1"', "🎉", "☑", "Not found: gone.md"):
+        assert wanted in prose
+    assert re.findall('href="([^"]*)"', prose) == ["#md-own", "#md-fn1", "#md-fnref1"]
+
+
+async def test_restructured_text_is_rendered_and_includes_no_file(here, tmp_path):
+    (local := tmp_path / "local.svg").write_text("<svg>PRIVATE</svg>")
+    blocks = (
+        "Title\n=====\nSee Title_, ``x`` and :class:`Y`.",
+        ".. code:: python\n\n   import os",
+        f".. include:: {local}",
+        f".. raw:: html\n   :file: {local}",
+        f".. csv-table::\n   :file: {local}",
+        f".. image:: {local}\n   :loading: embed",
+        ".. raw:: html\n\n   <script>1</script>",
+    )
+    await here.create(WEB, {"README.rst": "\n\n".join(blocks)})
+    prose = (await html(here)).partition("<article")[2]
+    for wanted in ("Title</h2>", 'href="#md-title"', "<code>x</code>", "<code>Y</code>", '<span class="k">import</span>'):
+        assert wanted in prose
+    assert not re.search("PRIVATE|<script|System Message", prose)
+
+
+async def test_a_readme_is_found_in_each_place_and_form(here):
+    await here.create(WEB)
+    for path in ("docs/README.md", "README.ja.md", "README.org", "Readme.adoc", "README.mkd", ".github/README.md"):
+        await here.commit(WEB, {path: f"This is {path}"})
+        assert f"This is {path}" in await html(here)
+    await here.commit(WEB, {}, more=b"M 120000 inline .github/README.md\ndata 17\n../docs/README.md\n")
+    assert "This is docs/README.md" in await html(here)
+
+
+async def test_legacy_encodings_are_readable_on_every_page(here):
+    await here.create(WEB, {codec: f"{text}\nold\nend\n".encode(codec) for codec, text in TEXTS.items()})
+    message = "Исправлена ошибка"
+    await here.commit(
+        WEB, {codec: f"{text}\nnew\nend\n".encode(codec) for codec, text in TEXTS.items()}, message.encode("cp1251")
+    )
+    for codec, text in TEXTS.items():
+        assert text in await html(here, f"/files/main:{codec}")
+        assert text in await html(here, "/commit/main")
+        assert re.search(f"Work.*{text} {message}.*new Work.*end", await here.stranger().reads(f"/{WEB}/blame/main:{codec}"))
+        raw = await here.stranger().get(f"/{WEB}/raw/main:{codec}")
+        assert text in raw.body.decode(raw.headers["content-type"].partition("charset=")[2])
+    for path in ("", "/log", "/refs", "/commit/main"):
+        assert message in await html(here, path)
+
+
+async def test_blame_shows_8000_lines_of_alternating_commits(here):
+    await here.create(WEB, {"a": "".join(f"line {n}\n" for n in range(8000))})
+    second = await here.commit(WEB, {"a": "".join(f"line {n}{'!' * (n % 2)}\n" for n in range(8000))})
+    page = await html(here, "/blame/main:a")
+    assert 'id="L8000"' in page
+    assert page.count(f"/commit/{second}") == 4000
+
+
+async def test_control_and_bidi_characters_reach_no_page_or_file_name(here):
+    await here.create(WEB)
+    await here.commit(WEB, {"a\u202egnp.exe": b"\0", "README.md": '<img src="README.md" alt="&#x202e;">'}, branch="b\u202e")
+    for path in ("", "/settings", "/refs?q=%E2%80%AE", "/pushes", "/find/b%E2%80%AE:?q=%C2%9B"):
+        assert not re.search("[\u202e\x9b]", await html(here, path)), path
+    saved = await here.stranger().get(f"/{WEB}/raw/b%E2%80%AE:a%E2%80%AEgnp.exe")
+    assert saved.headers["content-disposition"].endswith("''a_gnp.exe")
