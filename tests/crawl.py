@@ -39,7 +39,7 @@ async def crawl(url, repository, token="", pages_max=500):
     origin, start = str(URL(url).origin()), f"{url}/{repository}"
     report, sources, turns = Report(), {start: "the start"}, Counter()
     queues = defaultdict(deque, {"": deque([start])})
-    async with aiohttp.ClientSession(headers={"Accept": "text/html"}, cookie_jar=aiohttp.CookieJar(unsafe=True)) as session:
+    async with aiohttp.ClientSession(headers={"Accept": "text/html,*/*"}, cookie_jar=aiohttp.CookieJar(unsafe=True)) as session:
         if token:
             form = session.post(f"{url}/-/sign-in", data={"token": token}, headers={"Origin": origin}, allow_redirects=False)
             async with form as answer:

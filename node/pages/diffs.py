@@ -127,7 +127,9 @@ def _decode_rows(file: File) -> None:
     raw = [(row, row.text.encode(errors="surrogateescape")) for row in file.rows]
     sides = [b"\n".join(text for row, text in raw if row.sign in signs) for signs in (" -", " +")]
     old, new = charsets = [charset_of(b"\n" + side) for side in sides]  # a hunk does not begin with a byte order mark
-    file.charsets = tuple(charset for charset, side in zip(charsets, sides, strict=True) if not side.isascii())
+    file.charsets = tuple(
+        charset for charset, side in zip(charsets, sides, strict=True) if charset != UTF_8 or not side.isascii()
+    )
     if {old, new} != {UTF_8}:
         file.rows = [row._replace(text=decode(text, old if row.sign == "-" else new)) for row, text in raw]
 

@@ -39,6 +39,8 @@ def last_commits(git: Git, job: Job, start: str, names: Collection[str]) -> dict
         entries = {entry: name for entry in _ENTRY.findall(walk.tree) if (name := _name(entry)) in names}
         entries[_FOLDER] = ""
         oids = walk.run(list(entries), ends_at)
+    if not job.path:  # the top folder shows the tip, even if that changed no file
+        oids[_FOLDER] = start
     commits = {commit.oid: commit for commit in git.commits("--no-walk", *set(oids.values()))} if oids else {}
     return {entries[entry]: commits[oid] for entry, oid in oids.items()}
 
