@@ -16,7 +16,7 @@ from node.protocol.names import check_token_name
 MAY: dict[Literal["read", "write", "all"], str] = {
     "read": "read",
     "write": "read and push",
-    "all": "do all that you may",
+    "all": "use all your permissions",
 }
 DAYS = {"7": "a week", "30": "30 days", "90": "90 days", "365": "a year", "never": "until it is revoked"}
 
@@ -50,7 +50,7 @@ async def change(req: PageRequest) -> Page | Response:
     try:
         with forms.refusals(req, "name"):
             if req.service.access.open or not req.service.access.snapshot.user(req.who.holder):
-                raise NotDone("Not done: only an account makes and revokes tokens here.", 403)
+                raise NotDone("Not done: only an account can create and revoke tokens here.", 403)
             if (what := fields.get("do", "")) in keys.CHANGES:
                 asked = await keys.CHANGES[what](req, req.who.holder, fields)
                 return asked or forms.onward(f"{req.root}/-/account?done={what}#{what}")
@@ -72,7 +72,7 @@ async def _make(req: PageRequest, fields: Fields) -> Page:
     except TokenExists:
         said = f"Not done: you have a token {name} already. Choose another name, or revoke that one if you never saw it."
         raise NotDone(said, 409, "name") from None
-    forms.check(req, made.outcome, then=f"If {name} appears in the list, revoke it: nobody has its secret.")
+    forms.check(req, made.outcome, then=f"If {name} appears in the list, revoke it: its secret was never shown.")
     page = req.page("token.html", "Your new token", status=201, tab="account", made=made, MAY=MAY)
     page.secret = True
     return page
@@ -82,7 +82,7 @@ async def _revoke(req: PageRequest, fields: Fields) -> Page | Response:
     """With the one that it has replaced, as the command does."""
     name = check_token_name(fields.get("name", ""))
     own = req.who.name.rpartition("/")[2] in (name, f"{name}~")
-    said = "Whatever uses it stops working. That cannot be undone."
+    said = "Clients that use it lose access. That cannot be undone."
     said += " You are signed in with it: you need another token to come back." if own else ""
     if asked := forms.question(req, fields, f"Revoke {name}", said):
         return asked

@@ -73,17 +73,17 @@ def _absent(activity: Activity) -> set[str]:
 
 def _own(state: NodeState) -> Line:
     if state.ready:
-        return Line(state.node, "good", "you are here")
-    words = "its disk has failed" if state.failed else "starting" if state.standing == "member" else state.standing
-    return Line(state.node, "bad" if state.failed else "warn", f"{words}, you are here", state.waits_for)
+        return Line(state.node, "good", "this node")
+    words = "disk failed" if state.failed else "starting" if state.standing == "member" else state.standing
+    return Line(state.node, "bad" if state.failed else "warn", f"{words}, this node", state.waits_for)
 
 
 def _of_peer(peer: PeerState, heard: bool) -> Line:
     if peer.state == "alive":
-        return Line(peer.node, "good", "in reach")
+        return Line(peer.node, "good", "reachable")
     if heard:
-        return Line(peer.node, "warn", "answers, but cannot vote", peer.reason)
-    words = "not heard yet" if peer.last_seen_s is None else f"silent for {_duration(peer.last_seen_s)}"
+        return Line(peer.node, "warn", "reachable, but cannot vote", peer.reason)
+    words = "no heartbeat yet" if peer.last_seen_s is None else f"unreachable for {_duration(peer.last_seen_s)}"
     return Line(peer.node, "bad", words, peer.reason, silent=True)
 
 

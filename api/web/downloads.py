@@ -42,7 +42,7 @@ async def raw(req: PageRequest) -> Page | ASGIApp:
     file = PurePosixPath(path or made.oid)
     large = req.register.files.get(Digest(made.large_file))  # L3
     if made.large_file and not large:
-        said = "This file is stored by Git LFS, and was not uploaded here. Whoever has it can type:"
+        said = "This file is stored by Git LFS, and was not uploaded here. In a clone that has it, run:"
         return req.page(
             "trouble.html", "Not uploaded", status=404, said=said, sign_in=False, command="git lfs push --all origin"
         )

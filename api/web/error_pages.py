@@ -8,7 +8,7 @@ from node.access.rules import Ruling
 from node.pages.html import number
 from node.ports.errors import AccessRefused, Busy, ReadUnavailable, RepositoryAbsent
 
-NOTHING = "There is nothing here, or you may not see it."
+NOTHING = "This page does not exist, or you do not have access to it."
 
 
 def page(req: PageRequest, error: Exception) -> Page:
@@ -23,19 +23,21 @@ def page(req: PageRequest, error: Exception) -> Page:
     title, said, command = what.kind.title, what.detail or what.kind.advice, ""
     match error:
         case AccessRefused() if error.decision.answer is Ruling.UNKNOWN and not req.service.access.known:
-            alone = f"has been alone for {number(req.service.contents.alone_s)} s and " if req.service.contents.alone_s else ""
-            said, command = f"This node {alone}no longer knows who may see this. Try another one. Operators:", "gitquorum open"
+            alone = (
+                f"has had no majority for {number(req.service.contents.alone_s)} s and " if req.service.contents.alone_s else ""
+            )
+            said, command = f"This node {alone}cannot check permissions. Try another node. Operators can run:", "gitquorum open"
         case AccessRefused() if not req.signed_in:
             title, said = (
                 "Sign in",
                 "Sign in to see this page." if req.from_browser and not req.by.sha256 else refusal(error.decision).detail,
             )
         case ReadUnavailable() if "set aside" in str(error) or "repair" in str(error):
-            title, said = "Being repaired", "This copy is being repaired. Another node has it."
+            title, said = "Being repaired", "This replica is being repaired. Try another node."
         case Busy():
-            said = "Too many pages are being made right now. Try again in a second."
+            said = "This node is busy. Try again in a second."
         case _ if what.kind.slug == "internal-error":
-            said = f"This is our fault. The node's log has it under {log_entry_of(scope).request_id}."
+            said = f"Internal error. The node logged it with request id {log_entry_of(scope).request_id}."
     made = req.page("trouble.html", title, status=what.kind.status, said=said, sign_in=what.kind.status == 401, command=command)
     if what.kind.retry_after_s is not None:
         made.headers["retry-after"] = what.headers.get("Retry-After", str(what.kind.retry_after_s))

@@ -17,7 +17,7 @@ async def add(req: PageRequest, holder: str, fields: Fields) -> Page | None:
     await req.service.access.ask()
     if (old := keys_of(req.service.access.snapshot.records.get(holder)).get(name)) and old.key.split()[:2] != key.split():
         raise NotDone(f"Not done: there is a key {name} already. Choose another name, or remove that one.", 409)
-    said = f"Whoever has its private key may {'read and push' if may == 'write' else 'read'} as {holder}."
+    said = f"Anyone with the private key can {'read and push' if may == 'write' else 'read'} as {holder}."
     if asked := forms.question(req, fields, f"Add the key {name}", said, opens=True):
         return asked
     forms.check(req, await req.service.edit_access(req.by, {holder: {"keys": {name: {"key": key, "may": may}}}}))
@@ -26,7 +26,7 @@ async def add(req: PageRequest, holder: str, fields: Fields) -> Page | None:
 
 async def remove(req: PageRequest, holder: str, fields: Fields) -> Page | None:
     name = check_token_name(fields.get("name", ""))
-    if asked := forms.question(req, fields, f"Remove the key {name}", "Whatever uses it stops working."):
+    if asked := forms.question(req, fields, f"Remove the key {name}", "Clients that use it lose access."):
         return asked
     forms.check(req, await req.service.edit_access(req.by, {holder: {"keys": {name: None}}}))
     return None

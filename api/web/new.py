@@ -74,7 +74,7 @@ async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
         outcome = await req.service.create(name, by=req.by, head=head, key=key)
         if outcome.kind is OutcomeKind.REJECTED or (outcome.change and outcome.change.requests[0].head != head):
             del fields["key"]
-            raise NotDone(f"Not done: {name} exists already, perhaps with other capitals. Choose another name.", 409, "name")
+            raise NotDone(f"Not done: {name} exists already, possibly in a different case. Choose another name.", 409, "name")
         forms.check(req, outcome)
     try:
         with forms.refusals(req):

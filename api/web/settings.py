@@ -55,7 +55,7 @@ async def change(req: PageRequest) -> Page | Response:
         raise problem("invalid-request", "The form cannot be read. Load its page again.")
     try:
         if req.service.access.open and what != "branch":
-            raise NotDone("Not done: an open cluster keeps no such setting.")
+            raise NotDone("Not done: an open cluster does not have this setting.")
         with forms.refusals(req):
             asked = await _CHANGES[what](req, fields)
     except NotDone as why:
@@ -96,7 +96,7 @@ async def _protect(req: PageRequest, fields: Fields) -> Page | None:
 
 async def _unprotect(req: PageRequest, fields: Fields) -> Page | None:
     pattern = fields.get("pattern", "")
-    said = "The rule that every repository has counts again." if pattern in ALWAYS else "Other rules still count."
+    said = "The default rule applies again." if pattern in ALWAYS else "Other rules still apply."
     if asked := forms.question(req, fields, f"Remove the rule for {pattern.removeprefix(HEADS)}", said, opens=True):
         return asked
     await _patch(req, {"protect": {pattern: None}})
@@ -106,8 +106,8 @@ async def _unprotect(req: PageRequest, fields: Fields) -> Page | None:
 async def _end_hook(req: PageRequest, fields: Fields) -> Page | None:
     name = fields.get("name", "")
     hook_name(name)
-    said = "It ends for every repository that it hears of. Events that wait are not sent."
-    if asked := forms.question(req, fields, f"End the webhook {name}", said):
+    said = "It is removed from all its repositories. Pending events are discarded."
+    if asked := forms.question(req, fields, f"Remove the webhook {name}", said):
         return asked
     try:
         forms.check(req, await req.service.hooks.remove(req.by, name))

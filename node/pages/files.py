@@ -40,7 +40,7 @@ def make(git: Git, job: Job) -> Made:
     elif entry.is_file:
         _file(git, job, entry, made)
     else:
-        said = f"This is a submodule: commit {entry.oid[:12]} of another repository. In a clone, type:"
+        said = f"This is a submodule: commit {entry.oid[:12]} of another repository. In a clone, run:"
         git.advise("submodule", "update", "--init", "--", job.path)
         made.html = render("instead.html", job, said=said, command=git.advice)
     return made
@@ -64,7 +64,7 @@ def _without_lines(git: Git, job: Job, entry: Entry, content: bytes) -> Shown | 
     if large := _LFS.fullmatch(content):
         git.advise("lfs", "pull", f"--include={job.path}")
         return Shown(
-            instead=f"This file of {size(int(large[1]))} is stored by Git LFS. Raw has it; in a clone, type:",
+            instead=f"This file of {size(int(large[1]))} is stored by Git LFS. Download it with Raw, or run in a clone:",
             command=git.advice,
         )
     if PurePosixPath(entry.name).suffix.lower() in IMAGES and not job.source:
@@ -72,10 +72,11 @@ def _without_lines(git: Git, job: Job, entry: Entry, content: bytes) -> Shown | 
     if not content:
         return Shown(instead="This file is empty.")
     if is_binary(content):
-        return Shown(instead=f"This is a binary file of {size(entry.size)}. Raw downloads it.")
+        return Shown(instead=f"This is a binary file of {size(entry.size)}. Download it with Raw.")
     if is_too_long(entry, content):
         return Shown(
-            instead=f"This text of {size(entry.size)} is too long for a page. Raw has it; in a clone, type:", command=git.advice
+            instead=f"This text of {size(entry.size)} is too long for a page. Download it with Raw, or run in a clone:",
+            command=git.advice,
         )
     if job.source or not formats.is_rendered(entry.name):
         return None

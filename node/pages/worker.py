@@ -39,8 +39,8 @@ def make(job: Job) -> Made:
     except Absent as absent:
         return Made("Not found", render("instead.html", job, said=str(absent), command=""), 404)
     except (TooMuch, MemoryError):
-        html = render("instead.html", job, said="Too much to show here. In a clone, type:", command=git.advice)
-        return Made("Too much to show", html, 422, hurried=True)
+        html = render("instead.html", job, said="Too large to show here. In a clone, run:", command=git.advice)
+        return Made("Too large to show", html, 422, hurried=True)
     except Unreadable as error:
         return Made(unreadable=str(error))
     except Exception:

@@ -36,7 +36,7 @@ ENTRY_BYTES = 2048
 HURRIED_S = 60.0
 
 TOO_MUCH = Made(
-    "Too much to show", b'<p class="empty">Too much to show here. Clone the repository to see it.</p>', 422, hurried=True
+    "Too large to show", b'<p class="empty">Too large to show here. Clone the repository to see it.</p>', 422, hurried=True
 )
 
 

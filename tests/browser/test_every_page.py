@@ -29,7 +29,7 @@ VISITS = {
     "repositories": RequestLogEntry("/", "The shop's front end"),
     "an owner": RequestLogEntry("/ada", "The shop's front end", signed_in=False),
     "sign in": RequestLogEntry("/-/sign-in", "Token", signed_in=False),
-    "nothing": RequestLogEntry("/ada/nothing", "There is nothing here", 404, signed_in=False),
+    "nothing": RequestLogEntry("/ada/nothing", "This page does not exist", 404, signed_in=False),
     "empty": RequestLogEntry("/ada/empty", "git push -u origin"),
     "front": RequestLogEntry("/ada/web", "where it listens"),
     "file": RequestLogEntry("/ada/web/files/main:src/pkt.py", "def third"),
@@ -44,7 +44,7 @@ VISITS = {
     "pushes": RequestLogEntry("/ada/web/pushes", "topic"),
     "restore": RequestLogEntry(f"/ada/web/restore?ref=refs/heads/topic&to={'1' * 40}", "force push"),
     "push": RequestLogEntry("/-/push/{push}", "committed"),
-    "new": RequestLogEntry("/-/new", "First branch"),
+    "new": RequestLogEntry("/-/new", "Default branch"),
     "account": RequestLogEntry("/-/account", "laptop"),
     "settings": RequestLogEntry("/ada/web/settings", "Protected branches"),
     "hostile pushes": RequestLogEntry(f"/{HOSTILE}/pushes", "<script>alert(3)"),
@@ -142,7 +142,7 @@ def test_what_forms_answer_is_for_everybody(tabs: tuple[Page, Page], scene: Scen
     visit(page, scene, VISITS["account"])
     with page.expect_navigation():
         page.press("button[value=laptop]", "Enter")
-    assert "Yes, do it" in page.inner_text("main")
+    assert "Confirm" in page.inner_text("main")
     examine(page)
 
 

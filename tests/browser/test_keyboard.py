@@ -79,16 +79,16 @@ def test_the_mouse_marks_lines_and_their_numbers_are_not_copied(page: Page) -> N
 def test_the_list_of_keys_switches_them_off(page: Page) -> None:
     page.goto(FILE)
     page.keyboard.press("?")
-    expect(page.get_by_label("Use these keys")).to_be_focused()
+    expect(page.get_by_label("Enable shortcuts")).to_be_focused()
     page.keyboard.press("Space")
     page.keyboard.press("Escape")
     page.reload()
     page.keyboard.type("yl?")
     assert page.url.endswith(FILE)
     expect(page.get_by_role("dialog")).to_have_count(0)
-    tab_to(page, page.get_by_role("button", name="Keys"))
+    tab_to(page, page.get_by_role("button", name="Keyboard shortcuts"))
     page.keyboard.press("Enter")
-    expect(page.get_by_label("Use these keys")).to_be_visible()
+    expect(page.get_by_label("Enable shortcuts")).to_be_visible()
 
 
 def test_the_menu_of_branches_opens_closes_and_stays_on_the_file(page: Page) -> None:

@@ -33,15 +33,17 @@ def test_it_keeps_private_names_and_tells_of_pushes_and_of_nodes_that_end() -> N
         assert tally.leaks == []
 
         browser = operator(cluster)
-        says(browser, 1, "Pushes are taken.", "3 of 3 nodes are in reach")
+        says(browser, 1, "Accepting pushes.", "3 of 3 nodes are reachable")
         assert browser.get(1, "/-/cluster").words.count(" free") == 3
         with closing(cluster.client(2, PUBLIC)) as client:
             client.push("refs/heads/news", ZERO, *commit(ZERO, "news"))
         for node in (1, 2, 3):
             says(browser, node, f"{PUBLIC} news ✓ committed")
         cluster.kill(3)
-        says(browser, 1, "Pushes are taken.", "2 of 3 nodes are in reach", "node-3 ✗ silent for", "gitquorum start node-3")
+        says(
+            browser, 1, "Accepting pushes.", "2 of 3 nodes are reachable", "node-3 ✗ unreachable for", "gitquorum start node-3"
+        )
         cluster.kill(2)
-        says(browser, 1, "takes no pushes", "1 of 3 nodes is in reach, 2 are needed")
-        says(Browser(cluster), 1, "takes no pushes", "gitquorum open")  # by now it knows no rights
-        says(operator(cluster), 1, "node-2 ✗ silent for", f"{PUBLIC} news ✓ committed")
+        says(browser, 1, "Not accepting pushes", "1 of 3 nodes is reachable, 2 are needed")
+        says(Browser(cluster), 1, "Not accepting pushes", "gitquorum open")  # by now it knows no rights
+        says(operator(cluster), 1, "node-2 ✗ unreachable for", f"{PUBLIC} news ✓ committed")

@@ -189,7 +189,7 @@ async def test_a_node_that_is_cut_off_says_so_and_then_shows_only_operators_anyt
             *(viewers[role].get(path) for role in ROLES if role != "operator" for path in paths)
         ):
             assert answer.status == 503
-            assert re.fullmatch(r".*alone for \d+ s and no longer knows who may see this.*gitquorum open.*", words(answer))
+            assert re.fullmatch(r".*no majority for \d+ s and cannot check permissions.*gitquorum open.*", words(answer))
         assert (await viewers["stranger"].get("/-/sign-in")).status == 200
         assert SECRET in await viewers["operator"].reads("/acme/hidden")
         here.cluster.network.cut = set()
@@ -198,5 +198,7 @@ async def test_a_node_that_is_cut_off_says_so_and_then_shows_only_operators_anyt
 async def test_an_open_cluster_says_so_and_checks_the_host(tmp_path: Path) -> None:
     async with site(tmp_path, access="open") as here:
         await here.create("acme/web", {"a": "a\n"})
-        assert "open: whoever reaches this port may do everything" in await here.stranger().reads("/acme/web/blame/main:a")
+        assert "Authentication is off: anyone who can reach this port has full access" in await here.stranger().reads(
+            "/acme/web/blame/main:a"
+        )
         assert (await here.stranger().get("/acme/web", Host="evil.example")).status == 421

@@ -4,7 +4,7 @@ import io
 import tarfile
 from base64 import b64encode
 
-from api import ceiling
+from api import rate_limiter
 from tests.kit.asgi import ask
 from tests.kit.git_node import git
 from tests.kit.site import HOST, site
@@ -61,8 +61,8 @@ async def test_a_token_is_accepted_in_each_form_and_asked_for_when_missing(tmp_p
 
 
 async def test_public_archives_need_no_token_within_a_rate_limit(tmp_path, monkeypatch):
-    monkeypatch.setattr(ceiling, "ARCHIVES_BURST", 2)
-    monkeypatch.setattr(ceiling, "ARCHIVE_INTERVAL_S", 3600)
+    monkeypatch.setattr(rate_limiter, "ARCHIVES_BURST", 2)
+    monkeypatch.setattr(rate_limiter, "ARCHIVE_INTERVAL_S", 3600)
     async with site(tmp_path) as here:
         ada, path = await here.account("ada"), f"/{WEB}/archive/main.zip"
         await here.create(WEB, {"a": "1"}, public=True)

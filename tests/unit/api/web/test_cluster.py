@@ -50,9 +50,9 @@ async def test_each_role_sees_its_part_of_the_cluster(here: Site) -> None:
     await refuse(here, "refs/heads/topic")
     here.cluster[A].runtime.readings.context.alarms.tell(WEB.key, "its history differs")
     await until(lambda: bool(here.service.overview.largest()), every_s=0.05)
-    assert await here.stranger().reads("/-/cluster") == "Pushes are taken. Sign in to see more."
+    assert await here.stranger().reads("/-/cluster") == "Accepting pushes. Sign in to see more."
     own, other, everything = [await each.reads("/-/cluster") for each in (ada, bob, root)]
-    assert all("1 of 1 node is in reach, 1 is needed" in each and "2 changes a minute" in each for each in (own, other))
+    assert all("1 of 1 node is reachable, 1 is needed" in each and "2 changes a minute" in each for each in (own, other))
     assert all(words in own for words in ("ada/Web main ✓ committed", "ada/Web created", "✗ refused"))
     assert b"ada/" not in (await bob.get("/-/cluster")).body.lower()
     for words in ("its history differs", " free", "Largest repositories"):

@@ -247,7 +247,7 @@ async def test_a_commit_shows_message_parents_refs_and_a_diff(here: Site, you: V
     )
     shown = await you.reads(f"/{WEB}/commit/main")
     assert re.search(f"Title .* Body ?Ada, 14 November 2023 · parent {first[:7]} .*4 files, \\+403 −2", shown)
-    for wanted in ("old → new", "401 lines changed, shown on request", "1 2 zwei 3"):
+    for wanted in ("old → new", "401 lines changed, collapsed", "1 2 zwei 3"):
         assert wanted in shown
     assert "a  b" not in await html(you, "/commit/main?w=1")
     assert "3 files" in await you.reads(f"/{WEB}/commit/{first}")
@@ -270,7 +270,7 @@ async def test_a_patch_applies_and_an_archive_has_the_tree(here: Site, you: Visi
 async def test_compare_log_and_refs_follow_each_push(here: Site, you: Visitor) -> None:
     first = await here.create(WEB, {"a": "1\n"})
     await here.commit(WEB, {"b": "1\n"}, "On topic", "topic", onto=first)
-    assert "topic is 1 commit ahead of main The other" in await you.reads(f"/{WEB}/compare/topic")
+    assert "topic is 1 commit ahead of main Swap" in await you.reads(f"/{WEB}/compare/topic")
     assert "Tags" not in await you.reads(f"/{WEB}/refs")
     more = b"".join(
         b"commit refs/heads/main\ncommitter A <a@b> 1700000001 +0000\ndata 4\nn%03d\n" % number for number in range(60)

@@ -160,7 +160,7 @@ async def test_a_stolen_cookie_opens_nothing(world: World) -> None:
 
 async def test_what_cannot_be_undone_is_asked_first(world: World) -> None:
     before = await world.versions()
-    for name, said in (("revoke", "Revoke old?"), ("hook", "End the webhook ci?")):
+    for name, said in (("revoke", "Revoke old?"), ("hook", "Remove the webhook ci?")):
         assert said in words(await world.ada.post(FORMS[name].path, FORMS[name].fields))
     assert await world.versions() == before
 
@@ -242,7 +242,7 @@ async def test_settings_say_who_may_do_what_and_how_a_hook_is_doing(world: World
     async with asyncio.timeout(30):
         while "answered 502" not in (said := await world.ada.reads(SETTINGS)):  # noqa: ASYNC110
             await asyncio.sleep(0.05)
-    for line in ("ada admin owner", "bob write member of qa", "qa push: admin · force: admin", "1 event waits, the oldest"):
+    for line in ("ada admin owner", "bob write member of qa", "qa push: admin · force: admin", "1 event pending, the oldest"):
         assert line in said
     assert b"secret-path" not in (await world.ada.get(SETTINGS)).body
 
@@ -258,7 +258,7 @@ async def test_an_operator_and_a_repositorys_token_are_told_what_they_are(world:
     await ci.post("/-/sign-in", {"token": made.secret})
     assert "An operator has no account" in await operator.reads("/-/account")
     assert "token ci of the repository ada/web" in await ci.reads("/-/account")
-    assert "It creates no other" in await ci.reads("/-/new", 403)
+    assert "It cannot create repositories" in await ci.reads("/-/new", 403)
     for visitor, token in ((operator, word()), (ci, made.secret)):
         assert (await visitor.post("/-/account", {**TOKEN, "token": token})).status == 403
     fields = world.sure(FORMS["branch"].fields)
@@ -269,7 +269,7 @@ async def test_an_operator_and_a_repositorys_token_are_told_what_they_are(world:
 async def test_an_open_cluster_offers_what_it_has(tmp_path: Path) -> None:
     async with site(tmp_path, access="open") as here:
         visitor = here.stranger()
-        assert "no accounts and no tokens" in await visitor.reads("/-/account")
+        assert "no accounts or tokens" in await visitor.reads("/-/account")
         assert "Description" not in await visitor.reads("/-/new")
         assert (await visitor.post("/-/new", {**NEW, "name": "web"})).headers["location"] == "/ada/web"
         await here.commit("ada/web", {"a": "a"})
@@ -277,4 +277,4 @@ async def test_an_open_cluster_offers_what_it_has(tmp_path: Path) -> None:
         assert (await visitor.post(SETTINGS, FORMS["branch"].fields, "http://127.0.0.1:3002")).status == 403
         assert (await visitor.post(SETTINGS, FORMS["branch"].fields)).status == 303
         assert (await here.service.read(RepositoryName.parse("ada/web"), Consistency.LOCAL)).head == "refs/heads/next"
-        assert "keeps no such setting" in words(await visitor.post(SETTINGS, FORMS["about"].fields))
+        assert "does not have this setting" in words(await visitor.post(SETTINGS, FORMS["about"].fields))

@@ -14,7 +14,7 @@ async def test_a_key_is_added_with_the_token_again_listed_and_removed(tmp_path: 
         assert "git clone http://" in await ada.reads("/ada/web")
         for page, holder in (("/-/account", "ada"), ("/ada/web/settings", "ada/web")):
             fields = {"do": "key", "name": "desk", "key": f"{public_line()} ada@desk\n", "may": "read"}
-            assert "Whoever has its private key may read" in words(await ada.post(page, fields))
+            assert "Anyone with the private key can read" in words(await ada.post(page, fields))
             assert (await ada.post(page, {**fields, "sure": "1", "token": "gqt_other"})).status == 403
             assert (await ada.post(page, {**fields, "sure": "1", "token": ada.token})).status == 303
             assert "desk SHA256:" in await ada.reads(page)
