@@ -46,7 +46,7 @@ def packing(runtime: Runtime) -> PackScheduler:
 
 def packing_parts(runtime: Runtime) -> tuple[RepackJob, ObsoletePackRemoval]:
     assert runtime._packing._removal is not None
-    return runtime._packing._joining, runtime._packing._removal
+    return runtime._packing._repack_job, runtime._packing._removal
 
 
 def sweeping(runtime: Runtime) -> GarbageCollector:
