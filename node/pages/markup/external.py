@@ -15,7 +15,7 @@ _PANDOC = ("pandoc", "--sandbox", "--no-highlight", "--wrap=none", "--to=html", 
 _POD = """
 $p = Pod::Simple::XHTML->new;
 $p->html_header(""); $p->html_footer(""); $p->no_errata_section(1); $p->parse_characters(1);
-$p->filter(*STDIN)
+$p->output_fh(*STDOUT); $p->parse_file(*STDIN)
 """
 
 COMMANDS = {
