@@ -12,7 +12,7 @@ from tests.crash import seccomp
 
 
 def main(delay_s: float, command: list[str]) -> None:
-    program, listener = os.pidfd_open(os.getpid()), seccomp.install(("fsync", "fdatasync"))
+    program, listener = seccomp.pidfd_open(os.getpid()), seccomp.install(("fsync", "fdatasync"))
     if os.fork():
         os.execv(command[0], command)
     while program not in select.select([program, listener], [], [])[0]:

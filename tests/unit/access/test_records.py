@@ -1,6 +1,7 @@
 """What a record may contain, and what its tag is called."""
 
 import json
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -108,7 +109,7 @@ def test_other_refs_are_no_records(tag: str) -> None:
 
 def test_no_owner_is_named_like_an_address_or_a_role() -> None:
     """Else ``/repos/web`` could be a page about a repository, or an answer of REST."""
-    something: Any = object()
+    something: Any = SimpleNamespace(public_url=None)
     app = create_app(something, something, integrity=something, rejoins=something, isolation=something)
     first = {route.path.split("/")[1] for router in app.state.routers for route in router.routes} | {"openapi.json"}
     assert (first - {"-"}) | set(ROLES) <= RESERVED

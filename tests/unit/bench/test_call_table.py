@@ -56,8 +56,7 @@ def test_every_call_of_every_thread_is_counted_once(tmp_path: Path) -> None:
 
 
 def test_every_file_has_a_row() -> None:
-    no_node = ("node.command", "tests.fakes")
-    unknown = sorted(module for module in MODULES if row_of(module) == ELSEWHERE and not module.startswith(no_node))
+    unknown = sorted(module for module in MODULES if row_of(module) == ELSEWHERE and not module.startswith("node.command"))
     assert not unknown, "say in bench/call_table.py to which row of ROWS these belong"
 
 

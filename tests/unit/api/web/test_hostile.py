@@ -32,11 +32,15 @@ async def test_what_git_cannot_show_is_no_error_of_the_node(tmp_path: Path) -> N
             commit = f"tree {tree}parent {first}\nauthor A <a@b> {date}\ncommitter A <a@b> {date}\n\nOdd\n".encode()
             oid = git("hash-object", "-w", "--literally", "-t", "commit", "--stdin", cwd=client, stdin=commit)
             (client / "refs" / "heads" / branch).write_bytes(oid)
+        # Newer git refuses a path of that length, so it cannot be pushed.
+        refuses_long = b"fsck.largePathname" in git("help", "--config", cwd=client)
+        if refuses_long:
+            (client / "refs" / "heads" / "long").unlink()
         await here.push(WEB)
         wanted = {
             "files/digits:": {200},
-            "commit/long?file=1": {422},
-            "archive/long.zip": {422},
+            "commit/long?file=1": {404 if refuses_long else 422},
+            "archive/long.zip": {404 if refuses_long else 422},
             "archive/attribute.tar.gz": {422},
             "refs": {200},
             "commit/main": {200},

@@ -215,7 +215,7 @@ def dying(db, piece, store=compaction.store):
 
 async def main():
     journal = SqliteJournal.open(pathlib.Path(sys.argv[1]), node="node-1", cluster="test")
-    while await journal.care.compress("alice/project", 2**50):
+    while await journal.integrity.compress("alice/project", 2**50):
         pass
 
 blocks.ROWS_MAX, compaction.NEWEST_PLAIN, compaction.store = 4, 0, dying

@@ -3,6 +3,7 @@
 import re
 import shutil
 import sqlite3
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -167,7 +168,8 @@ async def test_the_mark_is_in_the_file_itself_not_only_in_its_log(tmp_path: Path
     assert version_in_file(tmp_path / FILE) != 0
     await journal.close()
     assert version_in_file(tmp_path / FILE) == 0
-    assert sqlite3.connect(tmp_path / FILE).execute("SELECT node FROM identity").fetchone() == (ME,)
+    with closing(sqlite3.connect(tmp_path / FILE)) as db:
+        assert db.execute("SELECT node FROM identity").fetchone() == (ME,)
 
 
 async def test_a_journal_that_failed_and_was_closed_starts_again(tmp_path: Path) -> None:
