@@ -82,7 +82,7 @@ class Rights:
         }
         for step in steps_of(patch, {}):
             change(self._source.url, step, "not all accounts and rights are restored", look="gitquorum user list")
-        said = [f"accounts, groups, settings and hooks restored: {len(patch)}", *self._keys_left_out]
+        said = [f"{len(patch)} records of accounts, groups, settings and hooks restored", *self._keys_left_out]
         for name in self._own.keys() & self._saved.keys():
             said.append(f"{name} exists here, so its old tokens do not work; run: gitquorum token create NAME --user {name}")
         return "; ".join(said)
