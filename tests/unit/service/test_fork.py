@@ -44,11 +44,14 @@ async def test_forks_under_pushes_and_joins_are_whole_without_their_parent(tmp_p
         await pushing
         assert cluster[A].runtime._context.report.joins
         await cluster.delete()
+        copies = []
         for box in cluster.boxes.values():
             for name in names:
                 await cluster.read(box.node, name)
                 await (await box.replica(name)).place()
-                await asyncio.to_thread(git, "-C", box.store.path(str(name)), "fsck", "--strict")
+                copies.append(box.store.path(str(name)))
+    for copy in copies:  # only now: a running node would delete obsolete packs while fsck reads them
+        await asyncio.to_thread(git, "-C", copy, "fsck", "--strict")
 
 
 @simulated
