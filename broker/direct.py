@@ -12,6 +12,8 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Collection, Mapping, Sequence
+from functools import cache, partial
+from ssl import SSLContext
 from typing import cast
 
 import aiohttp
@@ -19,6 +21,7 @@ import aiohttp
 from broker.codec import Codec, EnvelopeRefused, Opened, Sealed
 from broker.http_exchange import CONNECT_TIMEOUT_S, IDLE_S, REFUSAL_BYTES_MAX, Dropped, HttpPeer, MalformedAnswer, Unreachable
 from broker.kinds import BY_MESSAGE, BY_WORD, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
+from node.crypto.peer_tls import PeerTls
 from node.crypto.tls import peer_context
 from node.peers.retry_budget import RetryBudget
 from node.ports.errors import NoAnswer, PeerUnreachable, TransportError
@@ -50,15 +53,21 @@ _BULK = frozenset(("stage", "history"))
 class HttpPeers:
     """``ports.Peers``: questions to peers by direct HTTP."""
 
-    def __init__(self, codec: Codec, urls: Mapping[NodeId, str], budget: RetryBudget | None = None) -> None:
+    def __init__(
+        self, codec: Codec, urls: Mapping[NodeId, str], budget: RetryBudget | None = None, mutual: PeerTls | None = None
+    ) -> None:
         """``urls`` by member; this node's own is ignored. Connects when first used. ``budget`` limits its own retries."""
         self._budget = budget
         self.codec = codec
         self._urls = {node: url.rstrip("/") for node, url in urls.items() if node != codec.me}
-        self._tls = peer_context() if any(url.startswith("https:") for url in self._urls.values()) else None
-        self._quick = {node: HttpPeer(url, CONNECTIONS_PER_PEER, self._tls) for node, url in self._urls.items()}
-        self._bulk = {node: HttpPeer(url, BULK_CONNECTIONS_PER_PEER, self._tls) for node, url in self._urls.items()}
-        self._files = {node: HttpPeer(url, FILE_CONNECTIONS_PER_PEER, self._tls) for node, url in self._urls.items()}
+        self._mutual, self._by_authorities = mutual, cache(peer_context)
+        self._quick = {node: HttpPeer(url, CONNECTIONS_PER_PEER, partial(self.tls, node)) for node, url in self._urls.items()}
+        self._bulk = {
+            node: HttpPeer(url, BULK_CONNECTIONS_PER_PEER, partial(self.tls, node)) for node, url in self._urls.items()
+        }
+        self._files = {
+            node: HttpPeer(url, FILE_CONNECTIONS_PER_PEER, partial(self.tls, node)) for node, url in self._urls.items()
+        }
         self._sessions: dict[str, aiohttp.ClientSession] = {}
         """By the kind of download."""
         self._outstanding = 0
@@ -70,6 +79,10 @@ class HttpPeers:
     @property
     def peers(self) -> tuple[NodeId, ...]:
         return tuple(self._urls)
+
+    def tls(self, peer: NodeId) -> SSLContext:
+        """For the next connection to that peer, if its URL is ``https://``."""
+        return self._mutual.client(peer) if self._mutual else self._by_authorities()
 
     async def ask(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
         sealed = self._seal(to, message)
@@ -181,7 +194,6 @@ class HttpPeers:
                 limit=limit * max(1, len(self._urls)),
                 limit_per_host=limit,
                 keepalive_timeout=IDLE_S,
-                ssl=self._tls or True,
             )
             self._sessions[word] = aiohttp.ClientSession(
                 connector=connector, cookie_jar=aiohttp.DummyCookieJar(), trust_env=False
@@ -189,7 +201,10 @@ class HttpPeers:
         url = f"{self._urls[sealed.receiver]}/replicate/{word}"
         timeout = aiohttp.ClientTimeout(total=None, connect=TURN_S, sock_connect=CONNECT_TIMEOUT_S, sock_read=stall_s)
         headers = {"Content-Type": "application/json"}
-        return self._sessions[word].post(url, data=sealed.data, headers=headers, timeout=timeout, allow_redirects=False)
+        tls = self.tls(sealed.receiver) if url.startswith("https:") else True
+        return self._sessions[word].post(
+            url, data=sealed.data, headers=headers, timeout=timeout, allow_redirects=False, ssl=tls
+        )
 
 
 class DirectTransport:

@@ -5,6 +5,7 @@ for a web framework to load.
 """
 
 import gc
+import os
 import shutil
 import sys
 from datetime import UTC, datetime
@@ -33,6 +34,7 @@ from node.command.line.options import (
 from node.command.line.sections import SectionedGroup
 from node.command.local.home import FOLDER, Home, NoCluster
 from node.command.output import CommandError, Exit, Output
+from node.command.remote import trust
 from node.text.files import InvalidFile
 from node.text.printable import printable_lines
 
@@ -81,6 +83,11 @@ def settings(
         home.check_found()
     context.obj = Settings(home, CredentialStore(home), named)
     context.with_resource(client.acting_with(context.obj.wallet))
+    if os.path.isfile(home.folder / "ca.pem"):
+        from node.command.local import authority
+
+        if authority.in_use(home.folder):
+            context.with_resource(trust.trusting_own(home.folder / authority.CA, home.has_node))
 
 
 @app.command()
@@ -175,6 +182,14 @@ def init(
     output.result(
         {"directory": str(home.folder), "nodes": [{"id": n.id, "url": n.url, "config": str(n.config)} for n in made.nodes]}
     )
+
+
+@app.command("renew-certificate")
+def renew_certificate(context: typer.Context, as_json: Json = False) -> None:
+    """Issue a new TLS certificate for this node from the cluster's own CA. Needs no restart."""
+    from node.command.local.authority import renew
+
+    renew(home_of(context), Output(as_json))
 
 
 @app.command()

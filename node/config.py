@@ -147,6 +147,11 @@ class Config(BaseSettings):
         "is reloaded without a restart.",
     )
     tls_key: Path | None = Field(default=None, description="File with the private key of tls_certificate (PEM, not encrypted).")
+    mutual_tls: Literal["off", "permissive", "strict"] = Field(
+        default="off",
+        description="Mutual TLS between nodes, pinned to their keys. permissive: this node connects that way. strict: it also "
+        "refuses nodes that do not. init --url sets strict.",
+    )
 
     ssh_port: int | None = Field(
         default=None, ge=1, le=65_535, description="Port for git over SSH (docs/ssh.md). Unset, or with open access: none."
@@ -496,6 +501,10 @@ class Config(BaseSettings):
             raise ValueError("transport is amqp, but amqp_url is not set")
         if (self.tls_certificate is None) != (self.tls_key is None):
             raise ValueError("tls_certificate and tls_key need each other: set both or neither")
+        if self.mutual_tls != "off" and not (self.tls_key and all(each.url.startswith("https:") for each in self.members)):
+            raise ValueError(
+                'mutual_tls needs tls_certificate and https:// URLs; if a proxy or mesh terminates TLS, set it to "off"'
+            )
         elsewhere = list(self._reached_from_elsewhere())
         if self.access == "open" and elsewhere and not self.open_to_network:
             raise ValueError(

@@ -38,6 +38,7 @@ from node.common.logs import configure
 from node.config import Config, plain
 from node.crypto.host_keys import HostKeys
 from node.crypto.keys import KeyRefused, Keyring, read_hook_key, read_private
+from node.crypto.peer_tls import PeerTls
 from node.crypto.tls import CertificateRefused, ServerCertificate
 from node.hooks.receivers import HttpReceivers
 from node.pages.workers import Workers
@@ -150,7 +151,8 @@ async def _live(
     codec = Codec(config.signed_cluster, config.me, signer, epochs, members=config.voters.nodes, levels=journal.levels)
     clock = SystemClock()
     budget = RetryBudget(clock)
-    http_peers = HttpPeers(codec, config.urls, budget)
+    mutual = PeerTls(signer.private, signer.public_keys) if certificate else None
+    http_peers = HttpPeers(codec, config.urls, budget, None if config.mutual_tls == "off" else mutual)
     peers: Direct = http_peers
     over_http = DirectTransport(codec, http_peers)
     transport, fallback = _transports(config, codec, over_http)
@@ -209,7 +211,9 @@ async def _live(
             ssh.drain(0 if cut.is_set() else connections.limits.drain_s)
 
         async with ssh.open():
-            return await serve_http(app, config, connections=connections, certificate=certificate, on_draining=drain, cut=cut)
+            return await serve_http(
+                app, config, connections=connections, certificate=certificate, peers=mutual, on_draining=drain, cut=cut
+            )
 
     task, told = asyncio.create_task(follow(), name="follow"), True
     try:
