@@ -106,7 +106,7 @@ class SmartHttp:
         access, by = self._service.access, await self._credential(scope)
         who = await admitted(access, by, GIT[service], name.key, scope, self.rate_limiter)
         exchange.client = client_of(access, who, scope)
-        exchange.warning = warning(who, access.today)
+        exchange.warning = warning(who, access.now)
         self.rate_limiter.count(exchange.client)
         if shows:
             note(access, who, service, name.key, scope, reads=service == "git-upload-pack")

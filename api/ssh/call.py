@@ -74,7 +74,7 @@ class Call:
         try:
             who = await admitted(access, self.by, self.right, self.name.key, scope, ssh_context.rate_limiter)
             exchange = self.channel.exchange(scope, pack=pack)
-            exchange.client, exchange.warning = client_of(access, who, scope), warning(who, access.today)
+            exchange.client, exchange.warning = client_of(access, who, scope), warning(who, access.now)
             ssh_context.rate_limiter.count(exchange.client)
             if shows:
                 note(access, who, f"ssh {self.program}", self.name.key, scope, reads=self.right is not Right.WRITE)

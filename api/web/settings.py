@@ -28,8 +28,8 @@ async def show(req: PageRequest, typed: Typed | None = None) -> Page:
     access, key, typed = req.service.access, req.name.key, typed or Typed()
     hooks = await req.service.hooks.states(req.by)  # this asks a majority for the newest records
     await access.require(req.by, Right.ADMIN, key)
-    snapshot, today, refs = access.snapshot, access.today, req.register.refs
-    roles = await asyncio.to_thread(lambda: list(islice(roles_of(snapshot, key, today), ROWS_MAX + 1)))
+    snapshot, now, refs = access.snapshot, access.now, req.register.refs
+    roles = await asyncio.to_thread(lambda: list(islice(roles_of(snapshot, key, now), ROWS_MAX + 1)))
     branches = sorted(islice((ref.removeprefix(HEADS) for ref in refs if ref.startswith(HEADS)), ROWS_MAX + 1))
     return req.page(
         "settings.html",

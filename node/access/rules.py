@@ -7,7 +7,7 @@ refs, and some changes of records.
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from datetime import date
+from datetime import date, datetime
 from enum import Enum, IntEnum
 from shlex import quote
 from typing import NamedTuple
@@ -139,6 +139,9 @@ class Who:
     """Why the credential is not valid, and what to do."""
     noun: str = "token"
     """What messages call the credential."""
+    refs: tuple[str, ...] = ()
+    """The only refs that the credential may write (``protect.py``). Empty: any."""
+    expires_at: datetime | None = None
 
 
 def client_of(name: str) -> str:
@@ -156,7 +159,7 @@ def holder_of_locks(who: Who) -> str:
 ANONYMOUS = Who("anonymous", Right.FETCH)
 
 
-def identify(access: Snapshot, credential: Credential, today: date, on: Name = CLUSTER) -> Who:
+def identify(access: Snapshot, credential: Credential, now: datetime, on: Name = CLUSTER) -> Who:
     """``on`` matters for a CI job only: several repositories may let it in, and it acts for the one that it asks for."""
     if credential.operator:
         return Who(f"operator/{credential.operator}", Right.OPERATOR, CLUSTER)
@@ -165,7 +168,7 @@ def identify(access: Snapshot, credential: Credential, today: date, on: Name = C
     if credential.login:
         return _signed_in(access, credential.login, on)
     if credential.key:
-        return _holder_of_key(access, credential.key, today)
+        return _holder_of_key(access, credential.key, now)
     if not credential.sha256:
         return _hook_of(access, credential.maker) if credential.maker else ANONYMOUS
     held = access.tokens.get(credential.sha256)
@@ -173,12 +176,13 @@ def identify(access: Snapshot, credential: Credential, today: date, on: Name = C
         return Who("unknown", Right.NONE, problem="this token is unknown or was revoked: use another one")
     holder, name, token = held
     problem = _disabled(access, holder)
-    if token.ended(today):
-        problem = f"the token {holder}/{name} ended on {token.ends}: use another one"
-    return Who(f"{holder}/{name}", Right.NONE if problem else RIGHTS[token.may], holder, token.ends, problem)
+    if token.ended(now):
+        problem = f"the token {holder}/{name} ended on {token.expires_at or token.ends}: use another one"
+    may = Right.NONE if problem else RIGHTS[token.may]
+    return Who(f"{holder}/{name}", may, holder, token.ends, problem, "token", token.refs, token.expires_at)
 
 
-def _holder_of_key(access: Snapshot, fingerprint: str, today: date) -> Who:
+def _holder_of_key(access: Snapshot, fingerprint: str, now: datetime) -> Who:
     found = [
         (holder, name, key)
         for holder in access.keys.get(fingerprint, ())
@@ -190,9 +194,9 @@ def _holder_of_key(access: Snapshot, fingerprint: str, today: date) -> Who:
         return Who("unknown", Right.NONE, problem=f"the key {fingerprint} {problem}", noun="key")
     ((holder, name, key),) = found
     problem = _disabled(access, holder)
-    if key.ended(today):
+    if key.ended(now):
         problem = f"the key {holder}/{name} ended on {key.ends}: remove it, and use another one"
-    return Who(f"{holder}/{name}", Right.NONE if problem else RIGHTS[key.may], holder, key.ends, problem, "key")
+    return Who(f"{holder}/{name}", Right.NONE if problem else RIGHTS[key.may], holder, key.ends, problem, "key", key.refs)
 
 
 def _disabled(access: Snapshot, holder: str) -> str:
@@ -250,12 +254,12 @@ class Decision(NamedTuple):
     """Why not, and what to do: a sentence for the client."""
 
 
-def decide(access: Snapshot, credential: Credential, today: date, right: Right, on: Name = CLUSTER) -> Decision:
+def decide(access: Snapshot, credential: Credential, now: datetime, right: Right, on: Name = CLUSTER) -> Decision:
     """Whether a client has ``right`` on a repository, an account, a group or the cluster.
 
     To create a repository takes ``ADMIN`` on its owner, not on its name: an account may still have a grant on an earlier one.
     """
-    who = identify(access, credential, today, on)
+    who = identify(access, credential, now, on)
     if credential.only and who.may > (most := credential.only[1] if credential.only[0] == on else Right.NONE):
         who = replace(who, may=most, noun="ticket of")
     has, closed = _highest(access, who.holder, on), _closed(access, who.holder, right, on)
@@ -279,9 +283,9 @@ def decide(access: Snapshot, credential: Credential, today: date, right: Right, 
     return Decision(Ruling.FORBIDDEN, who, f"{needs}, and {who.holder} has {has}: ask an {max(right, Right.ADMIN)}")
 
 
-def warning(who: Who, today: date) -> str:
-    """For a push whose token ends soon, else empty."""
-    if who.ends is None or (who.ends - today).days >= WARNING_DAYS:
+def warning(who: Who, now: datetime) -> str:
+    """For a push whose token ends soon, else empty. A token with a lifetime in minutes is meant to."""
+    if who.ends is None or who.expires_at or (who.ends - now.date()).days >= WARNING_DAYS:
         return ""
     command = "key add" if who.noun == "key" else "token rotate"
     return f"warning: the {who.noun} {who.name} ends on {who.ends}: get a new one with gitquorum {command}, or from an admin"
@@ -301,7 +305,7 @@ def _highest(access: Snapshot, holder: str, on: Name) -> Right:
     return max((right for right, _ in rights(access, holder, on)), default=Right.NONE)
 
 
-def roles_of(access: Snapshot, repository: RepoId, today: date) -> Iterator[tuple[str, Right, str]]:
+def roles_of(access: Snapshot, repository: RepoId, now: datetime) -> Iterator[tuple[str, Right, str]]:
     """(who, may do what, because): accounts by name, then tokens and keys of the repository, then the public."""
     settings, owner = access.repository(repository), repository.partition("/")[0]
     groups = (owner, *settings.grants)
@@ -310,12 +314,16 @@ def roles_of(access: Snapshot, repository: RepoId, today: date) -> Iterator[tupl
         if (user := access.user(name)) and not user.disabled:
             yield name, *max(rights(access, name, repository), key=lambda found: found[0])
     for name, token in settings.tokens.items():
-        if not token.ended(today):
-            yield name, RIGHTS[token.may], "repository token"
+        if not token.ended(now):
+            yield name, RIGHTS[token.may], "repository token" + _only(token.refs)
     for name, key in settings.keys.items():
-        if not key.ended(today):
-            yield name, RIGHTS[key.may], "deploy key"
+        if not key.ended(now):
+            yield name, RIGHTS[key.may], "deploy key" + _only(key.refs)
     for name, job in settings.jobs.items():
         yield name, RIGHTS[job.may], f"CI job, by {job.issuer}"
     if settings.public:
         yield "everybody", Right.FETCH, "public"
+
+
+def _only(refs: tuple[str, ...]) -> str:
+    return f", for {' '.join(refs)}" if refs else ""

@@ -51,7 +51,7 @@ class Delivery:
     def ruling(self, hook: Hook, on: str) -> Ruling:
         """Whether the hook's maker may read this, by the records that are here."""
         access = self._access
-        return rules.decide(access.snapshot, Credential(maker=hook.by), access.today, Right.READ, RepoId(on)).answer
+        return rules.decide(access.snapshot, Credential(maker=hook.by), access.now, Right.READ, RepoId(on)).answer
 
     async def tell(self, name: str, hook: Hook, repository: RepoId, taken: int, version: int) -> Reception | None:
         """Tell what happened after ``taken`` (0: after the hook was made). ``None``: there is nothing to tell this hook.

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import date
+from datetime import datetime
 from enum import Enum
 from typing import Literal, Protocol
 
@@ -168,6 +168,12 @@ class TokenRequest:
     """How long it works; ``None``: it does not end."""
     rotate: bool
     """Replace the one of that name, which works for another day."""
+    minutes: int | None = None
+    """Takes the place of ``days``."""
+    refs: tuple[str, ...] | None = None
+    """The only refs that it may write. ``None``: those of the token that ``rotate`` replaces, else any."""
+    default_lifetime: bool = False
+    """The client did not choose ``days``. That must not prolong a token with a lifetime in minutes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,7 +215,7 @@ class AccessControl(Protocol):
         ...
 
     @property
-    def today(self) -> date: ...
+    def now(self) -> datetime: ...
 
     async def ask(self) -> bool:
         """Have the records of now, or of later. False if that fails."""

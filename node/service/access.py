@@ -12,7 +12,7 @@ If such a question fails, the node says that it does not know. It never says no 
 
 import asyncio
 from collections.abc import Mapping
-from datetime import UTC, date, datetime
+from datetime import UTC, datetime
 
 import structlog
 
@@ -40,7 +40,7 @@ FOLLOW_SHARE = 0.4
 """A majority is asked again after this share of ``access_max_age_s``: this node may have missed a change. If that fails, there
 is time for more tries."""
 
-TODAY_S = 0.05
+NOW_S = 0.05
 
 RECORDS_INLINE_MAX = 1000
 """More are read in a thread, as at the start."""
@@ -66,7 +66,7 @@ class Access:
         self.open = context.config.access == "open"
         self._tasks = Tasks()
         self._issuers = Issuers(context.config.issuers, context.clock, self._tasks)
-        self._today = float("-inf"), date.min
+        self._now = float("-inf"), datetime.fromtimestamp(0, UTC)
         self._version = 0
         self._unread: frozenset[RefName] = frozenset()
         self._started_at = context.clock.now()
@@ -138,7 +138,7 @@ class Access:
 
     def judge(self, credential: Credential, right: Right, on: Name) -> Decision:
         """By the records that are here."""
-        return rules.decide(self.snapshot, credential, self.today, right, on)
+        return rules.decide(self.snapshot, credential, self.now, right, on)
 
     @property
     def known(self) -> bool:
@@ -158,12 +158,12 @@ class Access:
         return "" if self.known else "this node cannot ask the others for access rights"
 
     @property
-    def today(self) -> date:
-        """Looked up once in ``TODAY_S``: a push needs it seven times."""
+    def now(self) -> datetime:
+        """Looked up once in ``NOW_S``: a push needs it seven times."""
         now = self._context.clock.now()
-        if now >= self._today[0]:
-            self._today = now + TODAY_S, datetime.fromtimestamp(self._wall_ms / 1000, UTC).date()
-        return self._today[1]
+        if now >= self._now[0]:
+            self._now = now + NOW_S, datetime.fromtimestamp(self._wall_ms / 1000, UTC)
+        return self._now[1]
 
     @property
     def _wall_ms(self) -> int:

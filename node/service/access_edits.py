@@ -6,7 +6,7 @@ import secrets
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import partial
 from weakref import WeakValueDictionary
 
@@ -112,13 +112,15 @@ class AccessEdits:
         made: list[Token] = []
 
         def wished(access: Snapshot, who: Who) -> Changed:
-            old = tokens_of(access.records.get(holder)).get(wish.name)
-            if old is not None and not wish.rotate and not old.ended(self._access.today):
+            tokens, now = tokens_of(access.records.get(holder)), self._access.now
+            old = tokens.get(wish.name)
+            if old is not None and not wish.rotate and not old.ended(now):
                 raise TokenExists(f"{holder} has a token {wish.name} already: choose another name, or replace that one")
-            ends = None if wish.days is None else self._access.today + timedelta(days=wish.days)
-            may = wish.may or (old.may if old and wish.rotate else "write")
-            made[:] = [Token(sha256_of(secret), may, ends, by=who.name)]
-            return edited(access, {holder: {"tokens": added(wish.name, made[0], old, self._access.today)}})
+            made[:] = [_new_token(wish, secret, old if wish.rotate else None, who, now)]
+            # With one token for each job, expired ones would soon fill the record.
+            expired = {name: None for name, token in tokens.items() if token.expires_at and token.ended(now)}
+            new = added(wish.name, made[0], None if wish.name in expired else old, now)
+            return edited(access, {holder: {"tokens": expired | new}})
 
         outcome = await self.change(by, {holder: Right.ADMIN}, wished)
         assert outcome is not None, "a new secret is always a change"
@@ -260,3 +262,19 @@ class AccessEdits:
         if decision.answer is not Ruling.ALLOWED:
             raise AccessRefused(decision)
         return decision.who
+
+
+def _new_token(wish: TokenRequest, secret: str, replaced: Token | None, maker: Who, now: datetime) -> Token:
+    """Raises ``RecordRefused``."""
+    ends, expires_at = None if wish.days is None else now.date() + timedelta(days=wish.days), None
+    if wish.minutes is not None:
+        expires_at = now.replace(microsecond=0) + timedelta(minutes=wish.minutes)
+        ends = expires_at.date()
+    elif replaced and replaced.expires_at and wish.default_lifetime:
+        raise RecordRefused(f"the token {wish.name} has a lifetime in minutes: give minutes or days for the new one")
+    may = wish.may or (replaced.may if replaced else "write")
+    refs = replaced.refs if replaced and wish.refs is None and may != "read" else wish.refs or ()
+    try:
+        return Token(sha256_of(secret), may, ends, maker.name, expires_at, refs)
+    except ValueError as error:
+        raise RecordRefused(str(error)) from error

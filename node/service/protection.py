@@ -62,7 +62,7 @@ class Protector:
         if self._open:
             return None
         access = self._access.snapshot
-        return access.repository(name.key).protect, right_of(access, who, name.key), access.groups.get(who.holder)
+        return access.repository(name.key).protect, right_of(access, who, name.key), access.groups.get(who.holder), who.refs
 
     async def judge(
         self,

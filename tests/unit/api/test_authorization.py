@@ -4,7 +4,7 @@ import json
 from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import suppress
-from datetime import date
+from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -454,7 +454,7 @@ async def test_a_push_warns_in_the_last_14_days_of_its_token(
     committed = await service.create(RepositoryName("late", "web"), by=Credential(), head=None, key=None)
     service.push = AsyncMock(return_value=committed)
     service.access = earlier = FakeAccess(WORLD)
-    earlier.today = date(2027, 5, day)
+    earlier.now = datetime(2027, 5, day, tzinfo=UTC)
     body = pkt(f"{'1' * 40} {'0' * 40} refs/heads/x\0report-status side-band-64k quiet".encode()) + FLUSH_PKT
     headers = {"Authorization": "Bearer late-all", "Content-Type": "application/x-git-receive-pack-request"}
     answer = await ask(app_of(service, tmp_path), "POST", "/late/web.git/git-receive-pack", body, headers)

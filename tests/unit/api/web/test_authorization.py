@@ -118,7 +118,7 @@ async def test_a_session_that_has_ended_or_lost_its_token_is_a_strangers(world: 
     long_ago_s = here.cluster[A].clock.wall_ms() // 1000 - sessions.ACCOUNT_S - 1
     old = sessions.begin(Credential.of(reader.token), "gitquorum", A, long_ago_s, here.cluster.signers[A].sign)
     await check(Visitor(reader.app, old), "stranger")
-    yesterday = (here.service.access.today - timedelta(days=1)).isoformat()
+    yesterday = (here.service.access.now.date() - timedelta(days=1)).isoformat()
     await here.edit({"reader": {"tokens": {"browser": None}}, "owner": {"disabled": True}})
     await here.edit({"boss": {"tokens": {"browser": {"ends": yesterday}}}})
     await asyncio.gather(*(check(world.viewers[role], "stranger") for role in ("reader", "owner", "boss")))
