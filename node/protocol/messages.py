@@ -23,12 +23,16 @@ from node.protocol.lfs import LargeFile, ListedFile, Lock
 from node.protocol.names import check_repo_id, check_txn_id
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Listed
+from node.protocol.unset import UNSET, Unset
 
 INLINE_PACK_BYTES_MAX = 64 * 1024
 """Above this, a pack travels by claim check: 8 MB took 77 ms by AMQP and 32 ms by HTTP; RabbitMQ 4 refuses > 16 MB."""
 
 INLINE_TOTAL_BYTES_MAX = 1024 * 1024
 """Total size of the packs in one message; a batch that would exceed it is split."""
+
+Seen = tuple[tuple[NodeId, JournalEpoch], ...]
+"""The newest epoch that the sender has seen of each of these nodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +67,8 @@ class Claim:
     voters: Digest
     ballot: Ballot
     deadline_s: float
+    committed: Position | Unset = UNSET
+    """P1: after a handover, the sender's position. A voter that has missed the handover catches up to it."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -82,6 +88,16 @@ class Promise:
     """Whether this voter has the objects of the accepted change."""
     packs: tuple[InlinePack, ...] = ()
     """Its small packs."""
+    seen: Seen | Unset = UNSET
+    """R4: of the voters, the sender included. It exposes a voter whose disk was rolled back."""
+
+
+@dataclass(frozen=True, slots=True)
+class Moved:
+    """P1: the request was for an earlier set. These voters are in force at ``committed``."""
+
+    committed: Position
+    voters: VoterSet
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +108,7 @@ class Refused:
     ballot: Ballot
     promised: Ballot
     reason: str = ""
+    moved: Moved | Unset = UNSET
 
 
 @dataclass(frozen=True, slots=True)
@@ -297,6 +314,8 @@ class AcceptorRecords:
     incarnation: int
     life: str
     after: str = ""
+    repositories: tuple[RepoId, ...] | Unset = UNSET
+    """P14: only these."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -325,9 +344,13 @@ class AcceptorPage:
     """Of other nodes, as stored by the answering one."""
     life: JournalEpoch | None = None
     """Where its journal stood."""
-    seen: tuple[tuple[NodeId, JournalEpoch], ...] = ()
+    seen: Seen = ()
     """The newest epoch that it has seen of each other node. A node that answers from an older epoch is no source, and the
     asking node must know that from now on."""
+    unrestored: tuple[RepoId, ...] | Unset = UNSET
+    """P6: the answering node has not restored these yet, and is no source for them."""
+    by_repository: bool | Unset = UNSET
+    """The cluster lists its repositories, so they are restored one by one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -335,6 +358,8 @@ class Query:
     """R5: asks what the receiver has committed and accepted. Sent after the read's request arrived."""
 
     repository: RepoId
+    committed: Position | Unset = UNSET
+    """As in ``Claim``."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -355,6 +380,8 @@ class Status:
     applied: int
     set_aside: str = ""
     """Why this replica neither votes nor serves reads. Its answer is then for people only, and does not count (R3)."""
+    in_force: VoterSet | Unset = UNSET
+    """P1: after a handover, the set whose digest is ``voters``. It tells a node that is behind whom to ask."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -426,6 +453,7 @@ class Outline:
     deleted_at_version: int
     marked: int = 0
     dropped: int = 0
+    labeled: int | Unset = UNSET
 
 
 @dataclass(frozen=True, slots=True)
