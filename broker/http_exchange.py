@@ -92,11 +92,14 @@ class HttpPeer:
             self._keep(connection)
             return answer
 
-    async def stop(self) -> None:
+    def close(self) -> None:
         """Cuts all connections. Running exchanges end in ``Dropped``."""
         self._stopped = True
         for connection in list(self._open):
             connection.cut()
+
+    async def stop(self) -> None:
+        self.close()
         await asyncio.sleep(0)  # the loop closes the sockets in its next turn
 
     # ------------------------------------------------------------ connections

@@ -64,7 +64,7 @@ TRANSPORT_REQUESTS = (
 )
 DIRECT_REPLIES = (
     Kind(m.Staged, "staged", 64 * _KIB),
-    Kind(m.Pong, "pong", 16 * _KIB),
+    Kind(m.Pong, "pong", 96 * _KIB),
     Kind(m.Status, "status", 16 * _KIB, from_newest_epoch=True),
     Kind(m.HistoryPage, "history-page", PAGE_BYTES_MAX),
     Kind(m.SnapshotPage, "snapshot-page", PAGE_BYTES_MAX),
@@ -79,7 +79,7 @@ DIRECT_REPLIES = (
 DIRECT_REQUESTS = (
     Kind(m.Stage, "stage", 1 * _MIB, ("staged",)),
     Kind(m.StageFile, "stage-file", 16 * _KIB, ("staged",)),
-    Kind(m.Ping, "ping", 16 * _KIB, ("pong",)),
+    Kind(m.Ping, "ping", 96 * _KIB, ("pong",)),
     Kind(m.Query, "query", 16 * _KIB, ("status",)),
     Kind(m.History, "history", 16 * _KIB, ("history-page",)),
     Kind(m.SnapshotWanted, "snapshot", 16 * _KIB, ("snapshot-page",)),

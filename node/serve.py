@@ -43,6 +43,7 @@ from node.crypto.tls import CertificateRefused, ServerCertificate
 from node.hooks.receivers import HttpReceivers
 from node.pages.workers import Workers
 from node.peers.epochs import SeenEpochs
+from node.peers.nodes import Nodes
 from node.peers.partition import GatedEndpoint, GatedPeers, GatedTransport, Isolation
 from node.peers.retry_budget import RetryBudget
 from node.platform.system import VERSION, SystemClock, SystemEntropy
@@ -59,6 +60,7 @@ from node.storage.hook_marks import SqliteMarks
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.migration_settings import STAYS_OPEN, migrate_settings
 from node.storage.journal.reopen import Open, another
+from node.storage.node_list import load_nodes, save_nodes
 from node.telemetry.port import MetricsPort
 from node.telemetry.readings import each, of_limiter
 from node.telemetry.scrapes import Scrapes, Source
@@ -120,7 +122,8 @@ async def _serve(config: Config) -> None:
     host_keys = HostKeys(config.ssh_host_keys) if config.ssh_url else None
 
     def open_(lost: str) -> SqliteJournal:
-        return SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster, members=config.voters, lost=lost)
+        members = None if config.existing_cluster or load_nodes(config.data_dir) else config.voters
+        return SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster, members=members, lost=lost)
 
     following: SqliteJournal | None = await asyncio.to_thread(open_, "")
     again = False
@@ -148,14 +151,18 @@ async def _live(
     """Run the node as long as this journal lasts. Returns the next one, or ``None`` if the process was told to stop."""
     store = await asyncio.to_thread(DiskObjects, config.data_dir, _limits(config))
     epochs = SeenEpochs(journal.epochs)
-    codec = Codec(config.signed_cluster, config.me, signer, epochs, members=config.voters.nodes, levels=journal.levels)
+    nodes = Nodes(config, await asyncio.to_thread(load_nodes, config.data_dir), partial(save_nodes, config.data_dir))
+    signer.set_keys(nodes.public_keys, nodes.retired_keys)
+    nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
+    codec = Codec(config.signed_cluster, config.me, signer, epochs, members=nodes, levels=journal.levels)
     clock = SystemClock()
     budget = RetryBudget(clock)
     mutual = PeerTls(signer.private, signer.public_keys) if certificate else None
-    http_peers = HttpPeers(codec, config.urls, budget, None if config.mutual_tls == "off" else mutual)
+    http_peers = HttpPeers(codec, nodes.urls, budget, None if config.mutual_tls == "off" else mutual)
+    nodes.subscribe(lambda: http_peers.set_urls(nodes.urls))
     peers: Direct = http_peers
     over_http = DirectTransport(codec, http_peers)
-    transport, fallback = _transports(config, codec, over_http)
+    transport, fallback = _transports(config, nodes, codec, over_http)
     isolation = Isolation() if config.drills or config.drill_token else None
     if isolation is not None:
         transport, peers = GatedTransport(transport, isolation), GatedPeers(peers, isolation)
@@ -176,6 +183,7 @@ async def _live(
         certificate=certificate,
         host_keys=host_keys,
         bucket=_bucket(config),
+        nodes=nodes,
     )
     direct: DirectEndpoint = DirectServer(codec, runtime.serving, transport=over_http)
     if isolation is not None:
@@ -286,14 +294,14 @@ def _bucket(config: Config) -> Bucket | None:
     return S3Bucket(config)
 
 
-def _transports(config: Config, codec: Codec, over_http: Transport) -> tuple[Transport, Transport | None]:
+def _transports(config: Config, nodes: Nodes, codec: Codec, over_http: Transport) -> tuple[Transport, Transport | None]:
     """The configured transport, and its fallback."""
     if config.transport == "amqp":
         assert config.amqp_url is not None, "checked by Config"
         broker = AmqpTransport(
             codec,
             url=config.amqp_url,
-            members=config.voters.nodes,
+            members=nodes,
             inspect_length=config.inspect_length,
             queue_type=config.queue_type,
         )

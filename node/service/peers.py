@@ -182,6 +182,7 @@ class PeerService:
 
     async def _pong(self, sender: NodeId, message: Ping) -> Pong:
         """The node answers a heartbeat in any state. The answer reports that state."""
+        await self._peers.nodes.observe(sender, message)
         mine = self._peers.heartbeats.ping(sender)
         self._membership.met(sender, message)
         identity = self._journal.identity
@@ -197,6 +198,9 @@ class PeerService:
             granted=mine.granted,
             levels=mine.levels,
             members=mine.members,
+            nodes_version=mine.nodes_version,
+            nodes=mine.nodes,
+            unheard=tuple(sorted(self._peers.others.difference(self._peers.heartbeats.heard))),
             at_ms=self._clock.wall_ms(),
             version=VERSION,
             http_fallback=self._peers.router.has_fallback,

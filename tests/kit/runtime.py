@@ -17,11 +17,13 @@ from typing import Any
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from node.access.nodes import NodeList
 from node.access.rules import Credential
 from node.config import Config, Member
 from node.crypto.keys import Keyring, public_text
 from node.crypto.tls import ServerCertificate
 from node.peers.epochs import SeenEpochs
+from node.peers.nodes import Nodes
 from node.ports.errors import StorageError
 from node.ports.hooks import HookEdges
 from node.ports.service import Command, Consistency
@@ -107,6 +109,7 @@ class Box:
         self.journal = MemoryJournal(node)
         self.store: Any = DiskObjects(cluster.disks / node, GitLimits(free_bytes_min=0)) if cluster.disks else FakeObjects()
         self.marks = MemoryMarks()
+        self.node_list: NodeList | None = None
         self._disks = 1
         self._runtime: Runtime | None = None
         self._cluster = cluster
@@ -135,11 +138,16 @@ class Box:
         self._entropy = SeededEntropy(f"{self.node} {cluster.epochs}")
         epochs = SeenEpochs(self.journal.epochs)
         config = cluster.config(self.node)
+        nodes, signer = Nodes(config, self.node_list, self._save_nodes), cluster.signers[self.node]
+        if nodes.listed:
+            signer.set_keys(nodes.public_keys, nodes.retired_keys)
+        nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
         runtime = self._runtime = Runtime(
             config,
             clock=self.clock,
             entropy=self._entropy,
-            signer=cluster.signers[self.node],
+            signer=signer,
+            nodes=nodes,
             journal=self.journal,
             store=self.store,
             transport=FakeTransport(cluster.network, self.node, epochs),
@@ -153,6 +161,9 @@ class Box:
         cluster.epochs += 1
         cluster.network.attach(self.node, runtime.serving.on_question, runtime.serving.on_download, epochs)
         await runtime.start()
+
+    async def _save_nodes(self, nodes: NodeList) -> None:
+        self.node_list = nodes
 
     def release(self) -> Runtime:
         """The process, for a test that ends it by itself; the cluster does not any more."""
@@ -175,6 +186,7 @@ class Box:
     def wipe(self) -> None:
         """The disk is lost; the next start finds an empty one."""
         self._disks += 1
+        self.node_list = None
         self.journal = MemoryJournal(self.node, journal=f"journal-of-{self.node}-disk-{self._disks}")
         self.store = FakeObjects()
         self.marks = MemoryMarks()
