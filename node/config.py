@@ -127,7 +127,12 @@ class Config(BaseSettings):
         description="Name of the cluster. It is part of every signature.",
     )
     members: tuple[Member, ...] = Field(
-        description="All members, including this node. The set of IDs cannot change once the cluster holds data."
+        description="The members that this node knows at its first start, including itself. Add and remove nodes with "
+        "gitquorum node (docs/scaling.md)."
+    )
+    existing_cluster: bool = Field(
+        default=False,
+        description="This node never founds a cluster. With an empty disk, it waits for the list of nodes from one of members.",
     )
     data_dir: Path = Field(description="Folder for repositories and journal. Only one process may use it.")
     private_key: Path = Field(description="File with this node's Ed25519 private key (PEM). Only its owner may have access.")

@@ -30,6 +30,7 @@ from node.membership.membership import Membership
 from node.peers.epochs import SeenEpochs
 from node.peers.fencing import Fence
 from node.peers.majority import Majority
+from node.peers.nodes import Nodes
 from node.peers.peers import Peers
 from node.peers.retry_budget import RetryBudget
 from node.ports.hooks import HookEdges
@@ -90,6 +91,7 @@ class Runtime:
         certificate: ServerCertificate | None = None,
         host_keys: HostKeys | None = None,
         bucket: Bucket | None = None,
+        nodes: Nodes | None = None,
     ) -> None:
         """``epochs`` says who speaks, and adapters read it for every envelope. ``budget`` is given if an adapter retries
         requests by itself, and must share it. ``certificate`` is only watched here, and ``host_keys`` compared."""
@@ -100,7 +102,10 @@ class Runtime:
         self.parted = asyncio.Event()
         """The journal is gone, and nothing serves it any more: ``serve.py`` starts over with another one."""
         self._disk = disk = Disk(config, journal, store)
-        peers = Peers(config, clock, direct, transport, journal, epochs, budget or RetryBudget(clock), supervisor, fallback)
+        self.nodes = nodes = nodes or Nodes(config)
+        peers = Peers(
+            config, nodes, clock, direct, transport, journal, epochs, budget or RetryBudget(clock), supervisor, fallback
+        )
         report = Report(debug=config.log_level == "debug")
         self._context = context = Context(
             config,
@@ -109,6 +114,7 @@ class Runtime:
             signer,
             journal,
             store,
+            nodes,
             peers,
             Majority(config.me, peers, clock),
             Fence(),

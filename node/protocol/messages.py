@@ -248,6 +248,10 @@ class Ping:
     levels: Levels = UNAWARE
     members: tuple[NodeId, ...] = ()
     """The sender's ``members`` setting. Earlier releases do not send it."""
+    nodes_version: int = 0
+    """Of the sender's list of nodes."""
+    nodes: bytes = b""
+    """That list, unless the receiver is known to have it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -282,6 +286,11 @@ class Pong:
     levels: Levels = UNAWARE
     members: tuple[NodeId, ...] = ()
     """The sender's ``members`` setting. Earlier releases do not send it."""
+    nodes_version: int = 0
+    nodes: bytes = b""
+    """As in ``Ping``."""
+    unheard: tuple[NodeId, ...] = ()
+    """The peers that do not answer the sender's heartbeats."""
 
 
 @dataclass(frozen=True, slots=True)

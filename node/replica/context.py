@@ -7,6 +7,7 @@ from node.common.fault_points import Faults
 from node.config import Config
 from node.peers.fencing import Fence
 from node.peers.majority import Majority
+from node.peers.nodes import Nodes
 from node.peers.peers import Peers
 from node.ports.journal import Journal
 from node.ports.objects import ObjectStore
@@ -29,6 +30,7 @@ class Context:
     signer: Signer
     journal: Journal
     store: ObjectStore
+    nodes: Nodes
     peers: Peers
     majority: Majority
     fence: Fence
