@@ -113,6 +113,10 @@ def init(
             help="For a cluster on several machines: the https:// URL of one. Repeat it for each. Makes a folder for each."
         ),
     ] = None,
+    helm: Annotated[
+        str | None,
+        typer.Option(metavar="NAMESPACE/RELEASE", help="Write keys and values for the Helm chart. --url is then for clients."),
+    ] = None,
     observability: Annotated[
         bool,
         typer.Option(
@@ -146,6 +150,13 @@ def init(
     receiver = receiver_of(alert_to, smtp, smtp_password)
     if receiver and not observability:
         raise CommandError("--alert-to needs --observability", Exit.USAGE)
+    if helm is not None:
+        if compose or force or observability or broker_cluster:
+            raise CommandError("--helm takes only --nodes, --url and --cluster", Exit.USAGE)
+        from node.command.local.helm import init_helm
+
+        output.result(init_helm(Path.cwd(), helm, nodes, url or [], cluster, output))
+        return
     if compose:
         if force:
             raise CommandError("--compose never overwrites anything: omit --force", Exit.USAGE)
