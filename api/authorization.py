@@ -18,8 +18,7 @@ from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
 from api.request_log import log_entry_of
 from node.access import rules
-from node.access.records import Name
-from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Decision, Right, Ruling, Who, right_of
+from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Decision, Right, Ruling, Target, Who, right_of
 from node.ports.errors import AccessRefused
 from node.ports.service import AccessControl
 from node.protocol.names import RepositoryName
@@ -125,10 +124,12 @@ class Authorizer:
         by = await access.credential(secret_of(authorizations(request), basic=not from_browser))
         request.state.by = by
         if needs is not EVERYBODY:
-            name = _named(needs.on, request)
+            name: Target = CLUSTER if needs.on is On.CLUSTER else SELF
+            if needs.on is On.REPOSITORY:
+                name = request.state.name = await access.resolve(named(request), by)
             who = request.state.who = await admitted(access, by, needs.right, name, request.scope, self._rate_limiter)
             self._rate_limiter.count(client_of(access, who, request.scope))
-            repository = _named(On.REPOSITORY, request) if "repo" in request.path_params else ""
+            repository = named(request).key if "repo" in request.path_params else ""
             note(access, who, f"{request.method} {path}", repository, request.scope, reads=request.method == "GET")
         elif path not in PROBES:
             self._rate_limiter.count(client_of(access, ANONYMOUS, request.scope))
@@ -137,7 +138,7 @@ class Authorizer:
 
 
 async def admitted(
-    access: AccessControl, by: Credential, right: Right, on: Name, scope: Scope, rate_limiter: RateLimiter
+    access: AccessControl, by: Credential, right: Right, on: Target, scope: Scope, rate_limiter: RateLimiter
 ) -> Who:
     """Identifies the caller. A refused request is counted by address, because a wrong token has no name.
 
@@ -145,7 +146,8 @@ async def admitted(
         AccessRefused, Problem.
     """
     log_entry = log_entry_of(scope)
-    log_entry.repository = on if "/" in on else ""
+    key = on if isinstance(on, str) else on.key
+    log_entry.repository = key if "/" in key else ""
     try:
         who = await access.require(by, right, on)
     except AccessRefused as refused:
@@ -204,10 +206,10 @@ def by(request: Request) -> Credential:
     return shown
 
 
-def _named(on: On, request: Request) -> Name:
-    if on is On.REPOSITORY:
-        return RepositoryName.parse("{owner}/{repo}".format_map(request.path_params)).key
-    return CLUSTER if on is On.CLUSTER else SELF
+def named(request: Request) -> RepositoryName:
+    """The repository in the path: resolved if the route needs a right on it. The other routes take ids."""
+    resolved: RepositoryName | None = getattr(request.state, "name", None)
+    return resolved or RepositoryName.parse("{owner}/{repo}".format_map(request.path_params))
 
 
 def client_of(access: AccessControl, who: Who, scope: Scope) -> str:

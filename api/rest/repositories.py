@@ -6,6 +6,7 @@ with ``Service.read``, so all of them have the requested consistency. The list i
 
 import asyncio
 import heapq
+from dataclasses import replace
 
 from fastapi import APIRouter, Depends, Request, Response
 
@@ -49,6 +50,7 @@ from api.rest.schemas.repositories import (
     SweepState,
 )
 from api.rest.tagged import TaggedRoute
+from node.access.lists import asked_of
 from node.access.rules import Right, Who, right_of
 from node.config import Config
 from node.ports.lfs import Forked
@@ -209,7 +211,10 @@ class RepositoryRoutes:
         match outcome.kind:
             case OutcomeKind.COMMITTED:
                 return answer(
-                    Created(**committed(name, outcome, self._config.me), parent=_parent(forked) if forked else None),
+                    Created(
+                        **committed(name, outcome, self._config.me),
+                        parent=_parent(forked, self._shown(forked.parent)) if forked else None,
+                    ),
                     201,
                     _version(outcome),
                 )
@@ -227,7 +232,7 @@ class RepositoryRoutes:
     async def delete(self, request: Request, name: Name, idempotency_key: KeyHeader = None) -> Response:
         """Delete a repository: its refs are gone when this is answered, its history stays."""
         key = key_of(request)
-        content = Content(ChangeKind.DELETE, name.key)
+        content = Content(ChangeKind.DELETE, asked_of(name).key)
         self._keys.check(_of(request, key), content)
         outcome = await self._service.delete(name, by=by(request), key=key)
         note(request, outcome)
@@ -281,6 +286,9 @@ class RepositoryRoutes:
 
     # ------------------------------------------------------------ reads
 
+    def _shown(self, register: Register) -> str:
+        return self._service.access.snapshot.lists.shown(register)
+
     async def _read(self, request: Request, name: RepositoryName, fresh: Freshness) -> Register:
         client = client_of(self._service.access, request.state.who, request.scope)
         return await self._service.read(name, fresh.consistency, fresh.at_least, client=client)
@@ -320,7 +328,7 @@ class RepositoryRoutes:
         size = await self._service.size_bytes(name)
         path = self._config.data_dir / f"{register.name}.git"
         shown = Repository(
-            repo_id=register.name,
+            repo_id=self._shown(register),
             head=register.head,
             version=register.position.version,
             digest=register.position.digest,
@@ -358,7 +366,7 @@ class RepositoryRoutes:
             headers |= link_next(request, cursor=following, limit=limit)
         states = [RefState(name=ref, oid=register.refs[ref].oid, peeled=register.refs[ref].peeled) for ref in names[:limit]]
         shown = RefPage(
-            repo_id=register.name, version=register.position.version, head=register.head, refs=states, next=following
+            repo_id=self._shown(register), version=register.position.version, head=register.head, refs=states, next=following
         )
         return answer(shown, headers=headers)
 
@@ -376,7 +384,7 @@ class RepositoryRoutes:
             for replica in await self._service.replicas(name)
         ]
         position = register.position
-        shown = Replicas(repo_id=register.name, version=position.version, digest=position.digest, replicas=states)
+        shown = Replicas(repo_id=self._shown(register), version=position.version, digest=position.digest, replicas=states)
         return answer(shown, headers=read_headers(register, fresh.consistency))
 
     async def swept(self, request: Request, name: Name, fresh: Fresh) -> Response:
@@ -384,7 +392,7 @@ class RepositoryRoutes:
         register = await self._read(request, name, fresh)
         packs = register.needs(0).packs
         shown = SweepState(
-            repo_id=register.name,
+            repo_id=self._shown(register),
             marked=register.marked,
             running=bool(register.marked_packs),
             packs=len(packs),
@@ -408,7 +416,7 @@ class RepositoryRoutes:
             for entry in await self._service.history(name, since, limit, earlier=is_admin(self._service.access, request))
             if entry.change.position.version <= register.position.version
         ]
-        shown = await asyncio.to_thread(history_page, register, entries)
+        shown = await asyncio.to_thread(history_page, replace(register, name=self._shown(register)), entries)
         headers = read_headers(register, fresh.consistency)
         if shown.next is not None:
             headers |= link_next(request, since=shown.next, limit=limit)
@@ -427,11 +435,11 @@ def _branch(text: str) -> RefName:
     return head
 
 
-def _parent(forked: Forked) -> Parent:
+def _parent(forked: Forked, name: str) -> Parent:
     parent = forked.parent
     branches, tags = (sum(ref.startswith(kind) for ref in parent.refs) for kind in ("refs/heads/", "refs/tags/"))
     return Parent(
-        repo_id=parent.name,
+        repo_id=name,
         version=parent.position.version,
         branches=branches,
         tags=tags,

@@ -26,10 +26,11 @@ _LFS = re.compile(r"""git-lfs-authenticate (['"]?)/?([^'" ]*?)(?:\.git)?/?\1 (do
 async def run(ssh_context: SshContext, command: Command, by: Credential, channel: Channel) -> None:
     try:
         if found := _GIT.fullmatch(command.line):
-            await _git(ssh_context, channel, by, f"git-{found[1]}", _name(found[3]), command.protocol)
+            await _git(ssh_context, channel, by, f"git-{found[1]}", await _name(ssh_context, by, found[3]), command.protocol)
             channel.exit(0)
         elif found := _LFS.fullmatch(command.line):
-            await _ticket(Call(ssh_context, channel, by, "git-lfs-authenticate", RIGHTS[found[3]], _name(found[2])), found[3])
+            name = await _name(ssh_context, by, found[2])
+            await _ticket(Call(ssh_context, channel, by, "git-lfs-authenticate", RIGHTS[found[3]], name), found[3])
             channel.exit(0)
         elif not command.line:
             channel.exit(0, await _greeting(ssh_context, by))
@@ -61,9 +62,9 @@ async def _ticket(call: Call, direction: str) -> None:
         await call.channel.write([msgspec.json.encode(link)])
 
 
-def _name(path: str) -> RepositoryName:
+async def _name(ssh_context: SshContext, by: Credential, path: str) -> RepositoryName:
     try:
-        return RepositoryName.parse(path)
+        return await ssh_context.service.access.resolve(RepositoryName.parse(path), by)
     except BadRepositoryName as error:
         raise Failed(not_found(str(error))) from error
 

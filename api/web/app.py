@@ -89,7 +89,7 @@ class Web:
                 raise problem("unauthenticated", "Send a token, as the password or in Authorization: Bearer.") from None
             raise
         assert address is not None
-        if req.found is not None and req.request.method != "POST" and req.found.name != req.parts["repository"]:
+        if req.found is not None and req.request.method != "POST" and str(req.name) != req.parts["repository"]:
             rest = quote(path.removeprefix(f"/{req.parts['repository']}"), safe="/:")
             return RedirectResponse(f"{req.links()}{rest}?{query}".removesuffix("?"), 302)
         answer = await address.answer(req)

@@ -86,7 +86,7 @@ async def _open(req: PageRequest, right: Right) -> None:
     """Whoever may not see the repository learns nothing else: it is looked up only afterwards."""
     access = req.service.access
     try:
-        name = RepositoryName.parse(req.parts["repository"])
+        name = await access.resolve(RepositoryName.parse(req.parts["repository"]), req.by)
     except BadRepositoryName:
         raise NotFound from None
     log_entry_of(req.request.scope).repository = name.key

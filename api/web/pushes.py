@@ -39,9 +39,9 @@ async def of_repository(req: PageRequest) -> Page:
         if len(pushes) < ROWS_MAX:
             change, older = entry.change, entry.change.base.version
             if change.kind is not ChangeKind.UPLOAD:
-                pushes += (Push.of(register.name, change, request) for request in reversed(change.requests))
+                pushes += (Push.of(str(req.name), change, request) for request in reversed(change.requests))
             elif not pushes or pushes[-1].kind is not ChangeKind.UPLOAD:  # one line for all that a push has uploaded
-                pushes.append(Push.of(register.name, change, change.requests[-1]))
+                pushes.append(Push.of(str(req.name), change, change.requests[-1]))
     copies = await req.service.replicas(req.name)
     values: dict[str, Any] = {
         "pushes": pushes,

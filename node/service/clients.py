@@ -31,6 +31,8 @@ from node.service.fork import Forks
 from node.service.hooks import HookService
 from node.service.lfs.files import LargeFileService
 from node.service.lfs.locks import LockService
+from node.service.lists import ListWriter
+from node.service.names import NameService
 from node.service.outcomes import Outcomes
 from node.service.overview import NodeOverview
 from node.service.push import Pushes
@@ -80,16 +82,18 @@ class ClientService:
         pushes = Pushes(context, registry, distributor, disk, read_repair, reads, writes, access)
         self.push = pushes.push
         self.access = access
+        writer = ListWriter(context, access, reads, writes, pushes)
         edits = AccessEdits(
-            access, reads, writes, pushes, [issuer.name for issuer in config.issuers], sender.exchange, context.journal.levels
+            access, reads, writes, writer, [issuer.name for issuer in config.issuers], sender.exchange, context.journal.levels
         )
         outcomes = Outcomes(context, registry, records, access, reads.limiter)
         self.transaction, self.outcome_at = outcomes.transaction, outcomes.at
-        self.create, self.delete = edits.create, edits.delete
+        self.names = names = NameService(context, access, reads, writes, edits, writer)
+        self.create, self.delete = names.create, names.delete
         self.edit_access, self.create_token = edits.edit, edits.create_token
         self.files = LargeFileService(context, relays, bucket, disk, writes, access)
         self.locks = LockService(context, reads, writes, access)
-        self.fork = Forks(context, registry, distributor, reads, writes, access, edits).fork
+        self.fork = Forks(context, registry, distributor, reads, writes, access, names).fork
         self.hooks = HookService(context, access, edits, sender)
         self.access_log = AccessLogReader(context, registry, reads).page
 

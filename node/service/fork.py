@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
+from node.access.lists import Resolved
 from node.access.rules import Credential, Right, Who, client_of
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.ports.lfs import Forked
@@ -29,8 +30,8 @@ from node.replica.context import Context
 from node.replica.distribute import Distributor
 from node.replica.registry import Registry
 from node.service.access import Access
-from node.service.access_edits import AccessEdits
 from node.service.concurrency_limiter import ConcurrencyLimiter
+from node.service.names import NameService
 from node.service.read import Reads
 from node.service.write import Writes
 
@@ -59,11 +60,11 @@ class Forks:
         reads: Reads,
         writes: Writes,
         access: Access,
-        edits: AccessEdits,
+        names: NameService,
     ) -> None:
         self.context, self.registry, self.distributor, self.reads, self.writes = context, registry, distributor, reads, writes
         self._access = access
-        self._edits = edits
+        self._names = names
         self._limiter = ConcurrencyLimiter(
             "forks", at_once=FORKS_MAX, at_once_each=1, waiting=FORKS_WAITING_MAX, wait_s=FORK_WAIT_S
         )
@@ -73,18 +74,22 @@ class Forks:
 
         async def admit() -> Who:
             archived = self._access.snapshot.repository(source.key).archived  # then nobody has WRITE
-            await self._access.require(by, Right.ADMIN if archived else Right.WRITE, source.key)
+            await self._access.require(by, Right.ADMIN if archived else Right.WRITE, source)
+            if self.context.catalog.enabled and not isinstance(name, Resolved):
+                return await self._names.admit_name(by, name)
             return await self._access.require(by, Right.ADMIN, name.key)
 
+        source = await self._access.resolve(source, by)
         async with self._limiter.turn(name.key, client_of((await admit()).name)):
             parent = await self.reads.read(source, Consistency.LINEARIZABLE)
             if len(parent.packs) > PACKS_PER_REQUEST_MAX:
                 raise ReadUnavailable(f"{source} has too many packs for a fork; try again after the next repack")
             if await self.context.store.files.lacking([each.file for each in parent.files.values() if not each.file.upload]):
                 raise ReadUnavailable(f"this node lacks large files of {source}; ask another node, or see: gitquorum doctor")
-            created = await self._edits.create(name, by=by, head=parent.head, key=key, parent=source.key)
+            created = await self._names.create(name, by=by, head=parent.head, key=key, parent=parent)
             if created.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
                 return Forked(created, parent)
+            name = self.context.catalog.lists.resolve(name)
             for _ in range(TRIES):
                 fork, finished = await self._unfinished(name, parent)
                 if finished:  # a repeated Idempotency-Key gets its first answer; else it exists

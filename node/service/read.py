@@ -2,7 +2,9 @@
 many run at once."""
 
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 
+from node.access.lists import Resolved
 from node.maintenance.read_repair import ReadRepair
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.ports.service import Consistency
@@ -19,6 +21,7 @@ class Reads:
 
     def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair) -> None:
         self._registry = registry
+        self._catalog = context.catalog
         self._reader = Reader(context)
         self._read_repair = read_repair
         config = context.config
@@ -32,11 +35,31 @@ class Reads:
 
     async def read(self, name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = "") -> Register:
         """See ``ports.Service``."""
-        return await self._patiently(name, lambda: self._read(name, consistency, at_least, client))
+        return await self._confirmed(name, consistency, lambda: self._read(name, consistency, at_least, client))
 
     async def look(self, name: RepositoryName, consistency: Consistency, *, client: str = "") -> Register:
         """See ``ports.Service``."""
-        return await self._patiently(name, lambda: self._look(name, consistency, client))
+        return await self._confirmed(name, consistency, lambda: self._look(name, consistency, client))
+
+    async def _confirmed(
+        self, name: RepositoryName, consistency: Consistency, read: Callable[[], Awaitable[Register]]
+    ) -> Register:
+        """N5: a client's name must still lead to this repository. A read by id also reaches the trash."""
+        if not isinstance(name, Resolved):
+            return await self._patiently(name, read)
+        self._registry.check()
+        if name.unconfirmed and consistency is Consistency.LOCAL and self._catalog.loaded:
+            name = replace(name, unconfirmed=False)
+        await self._catalog.confirm(name)
+        try:
+            register = await self._patiently(name, read)
+        except RepositoryAbsent:
+            if consistency is Consistency.LINEARIZABLE:  # a later repository may have its name
+                await self._catalog.refresh()
+                await self._catalog.confirm(name)
+            raise
+        await self._catalog.confirm(name, register.labeled)
+        return register
 
     async def _patiently(self, name: RepositoryName, read: Callable[[], Awaitable[Register]]) -> Register:
         """Reads again after a repair, if this replica is set aside for one."""

@@ -16,7 +16,7 @@ from node.protocol.snapshot import Snapshot
 from node.replica.context import Context
 from node.replica.registry import Registry
 from node.service.read import Reads
-from node.service.write import Writes
+from node.service.write import Writes, always
 
 ASK_S = 2.0
 
@@ -63,11 +63,8 @@ class NodeSnapshots:
         if not last or last[0].change.value:
             return register
 
-        async def admit() -> None:
-            """The node writes in its own name."""
-
         request = Request(context.entropy.txn_id(), SYSTEM, context.config.me, context.clock.wall_ms())
-        outcome = await self._writes.submit(ChangeKind.UPDATE, RepositoryName.parse(register.name), request, admit)
+        outcome = await self._writes.submit(ChangeKind.UPDATE, RepositoryName.parse(register.name), request, always)
         if outcome.kind is not OutcomeKind.COMMITTED:
             raise ReadUnavailable(f"its first backup after the upgrade needs one write, which failed: {outcome.reason}")
         return await self.present(register.repository)

@@ -13,7 +13,8 @@ from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
 
 from node.access.hooks import PREFIX
-from node.access.records import KEYS_TAG, REGISTER, name_of
+from node.access.lists import is_right
+from node.access.records import REGISTER, name_of
 from node.access.ssh_keys import fingerprint_of_line
 from node.command.access.records import Record, change, records
 from node.command.access.transfer import as_stored, possible_of, steps_of
@@ -122,7 +123,7 @@ class Rights:
         found = self._source.snapshot(REGISTER.key)
         changes = self._source.changes(REGISTER.key, found[0].deleted_at_version, found[0].position.version) if found else ()
         tags = (update.ref for each in changes for request in each.requests for update in request.updates)
-        writes = Counter(name_of(tag) for tag in tags if tag != KEYS_TAG)
+        writes = Counter(name_of(tag) for tag in tags if is_right(tag))
         return {name for name, count in writes.items() if count > 2 or not self.protections.wrote(name)}
 
 
@@ -130,7 +131,7 @@ def _saved(folder: Folder, backup: Backup) -> dict[str, Record]:
     if REGISTER.key not in backup.repositories:
         return {}
     register = saved_value(folder, REGISTER.key, backup.repositories[REGISTER.key], backup.signers)
-    oids = {name_of(tag): str(ref.oid) for tag, ref in register.refs.items() if tag != KEYS_TAG}
+    oids = {name_of(tag): str(ref.oid) for tag, ref in register.refs.items() if is_right(tag)}
     with objects_of(folder, register) as objects:
         return dict(zip(oids, map(json.loads, objects.blobs(list(oids.values()))), strict=True))
 
