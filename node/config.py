@@ -357,6 +357,12 @@ class Config(BaseSettings):
         ge=0,
         description="Object count at which a repository gets a reachability bitmap, which speeds up clones. 0: no new bitmaps.",
     )
+    trash_days: int = Field(
+        default=0,
+        ge=0,
+        le=3650,
+        description="Initial number of days that deleted repositories are kept. Change it with gitquorum repo trash --days.",
+    )
     sweep_days: float = Field(
         default=14.0, gt=0, le=36_500, description="Garbage collection keeps objects that were reachable within this many days."
     )

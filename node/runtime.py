@@ -27,6 +27,7 @@ from node.maintenance.replica_check import ReplicaChecker
 from node.maintenance.scrub import Scrub
 from node.maintenance.usage import Usage
 from node.membership.membership import Membership
+from node.peers.catalog import Catalog
 from node.peers.epochs import SeenEpochs
 from node.peers.fencing import Fence
 from node.peers.majority import Majority
@@ -125,6 +126,7 @@ class Runtime:
             report,
             DirtySet(config.join_packs),
             FileCopies(config, peers, store.files),
+            Catalog(lambda: nodes.founders),
         )
         self._registry = registry = Registry(context)
         self.membership = Membership(context, registry, self._tasks)
@@ -222,6 +224,7 @@ class Runtime:
         spawn(supervisor("the check of the transport", peers.watch_transport))
         spawn(supervisor("the keeping of what was seen of peers", peers.epochs.run))
         spawn(supervisor("the check of access rights", self._access.run))
+        spawn(supervisor("the list of repositories", self.service.names.transitions.run))
         spawn(supervisor("the check of the disk", self._watch_disk))
         spawn(supervisor("the check of the journal's place", self._watch_place))
         spawn(supervisor("the check of signs of damage", self.read_repair.run))

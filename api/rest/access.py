@@ -33,7 +33,7 @@ from node.access.log import RecordChange, concerns, makers_of
 from node.access.records import REGISTER, Record, as_json, check_name, encode, for_logs
 from node.access.records import Name as RecordName
 from node.access.ref_patterns import LIMIT_PATTERNS_MAX
-from node.access.rules import CLUSTER, Right, Who, right_of, roles_of
+from node.access.rules import CLUSTER, Right, Who, right_of, right_to_record, roles_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import MINUTES_MAX
 from node.config import Config
@@ -225,7 +225,9 @@ class AccessRoutes:
         all_ = is_admin(access, request)
         changes = [each for each in page.changes if about is None or concerns(each, about)]
         if not all_:
-            changes = [each for each in changes if right_of(access.snapshot, request.state.who, each.name) >= Right.ADMIN]
+            changes = [
+                each for each in changes if right_to_record(access.snapshot, request.state.who, each.name) >= Right.ADMIN
+            ]
             changes = [each for each in changes if makers_of(each) <= {request.state.who.holder}]  # names of hooks are reused
             created = {name: await self._created_ms(name) for name in {each.name for each in changes}}
             changes = [each for each in changes if each.at_ms >= created[each.name]]
@@ -238,7 +240,15 @@ class AccessRoutes:
         """Since when the record refers to the current bearer of its name. An earlier repository may have had another owner."""
         if "/" not in name:
             return 0
-        first = await self._service.history(RepositoryName.parse(name), 0, 1)
+        lists = self._service.access.snapshot.lists
+        if listing := lists.get(lists.id_of(name)):
+            if not lists.holder(name):
+                return inf
+            if listing.last:
+                return listing.last.at_ms
+        elif lists.complete:
+            return inf
+        first = await self._service.history(lists.resolve(RepositoryName.parse(name)), 0, 1)
         return first[0].change.requests[0].at_ms if first else inf
 
     async def of_repository(self, request: Request, name: Name) -> Response:
@@ -249,7 +259,7 @@ class AccessRoutes:
         roles = [
             Role(who=who, may=str(right), because=why) for who, right, why in roles_of(access.snapshot, name.key, access.now)
         ]
-        return answer(RepositoryAccess(repo_id=register.name, access=roles))
+        return answer(RepositoryAccess(repo_id=access.snapshot.lists.shown(register), access=roles))
 
     async def change(self, request: Request) -> Response:
         """Change accounts, groups, tokens and rights; answered when a quorum of nodes has it on disk."""
@@ -291,7 +301,7 @@ class AccessRoutes:
 def _editable(access: Snapshot, who: Who, after: str, count: int) -> list[str]:
     """The next records that the caller may edit. In a thread: there may be 100,000."""
     names = (name for name in sorted(access.records) if name > after)
-    return list(islice((name for name in names if right_of(access, who, check_name(name)) >= Right.ADMIN), count))
+    return list(islice((name for name in names if right_to_record(access, who, check_name(name)) >= Right.ADMIN), count))
 
 
 def _fitting(records: Mapping[str, Record], names: Sequence[str]) -> Sequence[str]:

@@ -72,7 +72,7 @@ class Call:
         access, scope = ssh_context.service.access, self.channel.scope(log_entry)
         ssh_context.requests += 1
         try:
-            who = await admitted(access, self.by, self.right, self.name.key, scope, ssh_context.rate_limiter)
+            who = await admitted(access, self.by, self.right, self.name, scope, ssh_context.rate_limiter)
             exchange = self.channel.exchange(scope, pack=pack)
             exchange.client, exchange.warning = client_of(access, who, scope), warning(who, access.now)
             ssh_context.rate_limiter.count(exchange.client)
@@ -107,7 +107,7 @@ class Call:
         return await reads.read(self.ssh_context.service, exchange, self.name, self.fresh)
 
     async def check(self) -> None:
-        await self.ssh_context.service.access.require(self.by, self.right, self.name.key)
+        await self.ssh_context.service.access.require(self.by, self.right, self.name)
 
 
 def not_found(reason: str) -> str:

@@ -43,7 +43,7 @@ async def show(req: PageRequest, typed: Typed | None = None) -> Page:
         always=ALWAYS,
         rules={**ALWAYS, **snapshot.repository(key).protect},
         roles=roles,
-        hooks=[each for each in hooks if set(each.hook.repos) & set(patterns_of(key))][:ROWS_MAX],
+        hooks=[each for each in hooks if set(each.hook.repos) & set(patterns_of(_record(req)))][:ROWS_MAX],
         all_hooks=req.may(Right.ADMIN, CLUSTER),
         ROWS_MAX=ROWS_MAX,
     )
@@ -119,11 +119,16 @@ async def _end_hook(req: PageRequest, fields: Fields) -> Page | None:
 
 
 async def _change_keys(req: PageRequest, fields: Fields) -> Page | None:
-    return await keys.CHANGES[fields["do"]](req, req.name.key, fields)
+    return await keys.CHANGES[fields["do"]](req, _record(req), fields)
 
 
 async def _patch(req: PageRequest, patch: Mapping[str, object]) -> None:
-    forms.check(req, await req.service.edit_access(req.by, {req.name.key: patch}))
+    forms.check(req, await req.service.edit_access(req.by, {_record(req): patch}))
+
+
+def _record(req: PageRequest) -> str:
+    """Settings go by name, not by id."""
+    return str(req.name).lower()
 
 
 _CHANGES = {

@@ -136,7 +136,7 @@ def stamped(access: Snapshot, changed: Changed, by: str, *, cluster_admin: bool 
 
     for name, after in list(changed.items()):
         if isinstance(after, RepositoryRecord):
-            after = msgspec.structs.replace(after, jobs=stamp(access.repository(name).jobs, after.jobs))
+            after = msgspec.structs.replace(after, jobs=stamp(access.named(name).jobs, after.jobs))
         if isinstance(after, User | RepositoryRecord):
             changed[name] = msgspec.structs.replace(after, keys=stamp(keys_of(access.records.get(name)), after.keys))
             if changed[name] == access.records.get(name):

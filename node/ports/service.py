@@ -7,8 +7,7 @@ from enum import Enum
 from typing import Literal, Protocol
 
 from node.access.log import RecordChange
-from node.access.records import Name
-from node.access.rules import CLUSTER, Credential, Decision, Right, Who
+from node.access.rules import CLUSTER, Credential, Decision, Right, Target, Who
 from node.access.snapshot import Snapshot
 from node.access.tokens import Token
 from node.ports.contents import Contents
@@ -16,6 +15,7 @@ from node.ports.hooks import Hooks
 from node.ports.journal import TransactionRecord
 from node.ports.levels import Upgrades
 from node.ports.lfs import Forked, LargeFiles, Locks
+from node.ports.names import Names
 from node.ports.objects import Stored
 from node.ports.overview import Overview
 from node.ports.snapshots import Snapshots
@@ -242,9 +242,14 @@ class AccessControl(Protocol):
         """What a cookie names; nothing, if it is forged or has ended. Only pages take one."""
         ...
 
-    async def decide(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Decision: ...
+    async def resolve(self, name: RepositoryName, by: Credential) -> RepositoryName:
+        """Turns a client's name into the repository's present name, with its id as ``key``. Every way in calls this first:
+        the service takes any other name for an id. It refuses nothing; pass the result to ``require``."""
+        ...
 
-    async def require(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Who:
+    async def decide(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Decision: ...
+
+    async def require(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Who:
         """Raises ``AccessRefused``."""
         ...
 
@@ -256,6 +261,9 @@ class Service(Protocol):
 
     @property
     def access(self) -> "AccessControl": ...
+
+    @property
+    def names(self) -> Names: ...
 
     @property
     def hooks(self) -> Hooks: ...
@@ -307,7 +315,9 @@ class Service(Protocol):
         """REJECTED if ``name`` exists, unless it is an unfinished fork of ``source``. Raises ``ReadRefused`` too."""
         ...
 
-    async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome: ...
+    async def delete(self, name: RepositoryName, *, by: Credential, key: str | None, permanent: bool = False) -> Outcome:
+        """Into the trash, if the cluster has one and the deletion is not ``permanent``."""
+        ...
 
     async def set_head(self, name: RepositoryName, head: RefName, *, by: Credential) -> Outcome:
         """Change the default branch. REJECTED if that branch does not exist. ``head`` is a valid name."""

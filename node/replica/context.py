@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from node.common.fault_points import Faults
 from node.config import Config
+from node.peers.catalog import Catalog
 from node.peers.fencing import Fence
 from node.peers.majority import Majority
 from node.peers.nodes import Nodes
@@ -41,5 +42,6 @@ class Context:
     report: Report
     moves: DirtySet
     files: FileCopies
+    catalog: Catalog
     skipped: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when a snapshot has skipped history, for ``maintenance/backfill.py``."""

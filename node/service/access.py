@@ -12,20 +12,23 @@ If such a question fails, the node says that it does not know. It never says no 
 
 import asyncio
 from collections.abc import Mapping
+from contextlib import suppress
 from datetime import UTC, datetime
 
 import structlog
 
 from node.access import logins, operators, rules, sessions
 from node.access import tickets as lfs_tickets
-from node.access.records import REGISTER, Name
-from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who
+from node.access.lists import ENABLED_TAG, LIST_PREFIXES, Resolved
+from node.access.records import REGISTER
+from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Target, Who
 from node.access.snapshot import Snapshot
 from node.common.tasks import Tasks
 from node.maintenance.read_repair import ReadRepair
-from node.ports.errors import AccessRefused, NodeError
+from node.ports.errors import AccessRefused, NodeError, ReadUnavailable
 from node.protocol.ids import RefName, RepoId
-from node.protocol.refs import Ref
+from node.protocol.names import RepositoryName
+from node.protocol.refs import EMPTY
 from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.reads import Reader, refuse_if_set_aside
@@ -55,7 +58,9 @@ class Access:
 
     def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair) -> None:
         self.snapshot = Snapshot()
-        self.refs: Mapping[RefName, Ref] = {}
+        self.stored = self.snapshot
+        """Also has the rights that an open cluster ignores: they move with a repository's name."""
+        self.refs = EMPTY
         """The tags of these records."""
         self.changed = asyncio.Event()
         """Set when ``snapshot`` has changed. The webhooks wait for it, and clear it."""
@@ -75,6 +80,9 @@ class Access:
         self._asking, self._taking = asyncio.Lock(), asyncio.Lock()
         self._next: asyncio.Task[bool] | None = None
         self._told: set[str] = set()
+        self._failure = ""
+        self._catalog = context.catalog
+        context.catalog.source = self
 
     async def close(self) -> None:
         await self._tasks.end()
@@ -115,14 +123,30 @@ class Access:
             return Credential()
         return sessions.credential(cookie, self._context.config.cluster, self._wall_ms // 1000, self._context.signer.verify)
 
-    async def require(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Who:
+    async def resolve(self, name: RepositoryName, by: Credential) -> RepositoryName:
+        """See ``ports.AccessControl``. A present name needs no question to others: the label guards it (N5). Any other name may
+        just have been taken. Only a caller who may read there causes that question, so its delay reveals nothing."""
+        catalog = self._catalog
+        if not catalog.loaded:
+            try:
+                await self.load()
+            except NodeError:
+                return Resolved(name.owner, name.name, name.key, name, unconfirmed=True)
+        if not catalog.enabled or name.key == REGISTER.key:
+            return name
+        allowed = (await self.decide(by, Right.FETCH, catalog.lists.id_of(name.key))).answer is Ruling.ALLOWED
+        confirmed = not allowed or catalog.lists.holder(name.key) or await self._ask_briefly()
+        found = catalog.lists.resolve(name)
+        return found if confirmed else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
+
+    async def require(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Who:
         """Who it is. Raises ``AccessRefused``."""
         decision = await self.decide(credential, right, on)
         if decision.answer is not Ruling.ALLOWED:
             raise AccessRefused(decision)
         return decision.who
 
-    async def decide(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Decision:
+    async def decide(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Decision:
         """``rules.decide``, with records that are new enough for the answer."""
         if self.open:
             return Decision(Ruling.ALLOWED, EVERYBODY)
@@ -136,7 +160,7 @@ class Access:
             return Decision(Ruling.UNKNOWN, rules.ANONYMOUS, reason)
         return self.judge(credential, right, on)
 
-    def judge(self, credential: Credential, right: Right, on: Name) -> Decision:
+    def judge(self, credential: Credential, right: Right, on: Target) -> Decision:
         """By the records that are here."""
         return rules.decide(self.snapshot, credential, self.now, right, on)
 
@@ -175,7 +199,7 @@ class Access:
     async def run(self) -> None:
         """Follow the register until cancelled."""
         clock = self._context.clock
-        while not self.open:
+        while True:
             pause_s = FOLLOW_SHARE * self._context.config.access_max_age_s / (1 if await self.ask() else 4)
             tried_at = clock.now()
             while (left_s := max(tried_at, self._known_at) + pause_s - clock.now()) > 0:
@@ -185,21 +209,37 @@ class Access:
                     if await replica.wait_applied(self._version + 1, left_s):
                         await self._take(await self._reader.local(replica))
                 except NodeError as error:
-                    if self._is_new("followed"):
+                    if not self.open and self._is_new("followed"):
                         log.info("access rights not followed", reason=str(error))
                     await asyncio.sleep(min(left_s, 10 * PAUSE_S))
 
     async def ask(self) -> bool:
         """Have the records of now, or of later. False if that fails."""
-        if self.open:
-            return True
+        return self.open or await self._ask_briefly()
+
+    async def refresh(self) -> None:
+        """Like ``ask``, also in an open cluster, and with the patience of any other read. Raises ``ReadUnavailable``."""
+        if not await self._question():
+            raise ReadUnavailable(self._failure)
+
+    async def load(self, at_least: int = 0) -> None:
+        """Have the records that this node has applied. Raises ``NodeError``."""
+        replica = await self._registry.get(REGISTER.key)
+        if at_least or ENABLED_TAG in replica.register.refs:
+            await self._read_repair.back(REGISTER.key)
+            await self._take(await self._reader.local(await self._registry.get(REGISTER.key), at_least))
+        self._catalog.loaded = True
+
+    async def _ask_briefly(self) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(ASK_S):
+                return await self._question()
+        return False
+
+    def _question(self) -> "asyncio.Future[bool]":
         if self._next is None:
             self._next = self._tasks.spawn(self._ask())
-        try:
-            async with asyncio.timeout(ASK_S):
-                return await asyncio.shield(self._next)
-        except TimeoutError:
-            return False
+        return asyncio.shield(self._next)
 
     async def _ask(self) -> bool:
         clock = self._context.clock
@@ -212,6 +252,7 @@ class Access:
                 asked_at = clock.now()
                 await self._take(await self._reader.linearizable(replica))
             except NodeError as error:
+                self._failure = str(error)
                 if self._is_new("known"):
                     log.info("access rights not known", reason=str(error))
                 return False
@@ -231,13 +272,13 @@ class Access:
             if register.position.version < self._version + (not self._unread):
                 return
             refs = register.refs
-            changed = _changed(self.refs, refs) | self._unread
+            changed = refs.keys_changed_since(self.refs) | self._unread
             if changed:
                 wanted = {refs[ref].oid for ref in changed if ref in refs}
                 blobs = await (await self._registry.get(REGISTER.key)).read_blobs(register, wanted)
                 read = {ref: blobs.get(refs[ref].oid, b"") if ref in refs else None for ref in changed}
-                many = len(changed) > RECORDS_INLINE_MAX
-                self.snapshot = await asyncio.to_thread(self.snapshot.updated, read) if many else self.snapshot.updated(read)
+                self.stored = await self._updated(register, read)
+                self.snapshot = Snapshot(lists=self.stored.lists) if self.open else self.stored
                 self.changed.set()
                 self._unread = frozenset(ref for ref in changed if ref in refs and refs[ref].oid not in blobs)
                 for tag, reason in self.snapshot.unreadable.items():
@@ -248,9 +289,16 @@ class Access:
             if register.position.version > self._version:
                 self._asked_at = float("-inf")  # a client that was just locked out is refused without a pause
             self.refs, self._version = refs, register.position.version
+            self._catalog.advance(self.stored.lists, self._version, [tag for tag in changed if tag.startswith(LIST_PREFIXES)])
 
-
-def _changed(before: Mapping[RefName, Ref], after: Mapping[RefName, Ref]) -> set[RefName]:
-    """There may be 100,000; most are the same objects."""
-    moved = {ref for ref, found in after.items() if (old := before.get(ref)) is not found and old != found}
-    return moved | (before.keys() - after.keys())
+    async def _updated(self, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:
+        """An unreadable right can be denied, but a list with a gap would give a name away twice: that version is not taken."""
+        if missing := [tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)]:
+            self._context.damage_signs.tell(register, f"records are missing: {min(missing)}")
+            raise ReadUnavailable(f"the record {min(missing)} is missing on this node; ask another node")
+        try:
+            if len(read) > RECORDS_INLINE_MAX:
+                return await asyncio.to_thread(self.stored.updated, read)
+            return self.stored.updated(read)
+        except ValueError as error:
+            raise ReadUnavailable(f"this node cannot read the list of repositories: {error}") from error

@@ -55,6 +55,9 @@ class FakeAccess:
             return Credential(operator=NodeId("node-1"))
         return Credential.of(secret) if secret else Credential()
 
+    async def resolve(self, name, by):
+        return self.snapshot.lists.resolve(name)
+
     async def ask(self) -> bool:
         return self.known
 
