@@ -8,6 +8,7 @@ rule is kept by ``node/replica/host.py``, ``node/replica/reads.py``, ``node/memb
 # ruff: noqa: E501 - the text of a method is not wrapped
 
 from node.protocol import barrier as reads
+from node.protocol import rejoin
 from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, RejoinOp
 from node.protocol.barrier import Barrier
 from node.protocol.batch import Pending
@@ -956,8 +957,8 @@ REJOINING = (
         "the highest ballot",
         (
             rewritten(
-                Rejoin,
-                "_gathered",
+                rejoin,
+                "combined",
                 ("accepted = max(\n        (record.accepted", "accepted = min(\n        (record.accepted"),
             ),
         ),
