@@ -17,6 +17,7 @@ from node.protocol.epochs import JournalEpoch, MemberRecord, MemberState
 from node.protocol.hash_tree import Leaf, Subtree
 from node.protocol.ids import ORIGIN, ZERO_OID, Ballot, Digest, NodeId, Oid, RefName, RepoId, TxnId
 from node.protocol.lfs import LargeFile
+from node.protocol.locations import Latest, LatestPage, Locate, Location, Locations
 from node.protocol.messages import (
     Abort,
     AcceptorPage,
@@ -128,6 +129,10 @@ EVERY_KIND: tuple[Message, ...] = (
     Stage(REPO, (PACK,), (NODE,)),
     Ping(EPOCH, EPOCH),
     Query(REPO),
+    Locate((REPO,), fresh=True),
+    Locations((Location(REPO, VOTERS, CHANGE.position, True, "Alice/Project", RefName("refs/heads/main"), 0),)),
+    Latest(None, 64),
+    LatestPage(((7, REPO, "Alice/Project", 5),)),
     History(REPO, 0),
     Summaries(0),
     TreeHashes(("", "0a")),
