@@ -5,7 +5,7 @@ trailing slashes (they would change git URLs), and its telemetry (it is not used
 """
 
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -16,12 +16,15 @@ from starlette.routing import Match
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from api.authorization import Authorizer
+from api.forwarding.http import HttpForwarding
+from api.forwarding.upstream import PATH as FORWARD_PATH
+from api.forwarding.upstream import Upstream
 from api.lfs.app import PATH as LFS_PATH
 from api.lfs.app import Lfs
 from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
 from api.replicate import PATH as REPLICATE_PATH
-from api.replicate import Replicate
+from api.replicate import Replicate, require_mutual_tls
 from api.request_log import RequestLog
 from api.rest import openapi
 from api.rest.access import AccessRoutes
@@ -37,7 +40,11 @@ from api.rest.ssh import SshRoutes
 from api.rest.transactions import TransactionRoutes
 from api.rest.undo import UndoRoutes
 from api.rest.upgrade import UpgradeRoutes
+from api.rest.voters import VoterRoutes
 from api.server.middleware import RequestMiddleware, explained
+from api.ssh import commands
+from api.ssh.call import SshContext
+from api.ssh.forwarding import ForwardedCommands
 from api.sub_path import SubPath
 from api.web.app import Web
 from node.config import Config
@@ -66,6 +73,8 @@ def create_app(
     rejoins: Rejoins | None = None,
     isolation: Isolation | None = None,
     request_log: RequestLog | None = None,
+    upstream: Upstream | None = None,
+    ssh: SshContext | None = None,
 ) -> FastAPI:
     """Everything that the node's one port serves; ``isolation`` if drills are allowed."""
     sampler, request_log = Sampler(config), request_log or RequestLog()
@@ -77,14 +86,22 @@ def create_app(
             yield
         finally:
             await sampler.stop()
+            if upstream is not None:
+                await upstream.close()
 
     lfs = None if smart_http is None else Lfs(service, config)
-    app = _Application(lifespan, request_log, web, smart_http, None if direct is None else Replicate(direct, config), lfs)
+    forwarding = HttpForwarding(upstream, config) if upstream else None
+    routed: Callable[[ASGIApp], ASGIApp] = forwarding.around if forwarding else lambda part: part
+    replicate = None if direct is None else Replicate(direct, config)
+    app = _Application(lifespan, request_log, routed, web, smart_http, replicate, lfs)
+    if forwarding is not None:
+        app.forwarded = RequestMiddleware(_forwarded(app, config, forwarding, ssh), request_log, "peer")
     routers = [
         HealthRoutes(service, sampler).router,
         SshRoutes(service, config).router,
         RepositoryRoutes(service, config).router,
         UndoRoutes(service, config).router,
+        VoterRoutes(service).router,
         TransactionRoutes(service).router,
         AccessRoutes(service, config).router,
         HookRoutes(service, config).router,
@@ -104,8 +121,21 @@ def create_app(
     app.state.config = config
     app.sub_path = SubPath.of(config, service) if config else None
     app.state.routers = routers  # FastAPI keeps them wrapped, without their methods, which a 405 has to name
+    app.add_middleware(routed)
     app.add_middleware(RequestMiddleware, request_log, rest=config)
     return app
+
+
+def _forwarded(app: ASGIApp, config: Config, forwarding: HttpForwarding, ssh: SshContext | None) -> ASGIApp:
+    """Serves the requests that other nodes forward to this one."""
+
+    async def serve(scope: Scope, receive: Receive, send: Send) -> None:
+        require_mutual_tls(scope, config)
+        if ssh and ssh.upstream and scope["path"] == f"{FORWARD_PATH}ssh":
+            return await ForwardedCommands(ssh, ssh.upstream, commands.execute)(scope, receive, send)
+        await app(*forwarding.unwrap(scope, receive, send))
+
+    return serve
 
 
 class _Application(FastAPI):
@@ -113,19 +143,21 @@ class _Application(FastAPI):
     beside it: FastAPI's work per request costs more than everything that is done for a peer's question."""
 
     sub_path: SubPath | None = None
+    forwarded: ASGIApp | None = None
 
     def __init__(
         self,
         lifespan: Any,
         request_log: RequestLog,
+        routed: Callable[[ASGIApp], ASGIApp],
         web: Web | None,
         smart_http: ASGIApp | None,
         replicate: ASGIApp | None,
         lfs: Lfs | None,
     ) -> None:
-        self._web = None if web is None else (web.takes, RequestMiddleware(web, request_log, "page"))
-        self._smart_http = None if smart_http is None else RequestMiddleware(smart_http, request_log, "refs")
-        self._lfs = None if lfs is None else RequestMiddleware(lfs, request_log, "lfs")
+        self._web = None if web is None else (web.takes, RequestMiddleware(routed(web), request_log, "page"))
+        self._smart_http = None if smart_http is None else RequestMiddleware(routed(smart_http), request_log, "refs")
+        self._lfs = None if lfs is None else RequestMiddleware(routed(lfs), request_log, "lfs")
         self._replicate = None if replicate is None else RequestMiddleware(replicate, request_log, "peer")
         super().__init__(
             title="gitquorum",
@@ -145,7 +177,9 @@ class _Application(FastAPI):
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http":
-            if self.sub_path is not None:
+            if self.forwarded is not None and scope["path"].startswith(FORWARD_PATH):
+                return await self.forwarded(scope, receive, send)
+            if self.sub_path is not None and "forwarded" not in scope:
                 send = self.sub_path.adapt(scope, send)
             if self._smart_http is not None and _SMART_PATH.fullmatch(scope["path"]):
                 if self._lfs is not None and "/info/lfs/" in scope["path"] and LFS_PATH.fullmatch(scope["path"]):

@@ -20,7 +20,9 @@ from api.request_log import log_entry_of
 from node.access import rules
 from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Decision, Right, Ruling, Target, Who, right_of
 from node.ports.errors import AccessRefused
+from node.ports.routing import require_local
 from node.ports.service import AccessControl
+from node.protocol.ids import RepoId
 from node.protocol.names import RepositoryName
 
 
@@ -63,6 +65,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", f"{_ONE}/history"): Needs(Right.READ, On.REPOSITORY),
     ("GET", f"{_ONE}/reflog"): Needs(Right.READ, On.REPOSITORY),
     ("POST", f"{_ONE}/restore-ref"): Needs(Right.WRITE, On.REPOSITORY),
+    ("GET", f"{_ONE}/voters"): Needs(Right.READ, On.REPOSITORY),
     ("GET", f"{_ONE}/replicas"): Needs(Right.READ, On.REPOSITORY),
     ("GET", f"{_ONE}/access"): Needs(Right.ADMIN, On.REPOSITORY),
     ("GET", f"{_ONE}/sweep"): Needs(Right.READ, On.REPOSITORY),
@@ -101,6 +104,9 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
 
 GIT = {"git-upload-pack": Right.FETCH, "git-receive-pack": Right.WRITE}
 """By service, for the advertisement and for what follows it."""
+
+NOT_FORWARDED = frozenset({f"{_ONE}/voters"})
+"""Routes of a repository that need no copy of it."""
 
 PROBES = frozenset({"/livez", "/readyz", "/health", "/whoami"})
 """Asked all the time, by every command too, and about no repository."""
@@ -144,6 +150,7 @@ async def admitted(
 
     Raises:
         AccessRefused, Problem.
+        Elsewhere: the caller has the right, and another node stores the repository.
     """
     log_entry = log_entry_of(scope)
     key = on if isinstance(on, str) else on.key
@@ -155,6 +162,8 @@ async def admitted(
         rate_limiter.count(client_of(access, ANONYMOUS, scope))
         raise
     log_entry.account = who.name
+    if log_entry.repository and getattr(scope.get("route"), "path", "") not in NOT_FORWARDED:
+        await require_local(RepoId(log_entry.repository))
     return who
 
 

@@ -72,6 +72,7 @@ KINDS = _catalogue(
     ProblemType("target-too-long", 414, "Request target too long", "Send a shorter path and query."),
     ProblemType("unsupported-media-type", 415, "Unsupported media type", "Send application/json, not compressed."),
     ProblemType("wrong-host", 421, "Not a name of this node", "Use the node's own address, or set public_url on the node."),
+    ProblemType("not-a-voter", 421, "Forwarded request not taken", "Between nodes only: the sender tries another voter."),
     ProblemType("bad-name", 422, "Name refused", "Choose a legal name; see the API documentation."),
     ProblemType("invalid-request", 422, "Request not valid", "Correct what is listed and send it again."),
     ProblemType("bad-record", 422, "Access rights not valid", "Correct what is named; nothing was changed."),
@@ -79,6 +80,7 @@ KINDS = _catalogue(
     ProblemType("too-many-requests", 429, "Too many requests", "Send fewer requests, and try again in a second.", 1),
     ProblemType("headers-too-large", 431, "Request headers too large", "Send fewer and shorter headers."),
     ProblemType("internal-error", 500, "Internal error", "This is a fault of the server; report it with the request id.", 5),
+    ProblemType("no-answer", 502, "No answer from a voter", "The outcome is unknown: check before you repeat a write.", 1),
     ProblemType("quorum-not-reached", 503, "Quorum not reached", "Nothing was changed, for certain; send it again.", 2),
     ProblemType(
         "read-unavailable", 503, "No majority to read from", "Try again, or ask for X-Gitquorum-Consistency: local.", 1

@@ -11,7 +11,8 @@ OURS = ("api", "broker", "node")
 
 ROWS = {
     "HTTP, git's protocol": """
-        api api.git api.lfs api.rest api.rest.schemas api.server api.ssh api.web uvicorn starlette http urllib""",
+        api api.forwarding api.git api.lfs api.rest api.rest.schemas api.server api.ssh api.web
+        uvicorn starlette http urllib""",
     "is my ref table the newest?": "node.replica.reads api.freshness",
     "may this client?": "node.access",
     "git judges": """

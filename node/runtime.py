@@ -30,6 +30,7 @@ from node.membership.membership import Membership
 from node.peers.catalog import Catalog
 from node.peers.epochs import SeenEpochs
 from node.peers.fencing import Fence
+from node.peers.locator import Locator
 from node.peers.majority import Majority
 from node.peers.nodes import Nodes
 from node.peers.peers import Peers
@@ -126,7 +127,8 @@ class Runtime:
             report,
             DirtySet(config.join_packs),
             FileCopies(config, peers, store.files),
-            Catalog(lambda: nodes.founders),
+            catalog := Catalog(lambda: nodes.founders),
+            Locator(config, peers, nodes, catalog),
         )
         self._registry = registry = Registry(context)
         self.membership = Membership(context, registry, self._tasks)

@@ -21,6 +21,7 @@ import structlog
 from pydantic import ValidationError
 
 from api.app import create_app
+from api.forwarding.upstream import Upstream
 from api.git.smart_http import SmartHttp
 from api.replicate import PATH as REPLICATE_PATH
 from api.request_log import RequestLog
@@ -192,6 +193,8 @@ async def _live(
     smart_http = SmartHttp(runtime.service, config)
     request_log = RequestLog(debug=config.log_level == "debug", link=runtime.traces.link if config.otlp_url else None)
     connections = Connections(Limits.of(config), request_log)
+    upstream = Upstream(runtime.service.routing, http_peers.tls)
+    ssh_context = SshContext(runtime.service, config, request_log, smart_http.budget, smart_http.rate_limiter, upstream)
     app = create_app(
         runtime.service,
         config,
@@ -202,8 +205,9 @@ async def _live(
         integrity=runtime.integrity,
         rejoins=runtime.membership,
         request_log=request_log,
+        upstream=upstream,
+        ssh=ssh_context,
     )
-    ssh_context = SshContext(runtime.service, config, request_log, smart_http.budget, smart_http.rate_limiter)
     ssh = SshListener(ssh_context, host_keys, partial(runtime.status.takes, "read"), partial(setattr, runtime.status, "ssh"))
     adapters = partial(_readings, config, request_log, connections, ssh, codec, journal, store, workers)
     cut = asyncio.Event()

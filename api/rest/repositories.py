@@ -56,7 +56,7 @@ from node.config import Config
 from node.ports.lfs import Forked
 from node.ports.service import Consistency, Service
 from node.protocol.change import ChangeKind
-from node.protocol.ids import RefName
+from node.protocol.ids import RefName, RepoId
 from node.protocol.names import RESTORE_KEY_PREFIX, RepositoryName, check_repo_id, check_writable_ref
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
@@ -294,7 +294,7 @@ class RepositoryRoutes:
         return await self._service.read(name, fresh.consistency, fresh.at_least, client=client)
 
     async def index(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
-        """Existing repositories, as this node knows them (always local)."""
+        """Existing repositories, each as one of its voters knows it (always local). Version 0: no voter answers."""
         after = read_cursor(cursor)
         if after:
             _check_cursor_key(after)
@@ -302,7 +302,7 @@ class RepositoryRoutes:
         async with self._listing:
             found = await self._readable(who, after, limit + 1)
         shown = [_listed(register) for register in found[:limit]]
-        following = write_cursor(found[limit - 1].repository) if len(found) > limit else None
+        following = write_cursor(found[limit - 1].name.lower()) if len(found) > limit else None
         headers = read_headers(None, Consistency.LOCAL)
         if following is not None:
             headers |= link_next(request, cursor=following, limit=limit)
@@ -311,15 +311,18 @@ class RepositoryRoutes:
     async def _readable(self, who: Who, after: str, count: int) -> list[Register]:
         """The next repositories that the caller may read. The others are skipped here: a page that ended at one of them would
         give its name away."""
+
+        def readable(repository: RepoId) -> bool:
+            return right_of(self._service.access.snapshot, who, repository) >= Right.FETCH
+
         found: list[Register] = []
         size = count
         while len(found) < count:
-            page = await self._service.repositories(after, size)
-            access = self._service.access.snapshot
-            found += (register for register in page if right_of(access, who, register.repository) >= Right.FETCH)
+            page = await self._service.repositories(after, size, readable)
+            found += (register for register in page if readable(register.repository))
             if len(page) < size:
                 break
-            after, size = page[-1].repository, PAGE_MAX
+            after, size = page[-1].name.lower(), PAGE_MAX
         return found[:count]
 
     async def show(self, request: Request, name: Name, fresh: Fresh) -> Response:

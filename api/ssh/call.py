@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from time import monotonic
 
 from api.authorization import admitted, client_of, note
+from api.forwarding.upstream import Upstream
 from api.freshness import Freshness, freshness_of
 from api.git import reads
 from api.git.body import ClientGone
@@ -20,6 +21,7 @@ from api.ssh.channel import Channel
 from node.access.rules import Credential, Right, warning
 from node.config import Config
 from node.ports.errors import FetchRefused
+from node.ports.routing import Elsewhere
 from node.ports.service import Service
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
@@ -38,6 +40,7 @@ class SshContext:
     request_log: RequestLog
     budget: Budget
     rate_limiter: RateLimiter
+    upstream: Upstream | None = None
     requests: int = 0
     """Under way. A client that is only thinking has none."""
 
@@ -91,6 +94,9 @@ class Call:
             raise Failed(not_found(said) if problem.kind.slug == "repository-absent" else said) from error
         except asyncio.CancelledError:
             log_entry.tell("left", "the connection was closed")
+            raise
+        except Elsewhere:
+            log_entry.route = "peer"  # the voter counts it
             raise
         except Failed:
             raise

@@ -21,6 +21,7 @@ from api.web.frame import framed
 from api.web.page_request import NotFound, Page, PageRequest, templates
 from node.config import Config
 from node.pages.workers import Workers
+from node.ports.routing import Elsewhere
 from node.ports.service import Service
 
 _WITHOUT_DOT_GIT = re.compile(r"(/\w[\w.-]*/[\w.-]+?)(?:\.git/?|/info/refs)", re.ASCII)
@@ -59,7 +60,7 @@ class Web:
         req = PageRequest(Request(scope, receive), self._service, self._config, self._workers)
         try:
             answer = await self._answer(req)
-        except ClientDisconnect:
+        except (ClientDisconnect, Elsewhere):
             raise
         except Exception as error:
             answer = error_pages.page(req, error)

@@ -21,6 +21,7 @@ from node.ports.overview import Overview
 from node.ports.snapshots import Snapshots
 from node.protocol.ids import ZERO_OID, NodeId, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.levels import FINAL, Levels
+from node.protocol.locations import Location
 from node.protocol.messages import HistoryEntry
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Base, Outcome
@@ -394,7 +395,14 @@ class Service(Protocol):
         """``earlier``: also of deleted repositories that had this name. Only admins of the cluster may see that."""
         ...
 
-    async def repositories(self, after: str, limit: int) -> Sequence[Register]: ...
+    async def repositories(self, after: str, limit: int, wanted: Callable[[RepoId], bool] = bool) -> Sequence[Register]:
+        """In the order of their present names, without refs. Version 0: none of its voters answers. Repositories that are not
+        ``wanted`` may be skipped."""
+        ...
+
+    async def where(self, name: RepositoryName) -> tuple[Location, Sequence[NodeId]]:
+        """The voters in force, and those that placement wants. Raises ``ReadRefused``."""
+        ...
 
     async def transaction(self, txn: TxnId, *, by: Credential, earlier: bool = False) -> TransactionRecord | None:
         """From this node, or from any peer that knows it; a settled record wins over an unknown one. ``earlier`` as in

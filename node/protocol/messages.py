@@ -20,6 +20,7 @@ from node.protocol.ids import Ballot, Digest, NodeId, Oid, Position, RefName, Re
 from node.protocol.incarnations import Incarnations
 from node.protocol.levels import UNAWARE, Levels
 from node.protocol.lfs import LargeFile, ListedFile, Lock
+from node.protocol.locations import Latest, LatestPage, Locate, Locations
 from node.protocol.names import check_repo_id, check_txn_id
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Listed
@@ -661,6 +662,8 @@ DirectRequest = (
     | StageFile
     | Ping
     | Query
+    | Locate
+    | Latest
     | History
     | SnapshotWanted
     | Summaries
@@ -677,6 +680,8 @@ DirectReply = (
     Staged
     | Pong
     | Status
+    | Locations
+    | LatestPage
     | HistoryPage
     | SnapshotPage
     | SummaryPage

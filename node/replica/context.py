@@ -7,6 +7,7 @@ from node.common.fault_points import Faults
 from node.config import Config
 from node.peers.catalog import Catalog
 from node.peers.fencing import Fence
+from node.peers.locator import Locator
 from node.peers.majority import Majority
 from node.peers.nodes import Nodes
 from node.peers.peers import Peers
@@ -43,5 +44,6 @@ class Context:
     moves: DirtySet
     files: FileCopies
     catalog: Catalog
+    locator: Locator
     skipped: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when a snapshot has skipped history, for ``maintenance/backfill.py``."""

@@ -26,6 +26,7 @@ from node.access.snapshot import Snapshot
 from node.common.tasks import Tasks
 from node.maintenance.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, NodeError, ReadUnavailable
+from node.ports.routing import current
 from node.protocol.ids import RefName, RepoId
 from node.protocol.names import RepositoryName
 from node.protocol.refs import EMPTY
@@ -98,7 +99,8 @@ class Access:
             return lfs_tickets.credential(secret, context.config.cluster, self._wall_ms // 1000, context.signer.verify)
         if secret.startswith(operators.PREFIX):
             config, signer = self._context.config, self._context.signer
-            return operators.credential(secret, config.cluster, config.me, self._wall_ms // 1000, signer.verify)
+            called = request.via if (request := current()) and request.via else config.me
+            return operators.credential(secret, config.cluster, called, self._wall_ms // 1000, signer.verify)
         if logins.is_jwt(secret):
             return await self._issuers.credential(secret, self._wall_ms // 1000)
         return Credential.of(secret)

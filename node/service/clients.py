@@ -26,6 +26,7 @@ from node.service.access import Access
 from node.service.access_edits import AccessEdits
 from node.service.access_log import AccessLogReader
 from node.service.contents import RepositoryContents
+from node.service.directory import Directory
 from node.service.disk import Disk
 from node.service.fork import Forks
 from node.service.hooks import HookService
@@ -37,6 +38,7 @@ from node.service.outcomes import Outcomes
 from node.service.overview import NodeOverview
 from node.service.push import Pushes
 from node.service.read import Reads
+from node.service.routing import NodeRouting
 from node.service.shared_fetches import Fetches
 from node.service.snapshots import NodeSnapshots
 from node.service.status import NodeStatus
@@ -77,6 +79,9 @@ class ClientService:
         self.reads = reads = Reads(context, registry, read_repair)
         self.read, self.look = reads.read, reads.look
         self.writes = writes = Writes(context, registry, records, disk, read_repair, reads, access)
+        self.routing = NodeRouting(context, registry, writes.limiter, disk)
+        directory = Directory(context, registry)
+        self.repositories, self.where, context.locator.answer = directory.repositories, directory.where, directory.locations
         self.snapshots = NodeSnapshots(context, registry, reads, writes)
         self.set_head, self.mark, self.check_push = writes.set_head, writes.mark, writes.check
         pushes = Pushes(context, registry, distributor, disk, read_repair, reads, writes, access)
@@ -152,10 +157,6 @@ class ClientService:
     async def _deleted_at(self, repository: RepoId) -> int:
         """The version of its last deletion: what came before is another repository's."""
         return (await self._registry.get(repository)).register.deleted_at_version
-
-    async def repositories(self, after: str, limit: int) -> Sequence[Register]:
-        self._registry.check()
-        return await self._context.journal.repositories(after, limit)
 
     def upload_pack(self, register: Register, wanted: Wanted, *, client: str = "") -> AsyncIterator[bytes | Stored | Waiting]:
         repository = register.repository

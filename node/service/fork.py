@@ -16,6 +16,7 @@ from node.access.lists import Resolved
 from node.access.rules import Credential, Right, Who, client_of
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.ports.lfs import Forked
+from node.ports.routing import require_local
 from node.ports.service import Consistency
 from node.protocol.batch import CHANGE_BYTES_MAX, UPDATE_BYTES
 from node.protocol.change import MAINTENANCE, PACKS_PER_REQUEST_MAX, ChangeKind, PackRef, RefUpdate, Request
@@ -81,6 +82,7 @@ class Forks:
 
         source = await self._access.resolve(source, by)
         async with self._limiter.turn(name.key, client_of((await admit()).name)):
+            await require_local(source.key)
             parent = await self.reads.read(source, Consistency.LINEARIZABLE)
             if len(parent.packs) > PACKS_PER_REQUEST_MAX:
                 raise ReadUnavailable(f"{source} has too many packs for a fork; try again after the next repack")

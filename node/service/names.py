@@ -17,6 +17,7 @@ from node.access.records import REGISTER, SYSTEM
 from node.access.rules import SELF, Credential, Right, Who, right_of
 from node.access.snapshot import Snapshot
 from node.ports.errors import AccessRefused, Busy, NodeError, RepositoryAbsent
+from node.ports.routing import require_local
 from node.ports.service import Consistency
 from node.protocol.change import ChangeKind
 from node.protocol.ids import RefName, RepoId
@@ -70,6 +71,8 @@ class NameService:
         except NodeError as error:  # an entry alone is no repository
             return self._failed(OutcomeKind.ABORTED, error)
         found = self._catalog.lists.resolve(name)
+        if parent is None:
+            await require_local(found.key)
         outcome = await self._writes.create(found, by=by, head=head, key=key, parent=source)
         return replace(outcome, reason=f"{found} exists") if outcome.reason.endswith(" exists") else outcome
 

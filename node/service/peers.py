@@ -18,6 +18,7 @@ from node.ports.errors import NodeError, StorageError
 from node.ports.large_files import as_far_as_it_goes
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.incarnations import newest
+from node.protocol.locations import Latest, Locate
 from node.protocol.messages import (
     SUMMARY_PAGE,
     AcceptorPage,
@@ -57,6 +58,7 @@ from node.replica.distribute import Distributor
 from node.replica.records import Records
 from node.replica.registry import Registry
 from node.replica.relay import Relays
+from node.service.directory import Directory
 from node.service.disk import Disk
 from node.service.lfs import in_bucket
 from node.service.peer_history import PeerHistory
@@ -94,6 +96,7 @@ class PeerService:
         self._disk = disk
         self._registry = registry
         self._records = records
+        self._directory = Directory(context, registry)
         self._history = PeerHistory(context, registry)
         self._distributor = distributor
         self._relays = relays
@@ -157,6 +160,8 @@ class PeerService:
                 return Staged(repository, not problem, problem)
             case Uploads(prefix):
                 return UploadPage(await in_bucket.named(self._context, prefix))
+            case Locate() | Latest():
+                return await self._directory.answer(message)
             case Transaction(txn):
                 self._registry.check()
                 return TransactionReport(txn, await self._records.report(txn))

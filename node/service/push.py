@@ -24,6 +24,7 @@ from node.access.rules import Credential
 from node.maintenance.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused
 from node.ports.objects import PushBase, Quarantine
+from node.ports.routing import current
 from node.ports.service import Command
 from node.ports.system import Clock
 from node.protocol.change import ChangeKind, RefUpdate, Request
@@ -76,6 +77,8 @@ class _Push:
     """The commands that no step has refused."""
     refusals: Refusals
     watch: Stopwatch
+    forwarded: bool = False
+    """The forwarding node may tell the client ``txn``, so a second submission keeps it."""
     head: RefName | None = None
     """The default branch that protection rules were applied with."""
     deleted_at_version: int = 0
@@ -134,18 +137,21 @@ class Pushes:
         """See ``ports.Service``."""
         pusher = ClientPusher(self._access, self._protector, name, by, say)
         await pusher.admit()
-        return await self.take(PushRequest(name, commands, pack, atomic, shallow, options, progress), pusher)
+        txn = None
+        if (routed := current()) is not None:
+            txn, routed.txn = routed.txn, None
+        return await self.take(PushRequest(name, commands, pack, atomic, shallow, options, progress), pusher, txn)
 
-    async def take(self, request: PushRequest, pusher: Pusher) -> Outcome:
+    async def take(self, request: PushRequest, pusher: Pusher, txn: TxnId | None = None) -> Outcome:
         """Runs a push whose ``pusher`` has been admitted once."""
-        txn = self._context.entropy.txn_id()
+        forwarded, txn = txn is not None, txn or self._context.entropy.txn_id()
         updates, refusals = select(request.commands, self._context.journal.levels.current.active)
         if not updates or (request.atomic and refusals):
             return _rejected(txn, refusals)
 
         replica = await self._admit(request.name)
         revalidation = Revalidation(self._reads, self._read_repair, request.name, replica.applied_register)
-        push = _Push(request, pusher, revalidation, txn, updates, refusals, Stopwatch("judge", 0.0))
+        push = _Push(request, pusher, revalidation, txn, updates, refusals, Stopwatch("judge", 0.0), forwarded)
         try:
             quarantine = await self._receive(push)
         except PackRefused:
@@ -235,7 +241,7 @@ class Pushes:
             outcome = await self._submit(push, quarantine)
             if outcome.kind is not OutcomeKind.REJECTED or outcome.reason != MARKED_MEANWHILE:
                 break
-            push.unswept, push.txn = True, self._context.entropy.txn_id()
+            push.unswept, push.txn = True, push.txn if push.forwarded else self._context.entropy.txn_id()
             push.watch = Stopwatch("judge", self._context.clock.now())
         return replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections)) if push.refusals else outcome
 

@@ -37,6 +37,7 @@ from node.protocol.certificate import Certificate, SignedVote
 from node.protocol.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.ids import Ballot, NodeId, Position, RefName, RepoId, TxnId, digest_of
 from node.protocol.levels import FINAL
+from node.protocol.locations import Location
 from node.protocol.messages import HistoryEntry
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Base, Outcome, OutcomeKind, VoterReport
@@ -191,7 +192,11 @@ class FakeService:
         since = since if earlier else max(since, self._register(name.key).deleted_at_version)
         return self.entries.get(name.key, [])[since : since + limit]
 
-    async def repositories(self, after: str, limit: int) -> Sequence[Register]:
+    async def where(self, name):
+        of = await self.read(name, Consistency.LINEARIZABLE)
+        return Location(of.repository, of.voters, of.position, True, of.name, of.head, 0), of.voters.nodes
+
+    async def repositories(self, after: str, limit: int, wanted=bool) -> Sequence[Register]:
         self._called("repositories")
         found = sorted(key for key, register in self.registers.items() if register.exists and key > after)
         return [self.registers[key] for key in found[:limit]]

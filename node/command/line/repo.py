@@ -95,6 +95,14 @@ def show(context: typer.Context, name: RepoName, node: At = None, as_json: Json 
 
 
 @app.command()
+def where(context: typer.Context, name: RepoName, node: At = None, as_json: Json = False) -> None:
+    """Show which nodes store a repository, and where it is moving."""
+    from node.command import where as locating
+
+    locating.where(url_of(context, node), name, Output(as_json))
+
+
+@app.command()
 def access(context: typer.Context, name: RepoName, node: At = None, as_json: Json = False) -> None:
     """Show the permissions on a repository and where each comes from."""
     from node.command.access import settings

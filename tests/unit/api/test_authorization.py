@@ -91,6 +91,7 @@ TABLE = {
     ("GET", "/repos/{owner}/{repo}/history"): READERS,
     ("GET", "/repos/{owner}/{repo}/reflog"): READERS,
     ("POST", "/repos/{owner}/{repo}/restore-ref"): WRITERS,
+    ("GET", "/repos/{owner}/{repo}/voters"): READERS,
     ("GET", "/repos/{owner}/{repo}/replicas"): READERS,
     ("GET", "/repos/{owner}/{repo}/access"): ADMINS,
     ("GET", "/repos/{owner}/{repo}/sweep"): READERS,
