@@ -8,6 +8,7 @@ until the nodes have given up their connections. The exit status is 1 if a push 
 """
 
 import argparse
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -45,6 +46,7 @@ def main() -> int:
                 f"{fault} x {options.rounds}: {counts['pushes']} pushes, {counts['refused']} refused, {counts['lost']} lost; "
                 f"longest pause {times['pause_s']['max']} s; in the management UI again within {times['back_s']['max']} s"
             )
+            sys.stderr.write(lines[-1] + "\n")
     tell(result | machine(), options.json, "\n".join(lines))
     return int(any(result[fault]["refused"] or result[fault]["lost"] for fault in options.faults))
 
@@ -97,12 +99,12 @@ def _shown(cluster: Lab, versions: dict[str, int]) -> bool:
     return all(any(each["repository"] == name and each["version"] > old for each in seen) for name, old in versions.items())
 
 
-def _wait_reported(cluster: Lab, cause: str = "") -> None:
+def _wait_reported(cluster: Lab, cause: str = "", nodes: int = len(NODES)) -> None:
     def reported() -> bool:
         seen = [cluster.local(node, "/health")["broker"] for node in NODES]
-        return all(each["state"] == "down" and cause in each["detail"] for each in seen)
+        return sum(each["state"] == "down" and cause in each["detail"] for each in seen) >= nodes
 
-    wait(reported, PATIENCE_S, "every node reports the broker", 0.2)
+    wait(reported, PATIENCE_S, f"{nodes} nodes report the broker", 0.2)
 
 
 @contextmanager
@@ -133,7 +135,8 @@ def _alarmed(cluster: Lab, number: int) -> Iterator[None]:
     rabbitmqctl(cluster.home.broker_folder, "set_vm_memory_high_watermark", "0.000001")
     try:
         yield
-        _wait_reported(cluster, "low on memory")
+        # RabbitMQ blocks a connection when it publishes. A node whose peers were all blocked first publishes nothing.
+        _wait_reported(cluster, "low on memory", len(NODES) - 1)
     finally:
         rabbitmqctl(cluster.home.broker_folder, "set_vm_memory_high_watermark", "0.2")
 
