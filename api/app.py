@@ -29,9 +29,11 @@ from api.rest.bucket import BucketRoutes
 from api.rest.drills import DrillRoutes
 from api.rest.health import HealthRoutes
 from api.rest.hooks import HookRoutes
+from api.rest.quotas import QuotaRoutes
 from api.rest.rejoin import RejoinRoutes
 from api.rest.repair import RepairRoutes
 from api.rest.repositories import RepositoryRoutes
+from api.rest.search import SearchRoutes
 from api.rest.snapshots import SnapshotRoutes
 from api.rest.ssh import SshRoutes
 from api.rest.transactions import TransactionRoutes
@@ -87,6 +89,8 @@ def create_app(
         UndoRoutes(service, config).router,
         TransactionRoutes(service).router,
         AccessRoutes(service, config).router,
+        QuotaRoutes(service).router,
+        SearchRoutes(service, web.workers if web else None).router,
         HookRoutes(service, config).router,
         SnapshotRoutes(service, config).router,
         BucketRoutes(service).router,

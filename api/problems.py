@@ -69,6 +69,7 @@ KINDS = _catalogue(
     ProblemType("upgrade-blocked", 409, "Upgrade blocked", "Start every node with the new version, then try again."),
     ProblemType("ref-not-restored", 409, "Ref not restored", "Check the ref's current value and its protection."),
     ProblemType("body-too-large", 413, "Request body too large", "Send a smaller body."),
+    ProblemType("quota-exceeded", 413, "Quota exceeded", "Free some space, or ask a cluster admin for a larger quota."),
     ProblemType("target-too-long", 414, "Request target too long", "Send a shorter path and query."),
     ProblemType("unsupported-media-type", 415, "Unsupported media type", "Send application/json, not compressed."),
     ProblemType("wrong-host", 421, "Not a name of this node", "Use the node's own address, or set public_url on the node."),

@@ -28,6 +28,7 @@ from node.ports.errors import (
     AccessRefused,
     Busy,
     FetchBroke,
+    QuotaExceeded,
     ReadUnavailable,
     RepositoryAbsent,
     StorageError,
@@ -136,6 +137,8 @@ def as_problem(error: Exception) -> Problem:
         case ReadUnavailable():
             slug = "version-not-reached" if isinstance(error, VersionNotReached) else "read-unavailable"
             return problem(slug, f"{_sentence(str(error))}.", headers=position_headers(error.position))
+        case QuotaExceeded():
+            return problem("quota-exceeded", f"{_sentence(str(error))}.")
         case Busy():
             return problem("busy", f"{_sentence(str(error))}.")
         case StorageError() | FetchBroke():

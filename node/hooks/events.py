@@ -34,6 +34,8 @@ class Movement:
     by: set[str] = field(default_factory=set)
     refs: dict[RefName, tuple[Oid, Oid]] = field(default_factory=dict)
     changes_left_out: int = 0
+    last: dict[RefName, tuple[str, int]] = field(default_factory=dict)
+    """Who moved each ref last, and when, in milliseconds."""
 
     @property
     def is_event(self) -> bool:
@@ -46,10 +48,12 @@ class Movement:
         for request in change.requests:
             moves = [update for update in request.updates if update.old != update.new]
             self.pushes += bool(moves)
+            pushed = client_of(request.actor) or request.actor, request.at_ms
             if moves or not self.exists:
-                self.by.add(client_of(request.actor) or request.actor)
+                self.by.add(pushed[0])
             for update in moves:
                 self.refs[update.ref] = self.refs.get(update.ref, (update.old,))[0], update.new
+                self.last[update.ref] = pushed
 
     def body(self, name: str, node_url: str) -> bytes:
         """If changes are left out, it is not known where refs have ended: none is listed."""

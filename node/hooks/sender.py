@@ -214,12 +214,12 @@ class Sender:
 
     async def _send(self, backlog: Backlog, repository: RepoId, version: int) -> None:
         taken = self._marks.of(backlog.id, repository).taken
-        reception = await self.delivery.tell(backlog.name, backlog.hook, repository, taken, version)
-        if reception is None:
+        told = await self.delivery.tell(backlog.name, backlog.hook, repository, taken, version)
+        if told is None:
             self._mark([HookMark(backlog.id, repository, taken, version)])
-        elif reception.ok:
+        elif (reception := told.reception).ok:
             backlog.taken()
-            self._mark([HookMark(backlog.id, repository, version, version)])
+            self._mark([HookMark(backlog.id, repository, told.version, told.version)])
         else:
             if not backlog.trouble:
                 log.warning("hook event not taken", hook=backlog.name, repository=repository, reason=reception.said)

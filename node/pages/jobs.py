@@ -43,6 +43,10 @@ class Job(msgspec.Struct, frozen=True):
     page: int = 1
     query: str = ""
     names_only: bool = False
+    regex: bool = False
+    ignore_case: bool = True
+    lines: int = 0
+    """The most matches that a search returns."""
     source: bool = False
     """Show the source of a document or an SVG image."""
     base: str = ""

@@ -23,6 +23,7 @@ MAKERS: Mapping[str, Callable[[Git, Job], Made]] = {
     "compare": commits.compare,
     "refs": refs.make,
     "find": search.make,
+    "grep": search.as_json,
     "blame": blame.make,
     "blob": downloads.blob,
     "patch": downloads.patch,

@@ -162,6 +162,10 @@ class FileRefused(NodeError):
     """A large file was refused: its bytes do not have its SHA-256."""
 
 
+class QuotaExceeded(NodeError):
+    """The write does not fit into a quota. The message names usage and limit."""
+
+
 class FileTooLarge(FileRefused):
     """A limit of large files is reached."""
 

@@ -224,6 +224,10 @@ class Journal(Protocol):
         """Existing repositories after ``after``, sorted by key; without their refs, packs, large files and locks."""
         ...
 
+    async def sizes(self, repositories: Sequence[RepoId]) -> Mapping[RepoId, int]:
+        """The bytes of the packs, indexes and large files that each of them lists."""
+        ...
+
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
         """Existing repositories with a sequence below ``before``, the highest first."""
         ...

@@ -18,6 +18,7 @@ from node.ports.levels import Upgrades
 from node.ports.lfs import Forked, LargeFiles, Locks
 from node.ports.objects import Stored
 from node.ports.overview import Overview
+from node.ports.quotas import Quotas
 from node.ports.snapshots import Snapshots
 from node.protocol.ids import ZERO_OID, NodeId, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.levels import FINAL, Levels
@@ -277,6 +278,9 @@ class Service(Protocol):
 
     @property
     def locks(self) -> Locks: ...
+
+    @property
+    def quotas(self) -> Quotas: ...
 
     async def edit_access(self, by: Credential, patch: Mapping[str, object]) -> Outcome | None:
         """Change accounts, groups and rights (``access/edit.py``). ``None``: everything is so already.

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from itertools import islice
 
 from node.access.edit import Changed, HookAbsent, new_hook
-from node.access.hooks import OPERATOR, PREFIX, Hook, HookName, check_pattern, hook_name
+from node.access.hooks import OPERATOR, PREFIX, Format, Hook, HookName, check_pattern, hook_name
 from node.access.records import Name, RecordRefused
 from node.access.rules import CLUSTER, SELF, Credential, Right, Ruling, Who, right_of
 from node.access.snapshot import Snapshot
@@ -34,7 +34,7 @@ class HookService:
         self._sender = sender
         self._testing: set[str] = set()
 
-    async def add(self, by: Credential, name: str, url: str, repos: Sequence[str]) -> NewHook:
+    async def add(self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None) -> NewHook:
         if self._access.open:
             raise RecordRefused('hooks are access records, and this cluster has none: set access = "tokens"')
         record, made = hook_name(name), list[Hook]()
@@ -42,7 +42,7 @@ class HookService:
         def wished(access: Snapshot, who: Who) -> Changed:
             maker = OPERATOR if who.holder == CLUSTER else who.holder
             now_ms = min(self._context.clock.wall_ms(), self._context.peers.heartbeats.wall_ms())  # ours may be ahead
-            made[:] = [new_hook(access, record, url, repos, maker, now_ms)]
+            made[:] = [new_hook(access, record, url, repos, maker, now_ms, format_)]
             if obstacle := self._sender.delivery.obstacle(made[0]):
                 raise RecordRefused(f"{obstacle}: ask an operator to list it in node.toml on every node")
             return {record: made[0]}

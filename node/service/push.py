@@ -4,6 +4,7 @@
     receive    git checks the pack in a quarantine                          ``storage/git/quarantine.py``
     examine    each new value exists, and its ref may point at it           ``storage/git/ref_targets.py``
     protect    the repository's rules and the operator's program allow it   ``protection.py``
+    reserve    its pack fits into the quotas                                ``quotas.py``
     complete   during a sweep: it brings all that no ref reaches (K3)        ``storage/git/completion.py``
     point      the repository has the large files that it points to (L4)     ``lfs/pointers.py``
     submit     copy large packs to a quorum (O3), let the coordinator decide
@@ -22,8 +23,8 @@ from functools import partial
 from node.access.records import REGISTER
 from node.access.rules import Credential
 from node.maintenance.read_repair import ReadRepair
-from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused
-from node.ports.objects import PushBase, Quarantine
+from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused, QuotaExceeded
+from node.ports.objects import EMPTY_PACK, PushBase, Quarantine
 from node.ports.service import Command
 from node.ports.system import Clock
 from node.protocol.change import ChangeKind, RefUpdate, Request
@@ -32,6 +33,7 @@ from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import MARKED_MEANWHILE, Register
+from node.protocol.repack import size_of
 from node.replica.context import Context
 from node.replica.distribute import Distributor
 from node.replica.host import ReplicaHost
@@ -43,6 +45,7 @@ from node.service.disk import Disk
 from node.service.lfs.pointers import OPTION, lacking_files
 from node.service.protection import Protector, Refusals
 from node.service.pusher import ClientPusher, Pusher
+from node.service.quotas import QuotaService
 from node.service.read import Reads
 from node.service.revalidation import Revalidation
 from node.service.write import Writes
@@ -107,7 +110,9 @@ class Pushes:
         reads: Reads,
         writes: Writes,
         access: Access,
+        quotas: QuotaService,
     ) -> None:
+        self._quotas = quotas
         self._access = access
         self._protector = Protector(context, registry, access)
         self._context = context
@@ -161,6 +166,8 @@ class Pushes:
                 await self._examine(push, quarantine)
             if not push.updates or (request.atomic and push.refusals):
                 return _rejected(txn, push.refusals)
+            if self._quotas.limits(request.name.key):
+                return await self._decide_within_quotas(push, quarantine)
             return await self._decide(push, quarantine)
 
     async def _admit(self, name: RepositoryName) -> ReplicaHost:
@@ -223,6 +230,21 @@ class Pushes:
             refusals |= barred
         push.updates = [update for update in fitting if update.ref not in refusals]
         push.refusals |= refusals
+
+    async def _decide_within_quotas(self, push: _Push, quarantine: Quarantine) -> Outcome:
+        """If the pack does not fit, the push's deletions go on without it."""
+        try:
+            reservation = await self._quotas.reserve(push.request.name.key, sum(map(size_of, quarantine.packs)))
+        except QuotaExceeded as error:
+            push.refusals |= {update.ref: str(error) for update in push.updates if not update.deletes}
+            push.updates = [update for update in push.updates if update.deletes]
+            if not push.updates or (push.request.atomic and push.refusals):
+                return replace(_rejected(push.txn, push.refusals), reason=str(error))
+            await quarantine.discard()
+            async with await self._quarantine(push, EMPTY_PACK, None) as empty:
+                return await self._decide(push, empty)
+        with reservation:
+            return await self._decide(push, quarantine)
 
     async def _decide(self, push: _Push, quarantine: Quarantine) -> Outcome:
         """Submits the push, and again if a sweep began while it waited."""

@@ -24,6 +24,7 @@ from node.protocol.quorum import VoterSet
 from node.protocol.refs import EMPTY
 from node.protocol.register import NO_PACKS, Register
 from node.protocol.set_aside import SetAside, harder
+from node.service.quotas import stored_bytes
 from node.storage.journal.deferred import Deferred, Notes
 from node.storage.journal.group_commit import LINGER_S, RETRY_S
 from node.storage.journal.writes import check_step
@@ -269,6 +270,11 @@ class MemoryJournal:
         registers = [row.register for _, row in sorted(self._rows.items()) if row.register and row.register.exists]
         page = [register for register in registers if register.repository > after][:limit]
         return [replace(register, refs=EMPTY, packs=NO_PACKS, files=NO_FILES, locks=NO_LOCKS) for register in page]
+
+    async def sizes(self, repositories: Sequence[RepoId]) -> dict[RepoId, int]:
+        self._read_history()
+        rows = {key: self._rows.get(key) for key in repositories}
+        return {key: stored_bytes(row.register) if row and row.register else 0 for key, row in rows.items()}
 
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
         self._read_history()

@@ -23,6 +23,7 @@ from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReach
 from node.ports.journal import TransactionRecord
 from node.ports.levels import MemberLevels, UpgradeState
 from node.ports.lfs import Forked
+from node.ports.quotas import QuotaUsage
 from node.ports.service import (
     AccessControl,
     AccessLogPage,
@@ -97,6 +98,7 @@ class FakeService:
     access_changes: list[RecordChange] = field(default_factory=list)
     access: AccessControl = field(default_factory=lambda: FakeAccess())
     upgrade: FakeUpgrades = field(default_factory=FakeUpgrades)
+    quotas: "FakeQuotas" = field(default_factory=lambda: FakeQuotas())
     hooks: FakeHooks = field(default_factory=FakeHooks)
     _numbers: "count[int]" = field(default_factory=lambda: count(1))
 
@@ -305,3 +307,8 @@ def committed(txn: TxnId, version: int, rejections: tuple[tuple[RefName, str], .
     votes = tuple(VoterReport(node, "yes") for node in VOTERS.nodes)
     position = Position(version, digest_of(str(version)))
     return Outcome(OutcomeKind.COMMITTED, txn, 2, 3, votes, position, rejections=rejections)
+
+
+class FakeQuotas:
+    async def usage(self, name: str) -> QuotaUsage:
+        return QuotaUsage(1000, None)

@@ -189,6 +189,26 @@ def job(
 
 
 @app.command()
+def search(
+    context: typer.Context,
+    name: RepoName,
+    text: Annotated[str, typer.Argument(help="The text to find.")],
+    rev: Annotated[str, typer.Option(help="A branch, tag or commit.")] = "HEAD",
+    path: Annotated[str, typer.Option(help="Search only this file or directory.")] = "",
+    regex: Annotated[bool, typer.Option("--regex", "-E", help="TEXT is a POSIX extended regular expression.")] = False,
+    ignore_case: Annotated[bool, typer.Option("--ignore-case", "-i", help="Match upper and lower case alike.")] = False,
+    limit: Annotated[int, typer.Option(min=1, max=1000, help="Number of lines to show.")] = 100,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Find lines in a repository's text files, like git grep, without a clone."""
+    from node.command.search import search as run
+
+    url = url_of(context, node)
+    run(url, name, text, Output(as_json), rev=rev, path=path, regex=regex, ignore_case=ignore_case, limit=limit)
+
+
+@app.command()
 def reflog(
     context: typer.Context,
     name: RepoName,

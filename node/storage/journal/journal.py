@@ -22,7 +22,7 @@ may speak is not decided here; see ``docs/rules.md``.
 
 import asyncio
 import sqlite3
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -317,6 +317,9 @@ class SqliteJournal:
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
         return await self._ask_history(lambda db: reads.repositories(db, after, limit))
+
+    async def sizes(self, repositories: Sequence[RepoId]) -> Mapping[RepoId, int]:
+        return await self._ask_history(lambda db: {each: reads.size_bytes(db, each) for each in repositories})
 
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
         return await self._ask_history(lambda db: reads.latest(db, before, limit))

@@ -170,6 +170,13 @@ def repositories(db: sqlite3.Connection, after: str, limit: int) -> list[Registe
     return [register_of(row) for row, value_sum in found if row.value_sum == value_sum]
 
 
+def size_bytes(db: sqlite3.Connection, repository: RepoId) -> int:
+    """For quotas only: no checksum is looked at."""
+    packs = "SELECT total(size_bytes + index_size_bytes) FROM packs WHERE repository = ?"
+    files = "SELECT total(size_bytes) FROM files WHERE repository = ?"
+    return sum(int(db.execute(query, (repository,)).fetchone()[0]) for query in (packs, files))
+
+
 def latest(db: sqlite3.Connection, before: int | None, limit: int) -> list[Changed]:
     """For a list only: no checksum is looked at. A name that does not fit its key is left out."""
     rows = map(Changed._make, db.execute(_READ_LATEST, (2**62 if before is None else before, limit)))

@@ -36,6 +36,7 @@ WORLD = access(
         "eve": user("eve"),
         "gone": user("gone", disabled=True),
         "late": {"kind": "user", "tokens": {"old": tokens("late", "all")["all"] | {"ends": "2027-05-31"}}},
+        "job": {"kind": "user", "admin": True, "tokens": {"t": tokens("job", "write")["write"] | {"refs": ["refs/heads/x"]}}},
         "acme": group(ada="admin", bob="write"),
         "rivals": group(eve="admin"),
         "acme/web": {"tokens": tokens("acme/web", "read")},
@@ -54,6 +55,7 @@ COLUMNS = {
     "revoked": "what",
     "root": "root-all",
     "operator": "gqo_",
+    "limited": "job-write",  # a cluster admin's token for some refs
 }
 """Who comes, and what they show."""
 
@@ -64,7 +66,8 @@ OK, NO, HIDDEN, ACCOUNT = 0, 403, 404, 401
 
 def expected(line: str) -> dict[str, int]:
     words = {".": OK, "401": ACCOUNT, "403": NO, "404": HIDDEN}
-    return dict(zip(COLUMNS, (words[word] for word in line.split()), strict=True))
+    row = [words[word] for word in line.split()]
+    return dict(zip(COLUMNS, (*row, row[2]), strict=True))  # a limited token gets as far as a writer
 
 
 # What the authorizer says. "." lets in; the handler may still refuse.
@@ -92,6 +95,9 @@ TABLE = {
     ("GET", "/repos/{owner}/{repo}/reflog"): READERS,
     ("POST", "/repos/{owner}/{repo}/restore-ref"): WRITERS,
     ("GET", "/repos/{owner}/{repo}/replicas"): READERS,
+    ("GET", "/repos/{owner}/{repo}/search"): READERS,
+    ("GET", "/repos/{owner}/{repo}/quota"): READERS,
+    ("GET", "/-/quotas/{owner}"): ANYBODY | {"reader": NO, "rival": NO},
     ("GET", "/repos/{owner}/{repo}/access"): ADMINS,
     ("GET", "/repos/{owner}/{repo}/sweep"): READERS,
     ("POST", "/repos/{owner}/{repo}/sweep"): ADMINS,

@@ -25,6 +25,9 @@ def test_every_path_of_the_issue_is_there_and_no_internal_one() -> None:
     one = "/repos/{owner}/{repo}"
     found = {(method.upper(), path) for path, methods in DOCUMENT["paths"].items() for method in methods}
     assert found == {
+        ("GET", "/repos/{owner}/{repo}/search"),
+        ("GET", "/repos/{owner}/{repo}/quota"),
+        ("GET", "/-/quotas/{owner}"),
         ("GET", "/health"),
         ("GET", "/-/ssh"),
         ("GET", "/-/upgrade"),
