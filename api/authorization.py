@@ -65,6 +65,8 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", f"{_ONE}/reflog"): Needs(Right.READ, On.REPOSITORY),
     ("POST", f"{_ONE}/restore-ref"): Needs(Right.WRITE, On.REPOSITORY),
     ("GET", f"{_ONE}/replicas"): Needs(Right.READ, On.REPOSITORY),
+    ("GET", f"{_ONE}/search"): Needs(Right.READ, On.REPOSITORY),
+    ("GET", f"{_ONE}/quota"): Needs(Right.READ, On.REPOSITORY),
     ("GET", f"{_ONE}/access"): Needs(Right.ADMIN, On.REPOSITORY),
     ("GET", f"{_ONE}/sweep"): Needs(Right.READ, On.REPOSITORY),
     ("POST", f"{_ONE}/sweep"): Needs(Right.ADMIN, On.REPOSITORY),
@@ -75,6 +77,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/access/log"): ANYBODY,  # changes of these
     ("PATCH", "/access"): ANYBODY,  # the body names the records
     ("POST", "/tokens"): ANYBODY,  # the body names the holder
+    ("GET", "/-/quotas/{owner}"): ANYBODY,  # that they may read
     ("GET", "/hooks"): ANYBODY,  # their own
     ("POST", "/hooks"): ANYBODY,  # the body names the repositories
     ("DELETE", "/hooks/{hook}"): ANYBODY,  # its record names the maker

@@ -16,7 +16,7 @@ import typer
 from node import __version__
 from node.command import client
 from node.command.credential_store import CredentialStore
-from node.command.line import access, backup, broker, group, hook, key, lfs, login, repo, ssh, token, tx, upgrade, user
+from node.command.line import access, backup, broker, group, hook, key, lfs, login, quota, repo, ssh, token, tx, upgrade, user
 from node.command.line.options import (
     At,
     Json,
@@ -46,7 +46,7 @@ app = typer.Typer(
     pretty_exceptions_enable=False,
     rich_markup_mode="rich",
 )
-for each in (repo, user, group, token, key, ssh, lfs, access, hook, tx, broker, backup, upgrade):
+for each in (repo, user, group, token, key, ssh, lfs, access, hook, quota, tx, broker, backup, upgrade):
     app.add_typer(each.app, name=each.__name__.rpartition(".")[2])
 for command in (backup.restore, login.login, login.whoami, login.logout):
     app.command()(command)

@@ -115,7 +115,15 @@ class RepositoryRoutes:
             openapi_extra=create_body(),
             responses=documented(
                 {201: Created, 202: Unsettled},
-                ("bad-name", "repository-exists", "repository-absent", "read-unavailable", *BODY_PROBLEMS, *WRITE_PROBLEMS),
+                (
+                    "bad-name",
+                    "repository-exists",
+                    "repository-absent",
+                    "quota-exceeded",
+                    "read-unavailable",
+                    *BODY_PROBLEMS,
+                    *WRITE_PROBLEMS,
+                ),
                 headers={202: ("Location",), 201: (VERSION_HEADER, DIGEST_HEADER)},
             ),
         )

@@ -32,7 +32,7 @@ class Web:
     def __init__(self, service: Service, config: Config, workers: Workers) -> None:
         self._service = service
         self._config = config
-        self._workers = workers
+        self.workers = workers
         self._rate_limiter = RateLimiter(config)
         self._watchers = authorization.Watchers(64)
         self._ready: asyncio.Task[None] | None = None
@@ -56,7 +56,7 @@ class Web:
         check_host(scope, self._config)
         self._ready = self._ready or asyncio.create_task(asyncio.to_thread(_load))
         await asyncio.shield(self._ready)
-        req = PageRequest(Request(scope, receive), self._service, self._config, self._workers)
+        req = PageRequest(Request(scope, receive), self._service, self._config, self.workers)
         try:
             answer = await self._answer(req)
         except ClientDisconnect:

@@ -34,6 +34,7 @@ from node.service.lfs.locks import LockService
 from node.service.outcomes import Outcomes
 from node.service.overview import NodeOverview
 from node.service.push import Pushes
+from node.service.quotas import QuotaService
 from node.service.read import Reads
 from node.service.shared_fetches import Fetches
 from node.service.snapshots import NodeSnapshots
@@ -77,7 +78,8 @@ class ClientService:
         self.writes = writes = Writes(context, registry, records, disk, read_repair, reads, access)
         self.snapshots = NodeSnapshots(context, registry, reads, writes)
         self.set_head, self.mark, self.check_push = writes.set_head, writes.mark, writes.check
-        pushes = Pushes(context, registry, distributor, disk, read_repair, reads, writes, access)
+        self.quotas = quotas = QuotaService(context, access)
+        pushes = Pushes(context, registry, distributor, disk, read_repair, reads, writes, access, quotas)
         self.push = pushes.push
         self.access = access
         edits = AccessEdits(
@@ -87,9 +89,9 @@ class ClientService:
         self.transaction, self.outcome_at = outcomes.transaction, outcomes.at
         self.create, self.delete = edits.create, edits.delete
         self.edit_access, self.create_token = edits.edit, edits.create_token
-        self.files = LargeFileService(context, relays, bucket, disk, writes, access)
+        self.files = LargeFileService(context, relays, bucket, disk, writes, access, quotas)
         self.locks = LockService(context, reads, writes, access)
-        self.fork = Forks(context, registry, distributor, reads, writes, access, edits).fork
+        self.fork = Forks(context, registry, distributor, reads, writes, access, edits, quotas).fork
         self.hooks = HookService(context, access, edits, sender)
         self.access_log = AccessLogReader(context, registry, reads).page
 

@@ -9,6 +9,7 @@ It takes ``WRITE`` on the parent: packs also hold commits that no ref reaches an
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from typing import Any
 
@@ -31,6 +32,7 @@ from node.replica.registry import Registry
 from node.service.access import Access
 from node.service.access_edits import AccessEdits
 from node.service.concurrency_limiter import ConcurrencyLimiter
+from node.service.quotas import QuotaService, stored_bytes
 from node.service.read import Reads
 from node.service.write import Writes
 
@@ -60,10 +62,12 @@ class Forks:
         writes: Writes,
         access: Access,
         edits: AccessEdits,
+        quotas: QuotaService,
     ) -> None:
         self.context, self.registry, self.distributor, self.reads, self.writes = context, registry, distributor, reads, writes
         self._access = access
         self._edits = edits
+        self._quotas = quotas
         self._limiter = ConcurrencyLimiter(
             "forks", at_once=FORKS_MAX, at_once_each=1, waiting=FORKS_WAITING_MAX, wait_s=FORK_WAIT_S
         )
@@ -76,12 +80,15 @@ class Forks:
             await self._access.require(by, Right.ADMIN if archived else Right.WRITE, source.key)
             return await self._access.require(by, Right.ADMIN, name.key)
 
-        async with self._limiter.turn(name.key, client_of((await admit()).name)):
+        async with self._limiter.turn(name.key, client_of((await admit()).name)), AsyncExitStack() as stack:
             parent = await self.reads.read(source, Consistency.LINEARIZABLE)
             if len(parent.packs) > PACKS_PER_REQUEST_MAX:
                 raise ReadUnavailable(f"{source} has too many packs for a fork; try again after the next repack")
             if await self.context.store.files.lacking([each.file for each in parent.files.values() if not each.file.upload]):
                 raise ReadUnavailable(f"this node lacks large files of {source}; ask another node, or see: gitquorum doctor")
+            if self._quotas.limits(name.key):  # an earlier try may have stored a part
+                lacking_bytes = max(0, stored_bytes(parent) - await self._quotas.count(name.key))
+                stack.enter_context(await self._quotas.reserve(name.key, lacking_bytes))
             created = await self._edits.create(name, by=by, head=parent.head, key=key, parent=source.key)
             if created.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
                 return Forked(created, parent)
