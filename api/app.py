@@ -32,9 +32,11 @@ from api.rest.bucket import BucketRoutes
 from api.rest.drills import DrillRoutes
 from api.rest.health import HealthRoutes
 from api.rest.hooks import HookRoutes
+from api.rest.quotas import QuotaRoutes
 from api.rest.rejoin import RejoinRoutes
 from api.rest.repair import RepairRoutes
 from api.rest.repositories import RepositoryRoutes
+from api.rest.search import SearchRoutes
 from api.rest.snapshots import SnapshotRoutes
 from api.rest.ssh import SshRoutes
 from api.rest.transactions import TransactionRoutes
@@ -104,6 +106,8 @@ def create_app(
         VoterRoutes(service).router,
         TransactionRoutes(service).router,
         AccessRoutes(service, config).router,
+        QuotaRoutes(service).router,
+        SearchRoutes(service, web.workers if web else None).router,
         HookRoutes(service, config).router,
         SnapshotRoutes(service, config).router,
         BucketRoutes(service).router,

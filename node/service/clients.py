@@ -37,6 +37,7 @@ from node.service.names import NameService
 from node.service.outcomes import Outcomes
 from node.service.overview import NodeOverview
 from node.service.push import Pushes
+from node.service.quotas import QuotaService
 from node.service.read import Reads
 from node.service.routing import NodeRouting
 from node.service.shared_fetches import Fetches
@@ -84,7 +85,8 @@ class ClientService:
         self.repositories, self.where, context.locator.answer = directory.repositories, directory.where, directory.locations
         self.snapshots = NodeSnapshots(context, registry, reads, writes)
         self.set_head, self.mark, self.check_push = writes.set_head, writes.mark, writes.check
-        pushes = Pushes(context, registry, distributor, disk, read_repair, reads, writes, access)
+        self.quotas = quotas = QuotaService(context, access)
+        pushes = Pushes(context, registry, distributor, disk, read_repair, reads, writes, access, quotas)
         self.push = pushes.push
         self.access = access
         writer = ListWriter(context, access, reads, writes, pushes)
@@ -96,9 +98,9 @@ class ClientService:
         self.names = names = NameService(context, access, reads, writes, edits, writer)
         self.create, self.delete = names.create, names.delete
         self.edit_access, self.create_token = edits.edit, edits.create_token
-        self.files = LargeFileService(context, relays, bucket, disk, writes, access)
+        self.files = LargeFileService(context, relays, bucket, disk, writes, access, quotas)
         self.locks = LockService(context, reads, writes, access)
-        self.fork = Forks(context, registry, distributor, reads, writes, access, names).fork
+        self.fork = Forks(context, registry, distributor, reads, writes, access, names, quotas).fork
         self.hooks = HookService(context, access, edits, sender)
         self.access_log = AccessLogReader(context, registry, reads).page
 
