@@ -176,9 +176,8 @@ class Coordinator:
         C7: of two nodes that claim at once, the one wins that has lost more often."""
         if self.state is State.IDLE or self.state is State.WAITING:
             self._move(Trigger.WORK)
-        self._seen_round = (
-            max(self._seen_round, self.record.promised.round, self.register.voters.first_round) + 1 + self._pauses
-        )
+        self._seen_round = max(self._seen_round, self.register.voters.first_round)  # P11
+        self._seen_round = max(self._seen_round, self.record.promised.round) + 1 + self._pauses
         self._ballot = Ballot(self._seen_round, self.me, 0)
         self._promises = Promises()
         self._found = None
@@ -372,13 +371,13 @@ class Coordinator:
         self._out += self._clients.on_aborted(now)
 
     def _on_refused(self, sender: NodeId, refused: Refused, now: float) -> None:
-        if (moved := refused.moved) and moved.voters.number > self.register.voters.number:
+        if refused.ballot != self._ballot or self.state in _BETWEEN_CLAIMS:
+            self._note(f"refusal of {sender} at {refused.ballot} is late")
+        elif (moved := refused.moved) and moved.voters.number > self.register.voters.number:
             holders = tuple(dict.fromkeys((*moved.voters.others(self.me), sender)))
             self._out.append(CatchUp(moved.committed.version, holders, known_committed=moved.committed))
         elif refused.promised.set_number > self.register.voters.number:
             self._note(f"{sender} has promised for a later set")  # P11: not a round to outbid; a resend gets ``moved``
-        elif refused.ballot != self._ballot or self.state in _BETWEEN_CLAIMS:
-            self._note(f"refusal of {sender} at {refused.ballot} is late")
         elif refused.promised > self._ballot and not refused.promised.owned_by_same(self._ballot):
             self._seen_round = max(self._seen_round, refused.promised.round)
             self._pause(now)

@@ -39,7 +39,7 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
     number: int = 0
     """How many handovers have led to it."""
     listed: int = 0
-    """The version of the node list that it was computed from."""
+    """P16: the version of the node list that it was computed from."""
 
     def __post_init__(self) -> None:
         if not self.nodes or list(self.nodes) != sorted(set(self.nodes)):

@@ -73,10 +73,10 @@ def _quorum_minus_one() -> Iterator[None]:
 def _late_votes() -> Iterator[None]:
     right = Coordinator._on_vote
 
-    def on_vote(self: Coordinator, sender: Any, vote: Any, now: float) -> None:
+    def on_vote(self: Coordinator, sender: Any, vote: Any, known: Any, now: float) -> None:
         doubt = self._clients.doubt
         if doubt is None or vote.ballot != doubt.proposal.ballot or self._proposal is doubt.proposal:
-            right(self, sender, vote, now)
+            right(self, sender, vote, known, now)
             return
         if vote.kind is VoteKind.YES:
             first = doubt.proposal
