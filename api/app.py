@@ -33,12 +33,12 @@ from api.rest.quotas import QuotaRoutes
 from api.rest.rejoin import RejoinRoutes
 from api.rest.repair import RepairRoutes
 from api.rest.repositories import RepositoryRoutes
-from api.rest.search import SearchRoutes
 from api.rest.snapshots import SnapshotRoutes
 from api.rest.ssh import SshRoutes
 from api.rest.transactions import TransactionRoutes
 from api.rest.undo import UndoRoutes
 from api.rest.upgrade import UpgradeRoutes
+from api.search import SearchRoutes
 from api.server.middleware import RequestMiddleware, explained
 from api.sub_path import SubPath
 from api.web.app import Web
