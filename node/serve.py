@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
+from typing import cast
 
 import structlog
 from pydantic import ValidationError
@@ -35,10 +36,11 @@ from broker.amqp import AmqpTransport
 from broker.codec import Codec
 from broker.direct import DirectTransport, HttpPeers
 from broker.direct_server import DirectServer
+from node.access.nodes import NodeRecord
 from node.common.logs import configure
 from node.config import Config, plain
 from node.crypto.host_keys import HostKeys
-from node.crypto.keys import KeyRefused, Keyring, read_hook_key, read_private
+from node.crypto.keys import KeyRefused, Keyring, public_text, read_hook_key, read_private
 from node.crypto.peer_tls import PeerTls
 from node.crypto.tls import CertificateRefused, ServerCertificate
 from node.hooks.receivers import HttpReceivers
@@ -53,6 +55,7 @@ from node.ports.hooks import HookEdges
 from node.ports.large_files import Bucket
 from node.ports.transport import Direct, DirectEndpoint, Transport
 from node.protocol.ids import NodeId
+from node.protocol.messages import Ping, Pong
 from node.runtime import Runtime
 from node.storage.environment import check_environment
 from node.storage.git.process import GitLimits
@@ -73,6 +76,8 @@ log = structlog.get_logger()
 SWITCH_INTERVAL_S = 0.0001
 """A busy event loop must not take the interpreter lock from the journal's thread each time SQLite releases it. With Python's
 default of 5 ms, a push beside a saturated loop took 41 s; with this value, 7 ms."""
+
+PROBE_S = 10.0
 
 M_ARENA_MAX = -8
 """From malloc.h."""
@@ -118,6 +123,8 @@ def take_descriptors() -> None:
 
 
 async def _serve(config: Config) -> None:
+    if (known := await asyncio.to_thread(load_nodes, config.data_dir)) and config.me in known.having("removed"):
+        raise NodeError(f"{config.me} was removed from its cluster; to use this machine again, add it as a new node")
     signer, certificate = _keyring(config), ServerCertificate.of(config)
     hook_key = read_hook_key(config.hook_key) if config.hook_targets else b""
     host_keys = HostKeys(config.ssh_host_keys) if config.ssh_url else None
@@ -185,6 +192,7 @@ async def _live(
         host_keys=host_keys,
         bucket=_bucket(config),
         nodes=nodes,
+        probe=partial(_probe, config, signer, epochs),
     )
     direct: DirectEndpoint = DirectServer(codec, runtime.serving, transport=over_http)
     if isolation is not None:
@@ -255,7 +263,7 @@ async def _metrics(config: Config, runtime: Runtime, adapters: Source) -> AsyncI
     if config.metrics_port is None:
         yield
         return
-    with closing(Scrapes(config, (runtime.readings, adapters))) as scrapes:
+    with closing(Scrapes(config, (runtime.readings, adapters), runtime.nodes)) as scrapes:
         async with MetricsPort(scrapes.text, runtime.status.takes).open(config.metrics_host, config.metrics_port):
             yield
 
@@ -288,6 +296,17 @@ def _keyring(config: Config) -> Keyring:
     public = {NodeId(member.id): member.public_keys for member in config.members}
     retired = {NodeId(member.id): member.retired_keys for member in config.members}
     return Keyring(config.me, read_private(config.private_key), public, retired)
+
+
+async def _probe(config: Config, own: Keyring, epochs: SeenEpochs, node: NodeId, record: NodeRecord) -> Pong:
+    """``ports.Probe``. It has its own keys and connection, so a wrong address disturbs nothing."""
+    signer = Keyring(config.me, own.private, {config.me: [public_text(own.private)], node: record.public_keys})
+    mutual = None if config.mutual_tls == "off" else PeerTls(signer.private, signer.public_keys)
+    peers = HttpPeers(Codec(config.signed_cluster, config.me, signer, epochs), {node: record.url}, mutual=mutual)
+    try:
+        return cast(Pong, await peers.ask(node, Ping(), timeout_s=PROBE_S))
+    finally:
+        await peers.stop()
 
 
 def _bucket(config: Config) -> Bucket | None:

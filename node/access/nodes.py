@@ -6,10 +6,10 @@ from typing import Literal
 import msgspec
 
 from node.access.records import RecordRefused
-from node.protocol.ids import NodeId, RefName
+from node.protocol.ids import NodeId
 from node.protocol.names import check_node_id
 
-NODES_TAG = RefName("refs/tags/nodes")
+NODES_KEY = "nodes"
 LIST_BYTES_MAX = 60 * 1024
 """Enough for about 300 nodes, including removed ones. The list has to fit into a heartbeat."""
 
@@ -28,6 +28,9 @@ class NodeRecord(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_d
     weight: float = 1.0
     former_urls: tuple[str, ...] = ()
     """Addresses that an operator has replaced. A ``members`` setting that still has one of them is overridden."""
+
+    def address(self, configured: str | None) -> str:
+        return self.url if configured is None or configured in self.former_urls else configured
 
 
 class Invitation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

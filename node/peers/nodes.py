@@ -126,7 +126,7 @@ def _merged(listed: NodeRecord, configured: NodeRecord | None) -> NodeRecord:
     retired = tuple(dict.fromkeys((*listed.retired_keys, *configured.retired_keys)))
     return replace(
         listed,
-        url=listed.url if configured.url in listed.former_urls else configured.url,
+        url=listed.address(configured.url),
         public_keys=tuple(key for key in (listed if outdated else configured).public_keys if key not in retired),
         retired_keys=retired,
     )

@@ -17,7 +17,7 @@ from typing import Any
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from node.access.nodes import NodeList
+from node.access.nodes import NodeList, NodeRecord
 from node.access.rules import Credential
 from node.config import Config, Member
 from node.crypto.keys import Keyring, public_text
@@ -26,6 +26,7 @@ from node.peers.epochs import SeenEpochs
 from node.peers.nodes import Nodes
 from node.ports.errors import StorageError
 from node.ports.hooks import HookEdges
+from node.ports.nodes import NodeUpdate
 from node.ports.service import Command, Consistency
 from node.protocol.ids import ZERO_OID, NodeId, Oid, RefName, TxnId
 from node.protocol.names import RepositoryName
@@ -217,12 +218,16 @@ class Cluster:
             Member(id=node, url=f"http://127.0.0.1:{port}", public_keys=public[node]) for port, node in enumerate(nodes, 3001)
         )
         self._settings = {"prepare_timeout_s": 10.0, **settings} if disks else settings  # a voter's thread may stall
+        self.added: dict[NodeId, Member] = {}
         self.boxes = {node: Box(self, node) for node in nodes}
 
     def config(self, node: NodeId) -> Config:
         nowhere = Path("/nowhere")
         settings = {"access": "open", **self._settings}
-        return Config(node_id=node, members=self.members, data_dir=nowhere, private_key=nowhere, **settings)
+        members = self.members
+        if node in self.added:
+            members, settings["existing_cluster"] = (*members, *self.added.values()), True
+        return Config(node_id=node, members=members, data_dir=nowhere, private_key=nowhere, **settings)
 
     def __getitem__(self, node: NodeId) -> Box:
         return self.boxes[node]
@@ -242,6 +247,33 @@ class Cluster:
         for box in self.boxes.values():
             if box.up:
                 await box.runtime.stop()
+
+    # ------------------------------------------------------------ what operators do
+
+    async def new_machine(self, **placement: Any) -> tuple[NodeId, NodeRecord]:
+        """Starts a node that is not listed yet."""
+        count, key = len(self.boxes) + 1, Ed25519PrivateKey.generate()
+        node, record = NodeId(f"node-{count}"), NodeRecord(f"http://127.0.0.1:{3000 + count}", (public_text(key),), **placement)
+        self.added[node] = Member(id=node, url=record.url, public_keys=record.public_keys)
+        self.signers[node] = Keyring(node, key, {each.id: each.public_keys for each in self.config(node).members})
+        self.nodes, self.boxes[node] = (*self.nodes, node), Box(self, node)
+        await self[node].start()
+        return node, record
+
+    async def add_node(self, through: NodeId = A, **placement: Any) -> NodeId:
+        """Returns when the new node is active. ``placement``: its zone and weight."""
+        node, record = await self.new_machine(**placement)
+        await self[through].service.nodes.add("operator", node, record)
+        await until(lambda: all(self[each].runtime.nodes.state(node) == "active" for each in (through, node)), 60, 0.05)
+        return node
+
+    async def drain(self, node: NodeId, through: NodeId = A) -> None:
+        await self[through].service.nodes.update("operator", node, NodeUpdate(draining=True))
+
+    async def rebalanced(self, through: NodeId = A, timeout_s: float = 300.0) -> None:
+        async with asyncio.timeout(timeout_s):
+            while not (await self[through].service.nodes.survey()).settled:  # noqa: ASYNC110
+                await asyncio.sleep(1.0)
 
     # ------------------------------------------------------------ what clients do
 

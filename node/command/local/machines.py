@@ -75,7 +75,7 @@ def _node_toml(me: Member, members: Sequence[Member], cluster: str) -> str:
         "# Made by gitquorum init --url. Every setting is described in docs/reference.md.",
         f"node_id = {toml_string(me.id)}",
         f"cluster = {toml_string(cluster)}",
-        f"host = {toml_string(_host(me.url))}",
+        f"host = {toml_string(listen_host(me.url))}",
         f"port = {urlsplit(me.url).port or 443}",
         "# ssh_port = 3021  # turns on git over SSH: docs/ssh.md",
         'data_dir = "data"',
@@ -91,7 +91,7 @@ def _node_toml(me: Member, members: Sequence[Member], cluster: str) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _host(url: str) -> str:
+def listen_host(url: str) -> str:
     """Where a node listens: everywhere, unless its URL has a loopback address."""
     host = urlsplit(url).hostname or ""
     with suppress(ValueError):  # a name

@@ -14,7 +14,7 @@ from tests.kit.asgi import Answer, ask
 from tests.kit.fake_service import FakeService, make_config
 
 READS = {path: methods["get"] for path, methods in openapi.document(bare_app())["paths"].items() if "get" in methods}
-NOT_KEPT = {"/-/ssh", "/-/upgrade", "/health", "/livez", "/readyz", "/problems/{slug}"}
+NOT_KEPT = {"/-/nodes", "/-/ssh", "/-/upgrade", "/health", "/livez", "/readyz", "/problems/{slug}"}
 PARTS = {"owner": "ada", "repo": "web", "transaction_id": "tx-1", "slug": "busy"}
 REPO = "/repos/ada/web"
 
