@@ -32,6 +32,7 @@ from api.rest.bucket import BucketRoutes
 from api.rest.drills import DrillRoutes
 from api.rest.health import HealthRoutes
 from api.rest.hooks import HookRoutes
+from api.rest.nodes import NodeRoutes
 from api.rest.quotas import QuotaRoutes
 from api.rest.rejoin import RejoinRoutes
 from api.rest.repair import RepairRoutes
@@ -100,6 +101,7 @@ def create_app(
         app.forwarded = RequestMiddleware(_forwarded(app, config, forwarding, ssh), request_log, "peer")
     routers = [
         HealthRoutes(service, sampler).router,
+        NodeRoutes(service, config).router,
         SshRoutes(service, config).router,
         RepositoryRoutes(service, config).router,
         UndoRoutes(service, config).router,

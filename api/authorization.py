@@ -48,6 +48,7 @@ class Needs(NamedTuple):
 EVERYBODY = Needs(Right.NONE, On.NOTHING)
 ANYBODY = Needs(Right.FETCH, On.SELF)
 ADMIN = Needs(Right.ADMIN, On.CLUSTER)
+OPERATOR = Needs(Right.OPERATOR, On.CLUSTER)
 
 _ONE = "/repos/{owner}/{repo}"
 
@@ -102,7 +103,14 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/drill/isolation"): ADMIN,
     ("PUT", "/drill/isolation"): ADMIN,
     ("DELETE", "/drill/isolation"): ADMIN,
-    ("POST", "/rejoin"): Needs(Right.OPERATOR, On.CLUSTER),
+    ("POST", "/rejoin"): OPERATOR,
+    ("GET", "/-/nodes"): ADMIN,
+    ("POST", "/-/nodes"): OPERATOR,
+    ("PATCH", "/-/nodes"): OPERATOR,
+    ("PATCH", "/-/nodes/{node}"): OPERATOR,
+    ("DELETE", "/-/nodes/{node}"): OPERATOR,
+    ("POST", "/-/invitations"): OPERATOR,
+    ("POST", "/-/join"): EVERYBODY,  # the body is signed with an invitation
 }
 
 GIT = {"git-upload-pack": Right.FETCH, "git-receive-pack": Right.WRITE}

@@ -17,7 +17,24 @@ import typer
 from node import __version__
 from node.command import client
 from node.command.credential_store import CredentialStore
-from node.command.line import access, backup, broker, group, hook, key, lfs, login, quota, repo, ssh, token, tx, upgrade, user
+from node.command.line import (
+    access,
+    backup,
+    broker,
+    group,
+    hook,
+    key,
+    lfs,
+    login,
+    node,
+    quota,
+    repo,
+    ssh,
+    token,
+    tx,
+    upgrade,
+    user,
+)
 from node.command.line.options import (
     At,
     Json,
@@ -48,7 +65,7 @@ app = typer.Typer(
     pretty_exceptions_enable=False,
     rich_markup_mode="rich",
 )
-for each in (repo, user, group, token, key, ssh, lfs, access, hook, quota, tx, broker, backup, upgrade):
+for each in (repo, user, group, token, key, ssh, lfs, access, hook, quota, tx, broker, backup, upgrade, node):
     app.add_typer(each.app, name=each.__name__.rpartition(".")[2])
 for command in (backup.restore, login.login, login.whoami, login.logout):
     app.command()(command)
@@ -223,7 +240,7 @@ def serve(
 @app.command()
 def up(
     context: typer.Context,
-    nodes: Annotated[int | None, typer.Option(help="Number of nodes of a new cluster. Default: 3.")] = None,
+    nodes: Annotated[int | None, typer.Option(help="Number of nodes. An existing cluster grows to it. Default: 3.")] = None,
     base_port: Annotated[int | None, typer.Option(help="Port of node-1 of a new cluster. Default: 3001.")] = None,
     broker: Annotated[
         str | None,

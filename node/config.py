@@ -134,6 +134,15 @@ class Config(BaseSettings):
         default=False,
         description="This node never founds a cluster. With an empty disk, it waits for the list of nodes from one of members.",
     )
+    replicas: int | None = Field(
+        default=None,
+        ge=1,
+        le=64,
+        description="Initial number of copies of each repository. Unset: all nodes. Change it with gitquorum node replicas.",
+    )
+    replace_after_s: float = Field(
+        default=900.0, ge=0, description="A node that is silent for this long has its copies made again elsewhere. 0: never."
+    )
     data_dir: Path = Field(description="Folder for repositories and journal. Only one process may use it.")
     private_key: Path = Field(description="File with this node's Ed25519 private key (PEM). Only its owner may have access.")
     host: str = Field(default="127.0.0.1", description="Address to listen on.")

@@ -27,6 +27,7 @@ from node.maintenance.replica_check import ReplicaChecker
 from node.maintenance.scrub import Scrub
 from node.maintenance.usage import Usage
 from node.membership.membership import Membership
+from node.membership.node_list import NodeListKeeper
 from node.peers.catalog import Catalog
 from node.peers.epochs import SeenEpochs
 from node.peers.fencing import Fence
@@ -38,12 +39,13 @@ from node.peers.retry_budget import RetryBudget
 from node.ports.hooks import HookEdges
 from node.ports.journal import Journal
 from node.ports.large_files import Bucket
+from node.ports.nodes import Probe
 from node.ports.objects import ObjectStore
 from node.ports.system import Clock, Entropy, Signer
 from node.ports.transport import Direct, Transport
 from node.protocol.epochs import MemberState
 from node.protocol.ids import NodeId
-from node.protocol.messages import Pong
+from node.protocol.messages import Ping, Pong
 from node.replica.alarms import Alarms
 from node.replica.context import Context
 from node.replica.damage_signs import DamageSigns
@@ -58,6 +60,7 @@ from node.replica.transactions import Transactions
 from node.service.access import Access
 from node.service.clients import ClientService
 from node.service.disk import Disk
+from node.service.nodes import NodeService
 from node.service.overview import NodeOverview
 from node.service.peers import PeerService
 from node.service.status import NodeStatus
@@ -94,6 +97,7 @@ class Runtime:
         host_keys: HostKeys | None = None,
         bucket: Bucket | None = None,
         nodes: Nodes | None = None,
+        probe: Probe | None = None,
     ) -> None:
         """``epochs`` says who speaks, and adapters read it for every envelope. ``budget`` is given if an adapter retries
         requests by itself, and must share it. ``certificate`` is only watched here, and ``host_keys`` compared."""
@@ -161,6 +165,8 @@ class Runtime:
         records, distributor, relays = Records(context), Distributor(context), Relays(context)
         usage = Usage(context, self._tasks)
         self._overview = overview = NodeOverview(context, registry, records, disk, usage)
+        self._node_list = NodeListKeeper(context)
+        probe = probe or (lambda node, _: peers.ask(node, Ping(), timeout_s=config.suspect_after_s))
         self.service = ClientService(
             context,
             registry,
@@ -175,6 +181,7 @@ class Runtime:
             relays,
             bucket,
             self.membership.upgrade,
+            NodeService(context, self._node_list, disk, probe),
         )
         replacing = PackReplacement(context, registry, distributor)
         self._packing = packing = PackScheduler(context, registry, replacing, self.service.writes.limiter, self._tasks)
@@ -231,6 +238,7 @@ class Runtime:
         spawn(supervisor("the check of the journal's place", self._watch_place))
         spawn(supervisor("the check of signs of damage", self.read_repair.run))
         spawn(supervisor("the cluster level", self.membership.upgrade.run))
+        spawn(supervisor("the list of nodes", self._node_list.run))
         spawn(supervisor("the scrub", self.integrity.run))
         spawn(supervisor("the repairs", self.integrity.run_repairs))
         spawn(supervisor("the download of skipped history", self._backfill.run))
@@ -305,6 +313,7 @@ class Runtime:
 
     def _on_pong(self, peer: NodeId, pong: Pong) -> None:
         self.membership.met(peer, pong)
+        self._node_list.pongs[peer] = pong
         self.hooks.exchange.versions[peer] = pong.version
         self._overview.free_bytes[peer] = pong.free_bytes
         if self._host_keys is not None:

@@ -28,7 +28,7 @@ async def oldest_kept(context: Context, register: Register) -> int:
     low, high = await kept_by_mark(context, register), register.position.version
     while low < high:
         middle = (low + high + 1) // 2
-        if await clocks.committed_before((await _page(context, register, middle - 1, 1))[0], since_ms):
+        if await clocks.committed_before((await _page(context, register, middle - 1, 1))[0], since_ms, register.voters):
             low = middle
         else:
             high = middle - 1

@@ -16,6 +16,7 @@ from node.ports.journal import TransactionRecord
 from node.ports.levels import Upgrades
 from node.ports.lfs import Forked, LargeFiles, Locks
 from node.ports.names import Names
+from node.ports.nodes import NodeAdministration
 from node.ports.objects import Stored
 from node.ports.overview import Overview
 from node.ports.quotas import Quotas
@@ -278,6 +279,9 @@ class Service(Protocol):
 
     @property
     def upgrade(self) -> Upgrades: ...
+
+    @property
+    def nodes(self) -> NodeAdministration: ...
 
     @property
     def snapshots(self) -> Snapshots: ...

@@ -11,6 +11,7 @@ from node.maintenance.read_repair import HEAL_S, ReadRepair
 from node.ports.errors import FetchBroke, ReadUnavailable, RepositoryAbsent, TransportError
 from node.ports.large_files import Bucket
 from node.ports.levels import Upgrades
+from node.ports.nodes import NodeAdministration
 from node.ports.objects import Stored
 from node.ports.service import ReplicaView, Waiting, Wanted
 from node.protocol.ids import NodeId, RepoId
@@ -67,6 +68,7 @@ class ClientService:
         relays: Relays,
         bucket: Bucket | None,
         upgrade: Upgrades,
+        nodes: NodeAdministration,
     ) -> None:
         config, store = context.config, context.store
         self._context = context
@@ -77,6 +79,7 @@ class ClientService:
         self.state = status.state
         self.overview = overview
         self.upgrade = upgrade
+        self.nodes = nodes
         self.reads = reads = Reads(context, registry, read_repair)
         self.read, self.look = reads.read, reads.look
         self.writes = writes = Writes(context, registry, records, disk, read_repair, reads, access)

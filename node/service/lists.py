@@ -114,7 +114,7 @@ class ListWriter:
 
     @property
     def _wanted(self) -> bool:
-        return bool(self._context.config.trash_days)
+        return bool(self._context.config.trash_days or self._context.config.replicas)
 
     async def prepare(self) -> None:
         """Before a creation or deletion: ``catalog.enabled`` is reliable afterwards. A new cluster that asks for the lists

@@ -15,6 +15,7 @@ from msgspec.structs import asdict
 
 from node.access.edit import TokenExists, edited
 from node.access.log import RecordChange
+from node.access.node_edits import NodeChangeRefused
 from node.access.records import check_name, encode, tag_of, tokens_of
 from node.access.rules import Credential, Right, Ruling
 from node.access.tokens import Token, sha256_of
@@ -23,6 +24,7 @@ from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReach
 from node.ports.journal import TransactionRecord
 from node.ports.levels import MemberLevels, UpgradeState
 from node.ports.lfs import Forked
+from node.ports.nodes import ClusterReport
 from node.ports.quotas import QuotaUsage
 from node.ports.service import (
     AccessControl,
@@ -70,6 +72,21 @@ def make_config(tmp_path: Path, **settings: Any) -> Config:
     )
 
 
+class FakeNodes:
+    """A cluster without a list of nodes, which refuses every change."""
+
+    def report(self) -> ClusterReport:
+        return ClusterReport(0, None, (), (), 0, settled=True)
+
+    async def survey(self) -> ClusterReport:
+        return self.report()
+
+    async def _refuse(self, *_: object) -> None:
+        raise NodeChangeRefused("the members are fixed")
+
+    add = invite = join = update = remove = set_replicas = _refuse
+
+
 class FakeUpgrades:
     """A cluster that is already at the highest level."""
 
@@ -98,6 +115,7 @@ class FakeService:
     outcomes_at: dict[tuple[TxnId, Base], TransactionRecord] = field(default_factory=dict)
     access_changes: list[RecordChange] = field(default_factory=list)
     access: AccessControl = field(default_factory=lambda: FakeAccess())
+    nodes: FakeNodes = field(default_factory=FakeNodes)
     upgrade: FakeUpgrades = field(default_factory=FakeUpgrades)
     quotas: "FakeQuotas" = field(default_factory=lambda: FakeQuotas())
     hooks: FakeHooks = field(default_factory=FakeHooks)

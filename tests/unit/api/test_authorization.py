@@ -132,6 +132,13 @@ TABLE = {
     ("PUT", "/drill/isolation"): ROOTS,
     ("DELETE", "/drill/isolation"): ROOTS,
     ("POST", "/rejoin"): OPERATORS,
+    ("GET", "/-/nodes"): ROOTS,
+    ("POST", "/-/nodes"): OPERATORS,
+    ("PATCH", "/-/nodes"): OPERATORS,
+    ("PATCH", "/-/nodes/{node}"): OPERATORS,
+    ("DELETE", "/-/nodes/{node}"): OPERATORS,
+    ("POST", "/-/invitations"): OPERATORS,
+    ("POST", "/-/join"): EVERYBODY,
 }
 
 
