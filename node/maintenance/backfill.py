@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import structlog
 
-from node.maintenance.repair_sources import HISTORY_PAGE, Unrepaired, history_up_to
+from node.maintenance.repair_sources import HISTORY_PAGE, Unrepaired, history_sources, history_up_to, voters_at
 from node.ports.errors import NodeError, TransportError
 from node.protocol.catch_up import HistoryRefused, leading_to
 from node.protocol.ids import Position, RepoId
@@ -66,6 +66,9 @@ class Backfill:
         failed, after = 0, ""
         while self._registry.open and (page := await self._context.journal.with_skipped(after, KEYS_PAGE)):
             for repository in page:
+                if self._context.fence.unrestored(repository):
+                    failed += 1
+                    continue
                 try:
                     self._registry.check()
                     await fill(self._context, repository)
@@ -88,12 +91,18 @@ async def fill(context: Context, repository: RepoId) -> None:
         HistoryRefused: the snapshot does not follow from what this node had before.
     """
     journal = context.journal
+    known: tuple[int, VoterSet] | None = None
     while skipped := await journal.skipped(repository):
         context.fence.check()
         began_at = context.clock.now()
-        (above,) = await journal.history(repository, skipped.stop - 1, 1)
-        entries = await _download(context, repository, above.change.base, min(len(skipped), HISTORY_PAGE))
+        if not (found := await journal.history(repository, skipped.stop - 1, 1)):
+            return  # the copy was deleted meanwhile
+        (above,) = found
+        version = above.change.base.version
+        voters = known[1] if known and known[0] == version else await voters_at(context, repository, version)
+        entries, voters = await _download(context, repository, above.change.base, min(len(skipped), HISTORY_PAGE), voters)
         lowest = entries[0].change.base
+        known = lowest.version, voters
         if lowest.version and lowest.version not in skipped:
             (below,) = await journal.history(repository, lowest.version - 1, 1)
             if below.change.position != lowest:
@@ -102,23 +111,28 @@ async def fill(context: Context, repository: RepoId) -> None:
         await asyncio.sleep(context.clock.now() - began_at)  # pushes have half of the time, at least
 
 
-async def _download(context: Context, repository: RepoId, last: Position, count: int) -> list[HistoryEntry]:
-    """At most ``count`` changes, and at least the one that leads to ``last``."""
-    voters, failures = context.config.voters, []
-    for peer in sorted(voters.others(context.config.me), key=lambda node: node in context.peers.suspected):
+async def _download(
+    context: Context, repository: RepoId, last: Position, count: int, voters: VoterSet
+) -> tuple[list[HistoryEntry], VoterSet]:
+    """At most ``count`` changes, and at least the one that leads to ``last``, where ``voters`` are in force. Also returns the
+    voters in force before them."""
+    failures = []
+    for peer in history_sources(context, repository):
         try:
             entries = await history_up_to(context, peer, repository, last, count)
-            return await _certified(context, leading_to(repository, last, entries), voters)
+            proved = leading_to(repository, last, entries)
+            return proved, await _certified(context, proved, voters)
         except (TransportError, HistoryRefused) as error:
             failures.append(f"{peer}: {error}")
     raise Unrepaired(f"version {last.version} cannot be downloaded ({'; '.join(failures) or 'there is no other voter'})")
 
 
-async def _certified(context: Context, entries: list[HistoryEntry], voters: VoterSet) -> list[HistoryEntry]:
-    """The chain has proved the changes. Their certificates are kept for audits, so they are checked too."""
-    for number, entry in enumerate(entries, 1):
+async def _certified(context: Context, entries: list[HistoryEntry], voters: VoterSet) -> VoterSet:
+    """The chain has proved the changes. Their certificates are kept for audits, so they are checked too (P12)."""
+    for number, entry in enumerate(reversed(entries), 1):
+        voters = entry.change.voters_before(voters)
         if entry.certificate is not None and (reason := entry.certificate.flaw(voters, context.signer.verify_history)):
             raise HistoryRefused(f"the certificate of version {entry.change.position.version} is worthless: {reason}")
         if number % CHECKED_AT_ONCE == 0:
             await asyncio.sleep(0)
-    return entries
+    return voters

@@ -16,7 +16,7 @@ import structlog
 
 from node.common.tasks import Tasks
 from node.ports.errors import Busy, NodeError, PackRefused, StorageError, TransportError
-from node.protocol.catch_up import HistoryRefused, Step, steps
+from node.protocol.catch_up import HistoryRefused, Step, deciders, steps
 from node.protocol.change import Change
 from node.protocol.ids import NodeId, Position
 from node.protocol.messages import History, HistoryPage
@@ -134,7 +134,7 @@ class CatchingUp:
             failures = 0
             while self._here < self._target and self._replica.aside is None:
                 here = self._here
-                await self._once()
+                await self._once(anywhere=failures > 1 and self._context.nodes.listed)
                 await self._applier.place(self._here - APPLY_BEHIND_MAX, APPLY_WAIT_S, patient=True)
                 failures = 0 if self._here > here else failures + 1
                 if failures:
@@ -146,10 +146,13 @@ class CatchingUp:
             self._holders = ()
             self._known_committed.clear()
 
-    async def _once(self) -> None:
+    async def _once(self, *, anywhere: bool) -> None:
+        """``anywhere``: the repository may have moved on from all holders that are known here."""
         replica, suspected = self._replica, self._context.peers.suspected
-        known = dict.fromkeys((*self._holders, *(peer for peer in replica.peers if peer not in suspected)))
-        holders = tuple(sorted(known, key=lambda peer: peer in suspected))
+        members = self._context.peers.others
+        peers = (*replica.peers, *(sorted(members) if anywhere else ()))
+        known = dict.fromkeys((*self._holders, *(peer for peer in peers if peer not in suspected)))
+        holders = tuple(sorted((peer for peer in known if peer in members), key=lambda peer: peer in suspected))
         try:
             try:
                 await self._learn(holders)
@@ -250,11 +253,8 @@ async def _pages(
 
 
 def _proved(context: Context, here: Register, page: HistoryPage, known_committed: Collection[Position]) -> list[Step]:
-    voters = next((entry.change.voters for entry in page.entries if entry.change.voters is not None), here.voters)
-    if here.position.version > 0:
-        voters = here.voters
-    verify = context.signer.verify_history
-    proved = steps(here.position, page, lambda _, certificate: certificate.flaw(voters, verify), known_committed)
+    voters, verify = deciders(here, page.entries), context.signer.verify_history
+    proved = steps(here.position, page, lambda change, proof: proof.flaw(voters[change.base], verify), known_committed)
     if not proved:
         raise CatchUpFailed("the page holds no certified change")
     return proved

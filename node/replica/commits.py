@@ -52,6 +52,10 @@ class Commits:
                 context.faults.hit(FaultPoint.BEFORE_COMMIT_SENT)
         if effect.snapshot or change.kind is not ChangeKind.UPDATE:
             self._tell_files(effect)
+            if effect.snapshot or change.kind in (ChangeKind.CREATE, ChangeKind.DELETE, ChangeKind.HANDOVER):
+                context.transfers.changed.set()
+            if change.kind is ChangeKind.HANDOVER:
+                context.transfers.touch(change.repository)
         if effect.snapshot:
             self._applier.skip_to(effect.register)
             context.skipped.set()

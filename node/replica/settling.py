@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from node.common.bounded_dict import BoundedDict
+from node.peers.majority import VotersChanged
 from node.ports.errors import ReadUnavailable, VersionNotReached
 from node.protocol.ids import Ballot, NodeId, Position, RepoId, TxnId
 from node.protocol.messages import Status
@@ -73,7 +74,10 @@ class Settling:
                 break
             if not may_settle:
                 return Fate(OutcomeKind.UNKNOWN, f"version {base} is still the last one; ask with a token that may write")
-            answers = await self._context.majority.answers(replica.register.voters, replica.status())
+            try:
+                answers = await self._context.majority.answers(replica.register.voters, replica.status())
+            except VotersChanged:
+                continue  # the next read follows the handover
             if ballot := self._blocked(replica, answers, base, promised):
                 return Fate(OutcomeKind.ABORTED, f"no change was accepted on version {base} by a blocking set at {ballot}")
             self._settle(replica, base)
