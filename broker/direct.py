@@ -47,7 +47,7 @@ STOP_S = 0.5
 
 _log = logging.getLogger(__name__)
 
-_BULK = frozenset(("stage", "history"))
+_BULK = frozenset(("stage", "history", "make-copy", "delegate"))
 
 
 class HttpPeers:

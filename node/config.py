@@ -351,6 +351,12 @@ class Config(BaseSettings):
         default=21_600.0, description="Interval between scrubs. A scrub checks everything that the node stores."
     )
     scrub_bytes_per_s: float = Field(default=8 * 1024**2, ge=1024, description="Maximum rate at which a scrub reads packs.")
+    move_bytes_per_s: float = Field(
+        default=64 * 1024**2, ge=1024**2, description="Rate at which a node receives moved repositories. Halved during writes."
+    )
+    move_disk_share_max: float = Field(
+        default=0.85, gt=0, le=1, description="A node whose disk is fuller takes no repositories merely for balance."
+    )
     history_days: float = Field(
         default=30.0, gt=0, le=36_500, description="Age from which the journal compresses history. Nothing is deleted."
     )

@@ -22,6 +22,7 @@ from node.maintenance.lfs_reconciler import LfsReconciler
 from node.maintenance.pack_replacement import PackReplacement
 from node.maintenance.pack_scheduler import PackScheduler
 from node.maintenance.read_repair import ReadRepair
+from node.maintenance.rebalancer import Rebalancer
 from node.maintenance.repair import Repair
 from node.maintenance.replica_check import ReplicaChecker
 from node.maintenance.scrub import Scrub
@@ -57,6 +58,7 @@ from node.replica.registry import Registry
 from node.replica.relay import Relays
 from node.replica.report import Report
 from node.replica.transactions import Transactions
+from node.replica.transfers import Transfers
 from node.service.access import Access
 from node.service.clients import ClientService
 from node.service.disk import Disk
@@ -113,6 +115,7 @@ class Runtime:
             config, nodes, clock, direct, transport, journal, epochs, budget or RetryBudget(clock), supervisor, fallback
         )
         report = Report(debug=config.log_level == "debug")
+        transfers = Transfers(config.move_bytes_per_s, clock)
         self._context = context = Context(
             config,
             clock,
@@ -129,8 +132,9 @@ class Runtime:
             Faults(config.fault_points),
             DamageSigns(),
             report,
+            transfers,
             DirtySet(config.join_packs),
-            FileCopies(config, peers, store.files),
+            FileCopies(config, peers, store.files, transfers),
             catalog := Catalog(lambda: nodes.founders),
             Locator(config, peers, nodes, catalog),
         )
@@ -185,6 +189,8 @@ class Runtime:
         )
         replacing = PackReplacement(context, registry, distributor)
         self._packing = packing = PackScheduler(context, registry, replacing, self.service.writes.limiter, self._tasks)
+        self.rebalancer = Rebalancer(context, registry)
+        transfers.clients_wait = lambda: context.transactions.clients_wait
         self.serving = PeerService(
             context,
             disk,
@@ -243,6 +249,7 @@ class Runtime:
         spawn(supervisor("the repairs", self.integrity.run_repairs))
         spawn(supervisor("the download of skipped history", self._backfill.run))
         spawn(supervisor("the compression of old history", self._old_history.run))
+        spawn(supervisor("the rebalancer", self.rebalancer.run))
         spawn(supervisor("the maintenance of packs", self._packing.run))
         spawn(supervisor("the check of large files", self._reconciler.look))
         spawn(supervisor("the download of large files", self._reconciler.fetch))

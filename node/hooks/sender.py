@@ -10,7 +10,7 @@ tell each other of pauses, and keep them in memory only.
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from http import HTTPStatus
 
@@ -100,6 +100,15 @@ class Sender:
         troubles = ((backlog.id, self.delivery.obstacle(backlog.hook) or backlog.trouble) for backlog in waiting)
         pauses = tuple(backlog.pause for backlog in self.backlogs.values() if backlog.pause.at_ms)
         return replace(self._marks.page(asked), troubles=tuple(each for each in troubles if each[1]), pauses=pauses)
+
+    async def copy_marks(self, voters: Collection[NodeId]) -> bool:
+        """For a repository that moves here: whether one of its voters has told its marks."""
+        live = self.exchange.able.intersection(voters) - self._context.peers.silent
+        if not self._access.snapshot.hooks:
+            return True
+        told = await self.exchange.ask(live, self._marks.hooks_digest)
+        await self._marks.save()
+        return bool(told)
 
     async def test(self, name: str, hook: Hook) -> Reception:
         """Sends a test event, also to a paused hook. Success ends the pause."""

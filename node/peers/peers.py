@@ -36,6 +36,10 @@ from node.protocol.messages import (
     AcceptorPage,
     AcceptorRecords,
     AnyDownload,
+    CheckCopy,
+    CopyState,
+    Delegate,
+    Delegated,
     DirectReply,
     DirectRequest,
     Download,
@@ -45,6 +49,7 @@ from node.protocol.messages import (
     HistoryPage,
     HookMarkPage,
     HookMarks,
+    MakeCopy,
     Ping,
     Pong,
     Query,
@@ -222,6 +227,10 @@ class Peers:
     async def ask(self, to: NodeId, message: Ping, *, timeout_s: float) -> Pong: ...
     @overload
     async def ask(self, to: NodeId, message: Query, *, timeout_s: float) -> Status: ...
+    @overload
+    async def ask(self, to: NodeId, message: MakeCopy | CheckCopy, *, timeout_s: float) -> CopyState: ...
+    @overload
+    async def ask(self, to: NodeId, message: Delegate, *, timeout_s: float) -> Delegated: ...
     @overload
     async def ask(self, to: NodeId, message: History, *, timeout_s: float) -> HistoryPage: ...
     @overload

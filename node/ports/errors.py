@@ -40,6 +40,7 @@ from enum import Enum
 
 from node.access.rules import Decision
 from node.protocol.ids import Position, RepoId
+from node.protocol.quorum import VoterSet
 
 
 class NodeError(Exception):
@@ -237,6 +238,14 @@ class HistorySkipped(ReadUnavailable):
 
 class VersionNotReached(ReadUnavailable):
     """The reader needs a version that this node does not have, and cannot get in time."""
+
+
+class NotAVoter(ReadUnavailable):
+    """This node has no copy of the repository. ``voters`` is the newest set that it knows."""
+
+    def __init__(self, voters: VoterSet) -> None:
+        super().__init__(f"this node does not store the repository; try again, or ask {', '.join(voters.nodes)}")
+        self.voters = voters
 
 
 class NotAMember(ReadUnavailable):

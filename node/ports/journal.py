@@ -14,7 +14,7 @@ from node.protocol.acceptor import AcceptorRecord, Op, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import PackRef
 from node.protocol.ids import NodeId, Position, RefName, RepoId, TxnId
-from node.protocol.messages import HistoryEntry, InlinePack, Summary
+from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
 from node.protocol.outcome import OutcomeKind, VoterReport
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
@@ -39,6 +39,16 @@ class Committed(NamedTuple):
     at_ms: int
 
 
+class Held(NamedTuple):
+    """A repository's row, for planning only: no checksum is verified. At version 0 this node has no copy."""
+
+    repository: RepoId
+    position: Position
+    voters: VoterSet | None
+    """``None`` if the row has only a promise, or is damaged."""
+    exists: bool
+
+
 @dataclass(frozen=True, slots=True)
 class Identity:
     """Whose journal this is. A node id is bound to one journal (uuid) and one key."""
@@ -61,6 +71,8 @@ class Loaded:
     """Why this replica casts no votes and serves no reads."""
     synced: int = 0
     """Version up to which the repository is known to be on stable storage."""
+    departure: Moved | None = None
+    """P7: where the repository was when this node deleted its copy. The register is then at version 0, with those voters."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,6 +182,11 @@ class Journal(Protocol):
         is written before history is read (J3)."""
         ...
 
+    async def depart(self, repository: RepoId, moved: Moved) -> bool:
+        """P7: durably drop everything but ``moved``, whose voters lack this node, and a promise above all earlier sets.
+        Returns false, and drops nothing, if the journal knows a later set. No replica may be loaded."""
+        ...
+
     async def set_aside(self, repository: RepoId, aside: SetAside) -> None:
         """Store why this replica casts no votes; the reason that is harder to remove is kept. Durable when it returns."""
         ...
@@ -238,6 +255,14 @@ class Journal(Protocol):
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
         """(sequence, the latest position of each repository that changed after ``since``); a bounded page."""
+        ...
+
+    async def changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:
+        """Like ``summaries``, with voters and departures."""
+        ...
+
+    async def held(self, after: str, limit: int) -> Sequence[Held]:
+        """All rows after ``after``, sorted by key."""
         ...
 
     async def inline_pack(self, pack: PackRef) -> InlinePack | None:

@@ -42,7 +42,8 @@ class Pending:
 
     @classmethod
     def of(cls, submitted: Submitted) -> "Pending":
-        return cls(submitted, submitted.request.txn)
+        txn, tries = submitted.request.txn, submitted.tries
+        return cls(submitted, TxnId(f"{txn}.{tries}") if tries > 1 else txn, tries)
 
     def again(self, *, alone: bool = False) -> "Pending":
         """The same request with a new id, for a new change. Only after the old change is certainly aborted (C6)."""

@@ -92,6 +92,8 @@ class Submitted:
     """The default branch when the push was checked against its protection. If it is another by now, that one is refused."""
     listed: int | None = None
     """N5: the version of the list of repositories by which it was judged. It is rejected if the label is newer."""
+    tries: int = 1
+    """C6: the number of its next try, if another node has proposed it before."""
 
 
 @dataclass(frozen=True, slots=True)

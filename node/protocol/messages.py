@@ -13,7 +13,7 @@ from enum import Enum
 
 from node.protocol.acceptor import Accepted
 from node.protocol.certificate import Certificate, Statement, StatementKind
-from node.protocol.change import Change, PackRef
+from node.protocol.change import Change, ChangeKind, PackRef, Request
 from node.protocol.epochs import JournalEpoch, MemberRecord
 from node.protocol.hash_tree import PREFIXES_MAX, Subtree, check_prefix
 from node.protocol.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
@@ -22,6 +22,7 @@ from node.protocol.levels import UNAWARE, Levels
 from node.protocol.lfs import LargeFile, ListedFile, Lock
 from node.protocol.locations import Latest, LatestPage, Locate, Locations
 from node.protocol.names import check_repo_id, check_txn_id
+from node.protocol.outcome import Outcome
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Listed
 from node.protocol.unset import UNSET, Unset
@@ -223,6 +224,72 @@ class StageFile:
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
         check_txn_id(self.upload)
+
+
+@dataclass(frozen=True, slots=True)
+class MakeCopy:
+    """Asks a future voter to copy the repository up to ``committed``. It is repeated until the copy is complete."""
+
+    repository: RepoId
+    committed: Position
+    holders: tuple[NodeId, ...]
+    size_bytes: int
+    urgent: bool
+    """False for a move that only improves the balance."""
+
+    def __post_init__(self) -> None:
+        check_repo_id(self.repository)
+
+
+@dataclass(frozen=True, slots=True)
+class CheckCopy:
+    """P3: asks whether the receiver has history, objects and large files up to ``committed``."""
+
+    repository: RepoId
+    committed: Position
+    thorough: bool = False
+    """P13: the sender wants to delete its own copy, so the receiver also looks for its pack files."""
+
+    def __post_init__(self) -> None:
+        check_repo_id(self.repository)
+
+
+@dataclass(frozen=True, slots=True)
+class CopyState:
+    """The answer. ``missing`` is empty if the copy is complete."""
+
+    voters: VoterSet
+    committed: Position
+    missing: str
+    copying: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Delegate:
+    """P15: asks a voter to coordinate a request that the sender has validated at ``committed``."""
+
+    repository: RepoId
+    committed: Position
+    kind: ChangeKind
+    request: Request
+    packs: tuple[InlinePack, ...] = ()
+    tries: int = 1
+    atomic: bool = False
+    name: str = ""
+    after: int | None = None
+    judged_head: RefName | None = None
+    listed: int | None = None
+
+    def __post_init__(self) -> None:
+        check_repo_id(self.repository)
+
+
+@dataclass(frozen=True, slots=True)
+class Delegated:
+    """The answer. Without an outcome nothing was submitted, and another voter may be asked."""
+
+    outcome: Outcome | None
+    refusal: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -660,6 +727,9 @@ TransportReply = Promise | Refused | Vote
 DirectRequest = (
     Stage
     | StageFile
+    | MakeCopy
+    | CheckCopy
+    | Delegate
     | Ping
     | Query
     | Locate
@@ -678,6 +748,8 @@ DirectRequest = (
 )
 DirectReply = (
     Staged
+    | CopyState
+    | Delegated
     | Pong
     | Status
     | Locations

@@ -187,7 +187,7 @@ class _Filling:
         copied(sum(map(size_of, unlinked)))
         problem = await replica.packs.stage(unlinked, (), source=parent.repository)
         if problem := problem or await self._forks.distributor.on_peers(
-            self._name, packs, lambda _: None, parent=self._parent.repository, copied=copied
+            replica.register, packs, lambda _: None, parent=self._parent.repository, copied=copied
         ):
             self._fail(problem)
 

@@ -11,6 +11,7 @@ from node.common.tasks import Tasks
 from node.crypto.host_keys import HostKeys
 from node.hooks.sender import Sender
 from node.maintenance.anti_entropy import AntiEntropy
+from node.maintenance.incoming_copies import IncomingCopies
 from node.maintenance.pack_scheduler import PackScheduler
 from node.membership.membership import Membership
 from node.platform.system import VERSION
@@ -20,10 +21,11 @@ from node.protocol.ids import NodeId, RepoId
 from node.protocol.incarnations import newest
 from node.protocol.locations import Latest, Locate
 from node.protocol.messages import (
-    SUMMARY_PAGE,
     AcceptorPage,
     AcceptorRecords,
     AnyDownload,
+    CheckCopy,
+    Delegate,
     DirectReply,
     DirectRequest,
     Download,
@@ -33,6 +35,7 @@ from node.protocol.messages import (
     HeldRecord,
     History,
     HookMarks,
+    MakeCopy,
     Ping,
     Pong,
     Prepare,
@@ -42,7 +45,6 @@ from node.protocol.messages import (
     Staged,
     StageFile,
     Summaries,
-    SummaryPage,
     Transaction,
     TransactionReport,
     TransportReply,
@@ -58,6 +60,7 @@ from node.replica.distribute import Distributor
 from node.replica.records import Records
 from node.replica.registry import Registry
 from node.replica.relay import Relays
+from node.service.delegated import DelegatedWrites
 from node.service.directory import Directory
 from node.service.disk import Disk
 from node.service.lfs import in_bucket
@@ -98,6 +101,8 @@ class PeerService:
         self._records = records
         self._directory = Directory(context, registry)
         self._history = PeerHistory(context, registry)
+        self._copies = IncomingCopies(context, registry, hooks.copy_marks, tasks)
+        self._delegated = DelegatedWrites(context, registry, disk, tasks)
         self._distributor = distributor
         self._relays = relays
         self._context = context
@@ -139,19 +144,23 @@ class PeerService:
         match message:
             case Ping():
                 return await self._pong(sender, message)
-            case Query(repository):
-                return (await self._registry.get(repository)).status()
+            case Query():
+                return await self._history.status(sender, message)
+            case MakeCopy():
+                return await self._copies.make(message)
+            case CheckCopy():
+                return await self._copies.check(sender, message)
+            case Delegate():
+                return await self._delegated.take(sender, message)
             case History():
                 return await self._history.history(message)
             case SnapshotWanted():
                 return await self._history.snapshot(sender, message)
             case Summaries(since):
-                self._registry.check()
-                sequence, summaries = await self._journal.summaries(since, SUMMARY_PAGE)
-                return SummaryPage(self._journal.identity.journal, sequence, tuple(summaries))
+                return await self._history.summaries(sender, since)
             case TreeHashes(prefixes):
                 self._registry.check()
-                return await self._anti_entropy.page(prefixes)
+                return await self._anti_entropy.page(prefixes, sender)
             case Stage():
                 return await self._stage(sender, message)
             case StageFile(repository):
@@ -199,7 +208,7 @@ class PeerService:
             mine.life,
             mine.seen,
             mine.member_record,
-            root=self._anti_entropy.root() if self._registry.open else "",
+            root=self._anti_entropy.root(sender) if self._registry.open else "",
             granted=mine.granted,
             levels=mine.levels,
             members=mine.members,

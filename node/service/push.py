@@ -300,7 +300,8 @@ class Pushes:
             await quarantine.promote()
             await self._context.store.stage_inline([(pack, small[pack.sha256]) for pack in request.packs if pack not in large])
             if large:
-                problem = await self._distributor.on_peers(name, large, push.request.progress)
+                register = (await self._registry.get(name.key)).register
+                problem = await self._distributor.on_peers(register, large, push.request.progress)
             if not problem:
                 size = sum(len(pack.pack) + len(pack.index) for pack in small.values())
                 watch.enter("queue", self._context.clock.now())

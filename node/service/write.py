@@ -207,7 +207,7 @@ class Writes:
         register = replica.register
         if kind is ChangeKind.CREATE:
             check_name_level(name.key, self._context.journal.levels.current.active)
-        if config.me not in register.voters.nodes:
+        if config.me not in register.voters.nodes and not self._context.nodes.listed:
             return Outcome(OutcomeKind.ABORTED, request.txn, reason="this node is no voter of this repository", sent=False)
         if problem := self._disk.refuses(name.key, kind):
             return Outcome(OutcomeKind.ABORTED, request.txn, config.write_quorum, reason=problem, sent=False)

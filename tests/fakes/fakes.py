@@ -658,6 +658,9 @@ class FakeObjects:
             raise RepositoryAbsent(f"{name} is not on this disk")
         return sum(len(inline.pack) for inline in self.repositories[name].packs.values())
 
+    def used_share(self) -> float:
+        return 0.0
+
     def free_bytes(self) -> int:
         return self.free
 

@@ -12,13 +12,13 @@ from functools import partial
 from itertools import takewhile
 
 from node.ports.errors import DamagedPart, DiskRefused, HistorySkipped, JournalDamaged, StorageError
-from node.ports.journal import Changed, Committed, Identity, Loaded, TransactionRecord
+from node.ports.journal import Changed, Committed, Held, Identity, Loaded, TransactionRecord
 from node.protocol.acceptor import AcceptorRecord, CommitOp, Op, PromiseOp, SnapshotOp, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import PackRef
-from node.protocol.ids import NodeId, Position, RepoId, TxnId
+from node.protocol.ids import Ballot, NodeId, Position, RepoId, TxnId
 from node.protocol.lfs import NO_FILES, NO_LOCKS
-from node.protocol.messages import HistoryEntry, InlinePack, Summary
+from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
 from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
 from node.protocol.refs import EMPTY
@@ -180,6 +180,18 @@ class MemoryJournal:
         self._written()
         return verdict, after
 
+    async def depart(self, repository: RepoId, moved: Moved) -> bool:
+        await self.flush()
+        row = self._rows.get(repository) or Row()
+        if row.register and row.register.voters.number > moved.voters.number:
+            return False
+        self.epochs.count()
+        self._sequence += 1
+        record = AcceptorRecord(max(row.record.promised, Ballot(moved.voters.first_round, NodeId(""), 0)))
+        self._rows[repository] = Row(record, Register(repository, moved.voters), sequence=self._sequence, departure=moved)
+        self._written()
+        return True
+
     async def set_aside(self, repository: RepoId, aside: SetAside) -> None:
         await self._turn()
         row = self._rows.setdefault(repository, Row())
@@ -222,7 +234,7 @@ class MemoryJournal:
         register = row.register or Register(repository, members)
         version = register.position.version
         synced = max(row.synced, min(self._deferred.synced(repository), version))
-        return Loaded(row.record, register, row.aside, synced)
+        return Loaded(row.record, register, row.aside, synced, row.departure)
 
     async def unsynced(self) -> Sequence[tuple[RepoId, int]]:
         self._read_history()
@@ -299,8 +311,23 @@ class MemoryJournal:
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
         self._read_history()
         newer = sorted((row.sequence, name, row.record.committed) for name, row in self._rows.items() if row.sequence > since)
-        page = newer[:limit]
+        page = [each for each in newer if each[2].version][:limit]
         return page[-1][0] if page else self._sequence, [Summary(name, position) for _, name, position in page]
+
+    async def changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:
+        self._read_history()
+        page = sorted((row.sequence, name) for name, row in self._rows.items() if row.sequence > since)[:limit]
+        return page[-1][0] if page else self._sequence, [self._held(name) for _, name in page]
+
+    async def held(self, after: str, limit: int) -> Sequence[Held]:
+        self._read_history()
+        return [self._held(name) for name in sorted(self._rows) if name > after][:limit]
+
+    def _held(self, name: RepoId) -> Held:
+        row = self._rows[name]
+        return Held(
+            name, row.record.committed, row.register and row.register.voters, bool(row.register and row.register.exists)
+        )
 
     async def inline_pack(self, pack: PackRef) -> InlinePack | None:
         return self._packs.get(pack.sha256)
@@ -345,7 +372,7 @@ class MemoryJournal:
             raise StorageError("a certificate of another change came with a commit; nothing was written")
         before = row.register or Register(change.repository, change.voters or VoterSet((self._identity.node,)))
         row.register = op.register if isinstance(op, SnapshotOp) else before.applied(change)
-        row.history[change.position.version] = entry
+        row.history[change.position.version], row.departure = entry, None
         row.uses |= {(each.pack.sha256, each.version) for each in row.register.packs.values() if each.version > since}
         if since < change.base.version:
             row.skipped = range(row.skipped.start or since + 1, change.position.version)

@@ -22,8 +22,12 @@ from node.protocol.messages import (
     Abort,
     AcceptorPage,
     AcceptorRecords,
+    CheckCopy,
     Claim,
     Commit,
+    CopyState,
+    Delegate,
+    Delegated,
     Download,
     DownloadFile,
     Enrol,
@@ -36,6 +40,7 @@ from node.protocol.messages import (
     HookMarkPage,
     HookMarks,
     InlinePack,
+    MakeCopy,
     Message,
     Ping,
     Pong,
@@ -61,6 +66,7 @@ from node.protocol.messages import (
     Vote,
     VoteKind,
 )
+from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.quorum import VoterSet
 
 REPO = RepoId("alice/project")
@@ -134,6 +140,11 @@ EVERY_KIND: tuple[Message, ...] = (
     Latest(None, 64),
     LatestPage(((7, REPO, "Alice/Project", 5),)),
     History(REPO, 0),
+    MakeCopy(REPO, CHANGE.position, (NODE,), 48_000, False),
+    CheckCopy(REPO, CHANGE.position),
+    CopyState(VOTERS, CHANGE.position, ""),
+    Delegate(REPO, ORIGIN, CHANGE.kind, CHANGE.requests[0], PREPARE.packs),
+    Delegated(Outcome(OutcomeKind.COMMITTED, TxnId("tx-1"), 2, 3, (), CHANGE.position, CHANGE, CERTIFICATE)),
     Summaries(0),
     TreeHashes(("", "0a")),
     Transaction(TxnId("tx-1")),

@@ -113,10 +113,10 @@ class LargeFileService:
         with await self._quotas.reserve(register.repository, added_bytes), context.store.files.kept([file]):
             try:
                 async with self.limiter.turn(account):
-                    if obstacle := self._relays.obstacle():
+                    if obstacle := self._relays.obstacle(register):
                         raise NoQuorum(obstacle)
                     if self._bucket is None:
-                        await self._relays.on_quorum(name.key, file, txn, pieces)
+                        await self._relays.on_quorum(register, file, txn, pieces)
                     else:
                         await in_bucket.put(self._bucket, file := replace(file, upload=txn), pieces, context.config)
             except NoQuorum as error:

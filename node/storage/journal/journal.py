@@ -32,17 +32,17 @@ from weakref import WeakValueDictionary
 from node.common.bounded_dict import BoundedDict
 from node.common.counts import Histogram
 from node.ports.errors import DamagedPart, JournalDamaged, MembersChanged, OutOfResources, StorageError
-from node.ports.journal import Changed, Committed, Identity, Loaded, TransactionRecord
+from node.ports.journal import Changed, Committed, Held, Identity, Loaded, TransactionRecord
 from node.protocol.acceptor import AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import PackRef
 from node.protocol.epochs import MemberState
 from node.protocol.ids import NodeId, RepoId, TxnId
-from node.protocol.messages import HistoryEntry, InlinePack, Summary
+from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.protocol.set_aside import SetAside
-from node.storage.journal import reads, skipped
+from node.storage.journal import departures, reads, skipped
 from node.storage.journal.clean_shutdown import is_sealed, seal
 from node.storage.journal.codec import to_text
 from node.storage.journal.deferred import Deferred, Notes
@@ -257,6 +257,16 @@ class SqliteJournal:
             self._queued[op.repository] = written
         return written
 
+    async def depart(self, repository: RepoId, moved: Moved) -> bool:
+        def work(db: sqlite3.Connection) -> bool:
+            self._grown = True
+            self.epochs.count(db)
+            return departures.depart(db, repository, moved)
+
+        await self.flush()  # a waiting note must not mark a later copy as synced
+        with self._noticed():
+            return await self._writer.submit(work)
+
     async def set_aside(self, repository: RepoId, aside: SetAside) -> None:
         with self._noticed():
             await self._writer.submit(lambda db: set_aside(db, repository, aside))
@@ -329,6 +339,12 @@ class SqliteJournal:
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
         return await self._ask_history(lambda db: reads.summaries(db, since, limit))
+
+    async def changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:
+        return await self._ask_history(lambda db: reads.changed(db, since, limit))
+
+    async def held(self, after: str, limit: int) -> Sequence[Held]:
+        return await self._ask_history(lambda db: reads.held(db, after, limit))
 
     async def inline_pack(self, pack: PackRef) -> InlinePack | None:
         return await self._ask(lambda db: reads.inline_pack(db, pack.sha256))
