@@ -53,7 +53,7 @@ class NodeService:
     def _report(self, pongs: Mapping[NodeId, Pong]) -> ClusterReport:
         nodes, me = self._nodes, self._config.me
         free = {node: pong.free_bytes for node, pong in pongs.items()} | {me: self._disk.free_bytes}
-        told = dict.fromkeys((*pongs, me))
+        told = {node: pong.progress for node, pong in pongs.items()} | {me: self._context.transfers.progress}
         progress = {node: each for node, each in told.items() if each and each.version}
         reports = tuple(
             NodeReport(
@@ -61,17 +61,17 @@ class NodeService:
                 nodes.records[node],
                 node in told,
                 free.get(node),
-                progress[node].copies if node in progress else None,
-                sum(dict(each.incoming).get(node, 0) for each in progress.values()),
+                progress[node].voting if node in progress else None,
+                sum(each.incoming.get(node, 0) for each in progress.values()),
                 progress[node].outgoing if node in progress else None,
-                self._context.fence.refusal if node == me else self._keeper.obstacle(node, pongs),
+                (self._context.fence.refusal if node == me else self._keeper.obstacle(node, pongs))
+                or (progress[node].problem if node in progress else ""),
             )
             for node in nodes.members
         )
-        examined = all(each and each.version >= nodes.version for each in told.values())
-        moving = any(
-            each.incoming or each.outgoing or (each.record.state != "active" and each.repositories) for each in reports
-        )
+        examined = all(each and each.version >= nodes.version for node, each in told.items() if nodes.state(node) != "joining")
+        leaving = any(each.copies for node, each in progress.items() if nodes.state(node) == "draining")
+        moving = leaving or any(each.incoming or each.outgoing for each in reports)
         invitations = nodes.current.invitations.items()
         invited = tuple(node for node, each in invitations if node not in nodes.members and each.expires_at_s >= self._now_s)
         lacking = sum(each.under_replicated for each in progress.values())
@@ -206,8 +206,7 @@ class NodeService:
         catalog, after = self._context.catalog, ""
         await self._check_not_voting(node, [REGISTER.key], advice)
         while ids := catalog.ids(after, PAGE):
-            kept = [each for each in ids if (listing := catalog.get(each)) and listing.state != "erased"]
-            await self._check_not_voting(node, kept, advice)
+            await self._check_not_voting(node, ids, advice)
             after = ids[-1]
 
     async def _check_not_voting(self, node: NodeId, repositories: list[RepoId], advice: str) -> None:

@@ -214,6 +214,7 @@ class PeerService:
             members=mine.members,
             nodes_version=mine.nodes_version,
             nodes=mine.nodes,
+            progress=self._context.transfers.progress if mine.nodes_version else None,
             unheard=tuple(sorted(self._peers.others.difference(self._peers.heartbeats.heard))),
             at_ms=self._clock.wall_ms(),
             version=VERSION,

@@ -36,7 +36,7 @@ class ListedNode(BaseModel):
     weight: float
     reachable: bool
     free_bytes: int | None
-    repositories: int | None = Field(description="The copies on its disk.")
+    repositories: int | None = Field(description="How many it votes on.")
     incoming: int = Field(description="Repositories that have yet to move to it.")
     outgoing: int | None = Field(description="Repositories that have yet to leave it.")
     problem: str = Field(description="Why it cannot take repositories; empty if it can.")
