@@ -23,6 +23,7 @@ from node.protocol.lfs import LargeFile, ListedFile, Lock
 from node.protocol.locations import Latest, LatestPage, Locate, Locations
 from node.protocol.names import check_repo_id, check_txn_id
 from node.protocol.outcome import Outcome
+from node.protocol.progress import Progress
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Listed
 from node.protocol.unset import UNSET, Unset
@@ -359,6 +360,8 @@ class Pong:
     """As in ``Ping``."""
     unheard: tuple[NodeId, ...] = ()
     """The peers that do not answer the sender's heartbeats."""
+    progress: Progress | None = None
+    """Of its moves, once there is a list of nodes."""
 
 
 @dataclass(frozen=True, slots=True)
