@@ -118,6 +118,8 @@ class NodeStatus:
         if not write_ready:
             quorum = f"a write needs {context.config.write_quorum} nodes, {self._in_reach} are reachable"
             return f"{quorum}; {broker}" if broker else quorum
+        if context.fence.restoring:
+            return f"this node has rejoined, and waits for {self._membership.view().waits_for}"
         if broker and context.peers.on_fallback:
             broker += "; messages go over HTTP"
         certificate = self._certificate.problem if self._certificate else ""

@@ -66,7 +66,9 @@ class Readings:
     def _standing(self) -> Iterator[Reading]:
         ready = self.status.ready("read")
         yield from each("ready", {"read": ready, "write": self.status.ready("write")})
-        yield Reading("member", 1, (self.membership.view().standing,))
+        yield Reading(
+            "member", 1, ("rejoining" if ready and self.context.fence.restoring else self.membership.view().standing,)
+        )
         levels = self.context.journal.levels.current
         yield from each("level", {"supported": levels.supported, "prepared": levels.prepared, "active": levels.active})
         yield Reading("behind_seconds", self._behind_s() if ready else 0)
