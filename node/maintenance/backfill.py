@@ -40,7 +40,7 @@ class Backfill:
     @property
     def whole(self) -> bool:
         """Whether this disk has the history of all its repositories. Until then it is no copy of that."""
-        return self._whole and self._registry.open and not self._context.skipped.is_set()
+        return self._whole and self._registry.open and not (self._context.skipped.is_set() or self._context.fence.restoring)
 
     def enter(self) -> None:
         self._context.skipped.set()

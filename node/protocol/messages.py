@@ -321,6 +321,10 @@ class Ping:
     """Of the sender's list of nodes."""
     nodes: bytes = b""
     """That list, unless the receiver is known to have it."""
+    unreached: tuple[NodeId, ...] | Unset = UNSET
+    """R4: peers that did not answer the starting sender. The receiver asks what they have seen of it, and then answers."""
+    about: NodeId | Unset = UNSET
+    """The node for which the sender asks that."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -362,6 +366,8 @@ class Pong:
     """The peers that do not answer the sender's heartbeats."""
     progress: Progress | None = None
     """Of its moves, once there is a list of nodes."""
+    others: Seen | Unset = UNSET
+    """R4: of those peers, and of ``Ping.about``. The sender cannot tell them itself if their disks were rolled back."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -217,6 +217,8 @@ class ReplicaHost:
             return
         if not isinstance(message, Promise):
             self._context.transactions.heard(sender, message)
+        elif message.seen:
+            self._context.peers.epochs.learn(each for each in message.seen if each[0] != self._context.config.me)
         self.feed(Received(sender, message, self._context.peers.epochs.incarnations))
 
     async def submit(self, submitted: Submitted, watch: Stopwatch | None = None) -> Outcome:
@@ -402,6 +404,8 @@ class ReplicaHost:
                 self._decide(effect)
             case Send(to, message):
                 self._messaging.send(to, message)
+            case Reply(number, Promise() as promise):
+                self._messaging.reply(number, self._messaging.with_epochs(promise, self.peers))
             case Reply(number, message):
                 if self._departure and not self.has_copy and isinstance(message, Refused) and message.moved:
                     message = replace(message, moved=self._departure)

@@ -1,7 +1,6 @@
 """Serves this node's peers: protocol requests, questions by direct HTTP, and pack downloads."""
 
 from collections.abc import AsyncIterator
-from dataclasses import replace
 from hashlib import sha256
 from typing import assert_never
 
@@ -14,14 +13,14 @@ from node.maintenance.anti_entropy import AntiEntropy
 from node.maintenance.incoming_copies import IncomingCopies
 from node.maintenance.pack_scheduler import PackScheduler
 from node.membership.membership import Membership
+from node.membership.rejoin_source import RejoinSource
+from node.peers.fencing import UNRESTORED
 from node.platform.system import VERSION
 from node.ports.errors import NodeError, StorageError
 from node.ports.large_files import as_far_as_it_goes
 from node.protocol.ids import NodeId, RepoId
-from node.protocol.incarnations import newest
 from node.protocol.locations import Latest, Locate
 from node.protocol.messages import (
-    AcceptorPage,
     AcceptorRecords,
     AnyDownload,
     CheckCopy,
@@ -31,8 +30,6 @@ from node.protocol.messages import (
     Download,
     DownloadFile,
     Enrol,
-    Enrolment,
-    HeldRecord,
     History,
     HookMarks,
     MakeCopy,
@@ -67,8 +64,6 @@ from node.service.lfs import in_bucket
 from node.service.peer_history import PeerHistory
 
 log = structlog.get_logger()
-
-RECORDS_PAGE = 64
 
 
 class PeerService:
@@ -108,6 +103,7 @@ class PeerService:
         self._context = context
         self._packing = packing
         self._membership = membership
+        self._rejoins = RejoinSource(context, registry)
         self._anti_entropy = anti_entropy
         self._hooks = hooks
         self._tasks = tasks
@@ -116,6 +112,9 @@ class PeerService:
         """Claim, prepare, abort, commit. A repository that is in memory needs no task."""
         if (replica := self._registry.at_hand(message.repository)) is not None:
             replica.request(sender, number, message, self._obstacle(message))
+        elif self._context.fence.unrestored(message.repository):
+            self._context.fence.hasten(message.repository)
+            self._peers.outbox.refuse(sender, number, message, UNRESTORED)
         else:
             self._tasks.spawn(self._load_for(sender, number, message))
 
@@ -144,6 +143,8 @@ class PeerService:
         match message:
             case Ping():
                 return await self._pong(sender, message)
+            case Query(repository) if self._context.fence.unrestored(repository):
+                return self._rejoins.abstain(repository)
             case Query():
                 return await self._history.status(sender, message)
             case MakeCopy():
@@ -175,9 +176,9 @@ class PeerService:
                 self._registry.check()
                 return TransactionReport(txn, await self._records.report(txn))
             case Enrol(incarnation, epoch):
-                return await self._enrol(sender, incarnation, epoch)
+                return await self._rejoins.enrol(sender, incarnation, epoch)
             case AcceptorRecords():
-                return await self._records_page(sender, message)
+                return await self._rejoins.records(sender, message)
             case HookMarks():
                 return self._hooks.page(message)
             case Download() | DownloadFile():
@@ -197,6 +198,8 @@ class PeerService:
     async def _pong(self, sender: NodeId, message: Ping) -> Pong:
         """The node answers a heartbeat in any state. The answer reports that state."""
         await self._peers.nodes.observe(sender, message)
+        if message.unreached:
+            await self._membership.ask_about(sender, message.unreached)
         mine = self._peers.heartbeats.ping(sender)
         self._membership.met(sender, message)
         identity = self._journal.identity
@@ -210,6 +213,7 @@ class PeerService:
             mine.member_record,
             root=self._anti_entropy.root(sender) if self._registry.open else "",
             granted=mine.granted,
+            others=self._membership.seen_of_others(message),
             levels=mine.levels,
             members=mine.members,
             nodes_version=mine.nodes_version,
@@ -222,35 +226,6 @@ class PeerService:
             free_bytes=self._disk.free_bytes,
             host_keys=self._host_keys.fingerprints if self._host_keys else (),
         )
-
-    async def _enrol(self, node: NodeId, incarnation: int, epoch: str) -> Enrolment:
-        """R4, step 1. Only members grant an enrolment, and only once it is durable and known to every machine."""
-        self._registry.check()
-        epochs = self._journal.epochs
-        known = newest(epochs.incarnations, node)
-        enrolment = await epochs.enrol(node, incarnation, epoch)
-        if enrolment.newest > known:
-            self._registry.enrolled(node, enrolment.newest)
-            log.warning("incarnation granted", peer=node, incarnation=enrolment.newest)
-        self._registry.check()
-        return replace(enrolment, life=epochs.epoch)
-
-    async def _records_page(self, node: NodeId, message: AcceptorRecords) -> AcceptorPage:
-        """R4, step 2. Records go only to an enrolled incarnation. The check is repeated because another process may have
-        enrolled meanwhile."""
-        epochs = self._journal.epochs
-        granted = (await self._enrol(node, message.incarnation, message.life)).granted
-        records, more = await epochs.records(message.after, RECORDS_PAGE, self._config.voters) if granted else ((), False)
-        self._registry.check()
-        seen = self._membership.seen_but(node) if granted else ()
-        incarnation = self._journal.identity.incarnation
-        held = tuple(self._as_it_answers(record) for record in records)
-        return AcceptorPage(granted, held, more, incarnation, epochs.incarnations, epochs.epoch, seen)
-
-    def _as_it_answers(self, record: HeldRecord) -> HeldRecord:
-        """A replica may be set aside in memory only: the disk refused to record it."""
-        replica = self._registry.peek(record.repository)
-        return replace(record, set_aside=True) if replica is not None and replica.aside else record
 
     async def on_download(self, sender: NodeId, message: AnyDownload) -> AsyncIterator[bytes] | None:
         """Bytes of a large file; or of a pack, from memory, journal, stage or repository."""

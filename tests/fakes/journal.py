@@ -348,7 +348,8 @@ class MemoryJournal:
     def _records(self) -> Iterator[tuple[RepoId, AcceptorRecord, VoterSet | None, bool]]:
         self._read_history()
         for name, row in sorted(self._rows.items()):
-            yield name, row.record, row.register.voters if row.register else None, bool(row.aside)
+            record = row.record.at(row.departure.committed) if row.departure else row.record
+            yield name, record, row.register.voters if row.register else None, bool(row.aside)
 
     async def _turn(self) -> None:
         """Lets other tasks run first, as a real write would. It hurries no slow write that is under way."""
