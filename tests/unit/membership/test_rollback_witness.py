@@ -23,6 +23,7 @@ async def forget_a_vote(cluster, unaware):
     await cluster.settle(1)
     await cluster[B].crash()
     cluster[B].journal, cluster[B].store = copy
+    cluster[B].journal.epochs.next_start()
     cluster.network.cut.add(frozenset((B, C)))
 
 
