@@ -75,6 +75,11 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("POST", f"{_ONE}/sweep"): Needs(Right.ADMIN, On.REPOSITORY),
     ("PATCH", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
     ("DELETE", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
+    ("POST", f"{_ONE}/rename"): Needs(Right.ADMIN, On.REPOSITORY),  # and on both owners
+    ("GET", "/-/trash"): ANYBODY,  # what they may undelete
+    ("PATCH", "/-/trash"): ADMIN,
+    ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,  # the list names its last owner
+    ("DELETE", "/-/trash/{owner}/{repo}"): ANYBODY,
     ("GET", "/transactions/{transaction_id}"): ANYBODY,  # its record names the repository
     ("GET", "/access"): ANYBODY,  # the records that they may edit
     ("GET", "/access/log"): ANYBODY,  # changes of these

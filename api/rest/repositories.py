@@ -7,8 +7,9 @@ with ``Service.read``, so all of them have the requested consistency. The list i
 import asyncio
 import heapq
 from dataclasses import replace
+from typing import Annotated, Literal
 
-from fastapi import APIRouter, Depends, Request, Response
+from fastapi import APIRouter, Depends, Query, Request, Response
 
 from api.authorization import by, client_of, is_admin, visitor
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, Freshness, position_headers
@@ -33,6 +34,7 @@ from api.rest.parameters import (
     read_cursor,
     write_cursor,
 )
+from api.rest.schemas.common import at
 from api.rest.schemas.history import HistoryAnswer
 from api.rest.schemas.outcomes import Created, Deleted, Edited, Marked, Parent, Unsettled
 from api.rest.schemas.repositories import (
@@ -68,6 +70,7 @@ LISTS_MAX = 4
 REFS_INLINE_MAX = 5_000
 """More refs than this are sorted in a thread."""
 
+Permanent = Annotated[Literal["true", "false"], Query(description="Bypass the trash.")]
 
 EDIT_BODY = {
     "title": "EditRepository",
@@ -142,7 +145,7 @@ class RepositoryRoutes:
             self.delete,
             methods=["DELETE"],
             operation_id="deleteRepository",
-            dependencies=nothing,
+            dependencies=[Depends(only("permanent"))],
             responses=documented(
                 {200: Deleted, 202: Unsettled},
                 ("bad-name", "repository-absent", "key-reused", *WRITE_PROBLEMS),
@@ -237,17 +240,21 @@ class RepositoryRoutes:
                     repo_id=str(name),
                 )
 
-    async def delete(self, request: Request, name: Name, idempotency_key: KeyHeader = None) -> Response:
-        """Delete a repository: its refs are gone when this is answered, its history stays."""
+    async def delete(
+        self, request: Request, name: Name, idempotency_key: KeyHeader = None, permanent: Permanent = "false"
+    ) -> Response:
+        """Delete a repository: into the trash if the cluster has one. Otherwise its refs are gone, and its history stays."""
         key = key_of(request)
         content = Content(ChangeKind.DELETE, asked_of(name).key)
         self._keys.check(_of(request, key), content)
-        outcome = await self._service.delete(name, by=by(request), key=key)
+        outcome = await self._service.delete(name, by=by(request), key=key, permanent=permanent == "true")
         note(request, outcome)
         check_outcome(key, content, outcome)
         match outcome.kind:
             case OutcomeKind.COMMITTED:
-                return answer(Deleted(**committed(name, outcome, self._config.me)), 200, _version(outcome))
+                listing = self._service.access.snapshot.lists.get(name.key)
+                until = at(listing.until_ms) if listing and listing.state == "trash" else None
+                return answer(Deleted(**committed(name, outcome, self._config.me), expires_at=until), 200, _version(outcome))
             case OutcomeKind.UNKNOWN:
                 return unsettled(name, outcome)
             case OutcomeKind.ABORTED:

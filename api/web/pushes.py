@@ -126,6 +126,9 @@ async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool)
 
 async def _links(req: PageRequest, name: RepositoryName) -> Links | None:
     """A record has the name in lower case. ``None``: there is nothing to link to now."""
+    lists = req.service.access.snapshot.lists
+    if lists.complete:
+        return Links(lists.name_of(name.key), root=req.root) if lists.is_live(name.key) else None
     try:
         return Links((await req.service.read(name, Consistency.LOCAL)).name, root=req.root)
     except (RepositoryAbsent, ReadUnavailable):

@@ -1,6 +1,6 @@
 """The list of repositories and the cluster's own records, as stored in ``gitquorum/access``.
 
-A repository's id never changes. It is its first name in lower case, with a random suffix if that id has been used before. Ids
+A repository's id never changes. It is its first name in lower case, with a random suffix if another repository has that id. Ids
 and names share one set of tags, so one compare-and-set decides who gets a name. A repository that was never renamed has one
 entry, and all such entries with the same first voters share one blob.
 
@@ -64,6 +64,13 @@ class Event(msgspec.Struct, frozen=True):
     @property
     def text(self) -> str:
         return msgspec.json.encode(self).decode()
+
+    def __str__(self) -> str:
+        if self.action == "renamed":
+            return f"renamed from {self.previous} to {self.name}"
+        return {"trashed": "moved to the trash", "undeleted": f"undeleted as {self.name}", "erased": "erasure started"}[
+            self.action
+        ]
 
     @staticmethod
     def of(text: str) -> "Event":

@@ -38,11 +38,14 @@ class Unfinished(Exception):
         self.repository = repository
 
 
-def created(access: Snapshot, name: RepositoryName, listing: Listing, suffix: str) -> Tags:
-    """N1. The new repository inherits no settings. Raises ``NameTaken`` and ``Unfinished``."""
+def created(access: Snapshot, name: RepositoryName, listing: Listing, suffix: str, *, reuse: bool = True) -> Tags:
+    """N1. The new repository inherits no settings. With ``reuse`` it continues the id, voters and versions of an erased one
+    of its name. Raises ``NameTaken`` and ``Unfinished``."""
     lists, repository = access.lists, name.key
     _check_free(lists, name)
-    if name.key in lists.entries:
+    if reuse and (erased := lists.get(lists.id_of(name.key))) and (erased.state, erased.key) == ("erased", name.key):
+        repository, listing = lists.id_of(name.key), replace(erased, state="live", last=None)
+    elif name.key in lists.entries:
         repository = RepoId(f"{name.owner}/{name.name[: SEGMENT_MAX - len(suffix) - 1]}-{suffix}".lower())
         if repository in lists.entries:
             raise NameTaken(name)

@@ -159,7 +159,7 @@ class Catalog:
             for key in new:
                 self._keys.insert(bisect_left(self._keys, key), key)
         for key in keys:
-            if (listing := lists.entries[key].listing) and listing.last:
+            if (listing := lists.entries[key].listing) and (listing.last or key in self.pending or key in self.trash):
                 self.trash.pop(key, None)
                 if listing.state == "trash":
                     self.trash[key] = listing.until_ms

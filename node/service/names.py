@@ -81,6 +81,9 @@ class NameService:
         catalog = self._catalog
         if not catalog.complete and catalog.get(name.key) is None:
             await self._writer.adopt(name.key)
+        reuse, former = True, catalog.get(catalog.id_of(name.key))
+        if parent and former and former.state != "live":
+            reuse = (await self._context.locator.find(catalog.id_of(name.key))).voters.nodes == parent.voters.nodes
 
         def reserve(access: Snapshot) -> Tags:
             if access.lists.holder(name.key):
@@ -88,7 +91,7 @@ class NameService:
             placed_by = catalog.placement_id(parent.repository if parent else catalog.id_of(name.key))
             voters = catalog.founders if not catalog.complete else parent.voters if parent else catalog.place(placed_by)
             listing = Listing(voters.nodes, placed_by=placed_by if parent or name.key in access.lists.entries else "")
-            return naming.created(access, name, listing, self._context.entropy.txn_id()[-8:])
+            return naming.created(access, name, listing, self._context.entropy.txn_id()[-8:], reuse=reuse)
 
         return reserve
 
@@ -184,7 +187,10 @@ class NameService:
         return await self._access.require(by, Right.ADMIN, RepositoryName.parse(repository))
 
     async def _check_exists(self, name: RepositoryName) -> None:
+        """Also fails if its voters could not take a label: the change would stay unfinished."""
         await self._reads.look(name, Consistency.LINEARIZABLE)
+        if not (await self._context.locator.find(name.key, fresh=True)).exists:
+            raise RepositoryAbsent(f"repository {asked_of(name)} does not exist")
 
     async def _decided(
         self, repository: RepoId, actor: str, edit: Callable[[Snapshot], Tags], admit: Callable[[], Awaitable[Who]]

@@ -90,7 +90,11 @@ class NodeOverview:
         taken, now_ms = self._context.transactions.taken, self._context.clock.wall_ms()
         took_ms = {txn: sum(phases_ms.values()) for txn, _, phases_ms in taken}
         lately_ms = [took_ms[txn] for txn, at_ms, _ in taken if now_ms - at_ms < MINUTE_MS]
-        timed = [replace(push, took_ms=took_ms.get(push.txn, push.took_ms)) for push in pushes[:count]]
+        name_of = self._context.catalog.lists.name_of
+        timed = [
+            replace(push, name=name_of(push.repository, push.name), took_ms=took_ms.get(push.txn, push.took_ms))
+            for push in pushes[:count]
+        ]
         return Activity(timed, _per_minute(changes, now_ms), median(lately_ms) if lately_ms else None)
 
     async def _committed(self, changes: Sequence[Committed], count: int, earlier: bool) -> list[Push]:

@@ -65,9 +65,9 @@ class Transitions:
         label = Label(self._catalog.version, Event(step.action, listing.name, step.previous).text)
         erases = step.action == "erased"
         request = replace(self._request(step), label=label, key=None if erases else step.key)
-        outcome = await self._submit(ChangeKind.LABEL, repository, request, step.version)
+        outcome = await self._submit(ChangeKind.LABEL, repository, request, listed=step.version)
         if erases:
-            outcome = await self._submit(ChangeKind.DELETE, repository, self._request(step), None)
+            outcome = await self._erase(repository, listing, step)
         try:
             await self._writer.change(step.by, lambda access: naming.finished(access.lists, repository, step))
         except NodeError as error:  # the label is what the client waits for
@@ -75,13 +75,24 @@ class Transitions:
                 raise ReadUnavailable(str(error)) from error
         return outcome
 
+    async def _erase(self, repository: RepoId, listing: Listing, step: Transition) -> Outcome | None:
+        """N6: the id may be used again once it is erased. So the deletion names the one before it, which is read while the
+        list still says ``erasing``. A late copy is then rejected."""
+        found = await self._context.locator.find(repository, fresh=True)
+        await self._catalog.refresh()
+        if not found.exists or self._catalog.get(repository) != listing:
+            return None
+        return await self._submit(ChangeKind.DELETE, repository, self._request(step), after=found.deleted_at_version)
+
     def _request(self, step: Transition) -> Request:
         context = self._context
         return Request(context.entropy.txn_id(), step.by, context.config.me, context.clock.wall_ms(), key=step.key)
 
-    async def _submit(self, kind: ChangeKind, repository: RepoId, request: Request, listed: int | None) -> Outcome | None:
+    async def _submit(
+        self, kind: ChangeKind, repository: RepoId, request: Request, *, listed: int | None = None, after: int | None = None
+    ) -> Outcome | None:
         """``listed`` makes the coordinator reject a second label for one transition."""
-        outcome = await self._writes.submit(kind, RepositoryName.parse(repository), request, always, listed=listed)
+        outcome = await self._writes.submit(kind, RepositoryName.parse(repository), request, always, listed=listed, after=after)
         if outcome.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
             raise ReadUnavailable(outcome.reason)
         return outcome if outcome.kind is OutcomeKind.COMMITTED else None

@@ -93,7 +93,7 @@ class Entry(BaseModel):
     version: int
     digest: str
     base_digest: str
-    kind: Literal["create", "update", "delete", "pack", "mark", "sweep", "upload", "drop", "lock"]
+    kind: Literal["create", "update", "delete", "pack", "mark", "sweep", "upload", "drop", "lock", "handover", "label"]
     committed_at: datetime = Field(description="When this node learned of the decision.")
     requests: list[Submission]
     certificate: CertificateState | None = Field(description="Absent where this node inferred the commit from a later one.")
