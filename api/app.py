@@ -32,6 +32,7 @@ from api.rest.bucket import BucketRoutes
 from api.rest.drills import DrillRoutes
 from api.rest.health import HealthRoutes
 from api.rest.hooks import HookRoutes
+from api.rest.names import NameRoutes
 from api.rest.nodes import NodeRoutes
 from api.rest.quotas import QuotaRoutes
 from api.rest.rejoin import RejoinRoutes
@@ -104,6 +105,7 @@ def create_app(
         NodeRoutes(service, config).router,
         SshRoutes(service, config).router,
         RepositoryRoutes(service, config).router,
+        NameRoutes(service, config).router,
         UndoRoutes(service, config).router,
         VoterRoutes(service).router,
         TransactionRoutes(service).router,

@@ -22,6 +22,7 @@ from api.hosts import check_host
 from api.problems import Problem, problem, request_id_of
 from api.request_log import RequestLog, RequestLogEntry, log_entry_of
 from node.access.edit import HookAbsent, HookExists, TokenExists
+from node.access.naming import NameTaken
 from node.access.records import RecordRefused
 from node.config import Config
 from node.ports.errors import (
@@ -34,6 +35,7 @@ from node.ports.errors import (
     StorageError,
     VersionNotReached,
 )
+from node.ports.levels import UpgradeRefused
 from node.protocol.names import NameRefused
 
 log = structlog.get_logger(__name__)
@@ -124,6 +126,10 @@ def as_problem(error: Exception) -> Problem:
             return error
         case AccessRefused():
             return refusal(error.decision)
+        case NameTaken() | UpgradeRefused():
+            return problem(
+                "repository-exists" if isinstance(error, NameTaken) else "upgrade-blocked", f"{_sentence(str(error))}."
+            )
         case TokenExists():
             return problem("token-exists", f"{_sentence(str(error))}.")
         case HookExists() | HookAbsent():

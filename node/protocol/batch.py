@@ -114,7 +114,7 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
     elif creates and register.exists:
         batch.rejected.append((pending, f"{register.name} exists"))
         return
-    elif creates and asked.after not in (None, register.deleted_at_version):
+    elif (creates or asked.kind is ChangeKind.DELETE) and asked.after not in (None, register.deleted_at_version):
         batch.rejected.append((pending, "a repository of this name was deleted a moment ago, try again"))
         return
     elif not creates and not register.exists and asked.kind not in ADMINISTRATIVE:

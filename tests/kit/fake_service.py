@@ -97,6 +97,18 @@ class FakeUpgrades:
         return await self.survey()
 
 
+class FakeNames:
+    """``ports.Names``: every request finds its wish fulfilled already."""
+
+    async def trash(self, by, after, limit):
+        return []
+
+    async def rename(self, *_, **__):
+        return None
+
+    undelete = purge = set_trash_days = rename
+
+
 @dataclass
 class FakeService:
     """See the module's docstring. ``fate`` is what becomes of the next writes; ``reads_fail`` takes the majority away."""
@@ -119,6 +131,7 @@ class FakeService:
     upgrade: FakeUpgrades = field(default_factory=FakeUpgrades)
     quotas: "FakeQuotas" = field(default_factory=lambda: FakeQuotas())
     hooks: FakeHooks = field(default_factory=FakeHooks)
+    names: FakeNames = field(default_factory=FakeNames)
     _numbers: "count[int]" = field(default_factory=lambda: count(1))
 
     def state(self) -> NodeState:
@@ -161,7 +174,7 @@ class FakeService:
         parent = await self.read(source, Consistency.LINEARIZABLE)
         return Forked(await self.create(name, by=by, head=parent.head, key=key), parent)
 
-    async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
+    async def delete(self, name: RepositoryName, *, by: Credential, key: str | None, permanent: bool = False) -> Outcome:
         register = self._register(name.key)
         if not register.exists:
             if again := self._original(name.key, key):

@@ -12,6 +12,7 @@ from node.command.output import Output
 app = commands("Manage repositories and their permissions.")
 
 Who = Annotated[str, typer.Argument(help="An account or a group.", metavar="NAME")]
+ById = Annotated[bool, typer.Option("--id", help="The argument is an id from repo trash, not a name.")]
 Role = Annotated[Literal["read", "write", "admin", "none"], typer.Argument(help="none revokes access.")]
 
 
@@ -272,8 +273,76 @@ def sweep(
 
 
 @app.command()
-def delete(context: typer.Context, name: RepoName, yes: Yes = False, node: At = None, as_json: Json = False) -> None:
-    """Delete a repository on every node. Asks for confirmation."""
+def rename(
+    context: typer.Context,
+    name: RepoName,
+    new: Annotated[str, typer.Argument(help="The new name. Another owner makes it a transfer.", metavar="OWNER/NEW")],
+    keep_access: Annotated[
+        bool, typer.Option("--keep-access", help="Keep grants, tokens, deploy keys and CI jobs in a transfer.")
+    ] = False,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Rename a repository, or transfer it. The old name keeps working until it is used again."""
+    from node.command import names
+
+    names.rename(url_of(context, node), name, new, Output(as_json), keep_access=keep_access)
+
+
+@app.command()
+def delete(
+    context: typer.Context,
+    name: RepoName,
+    permanent: Annotated[bool, typer.Option("--permanent", help="Bypass the trash. This cannot be undone.")] = False,
+    yes: Yes = False,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Delete a repository, into the trash if the cluster has one. Asks for confirmation."""
     from node.command import repos
 
-    repos.delete(url_of(context, node), name, Output(as_json), lambda question: yes or confirm(question, "delete"))
+    url = url_of(context, node)
+    repos.delete(url, name, Output(as_json), lambda question: yes or confirm(question, "delete"), permanent=permanent)
+
+
+@app.command()
+def trash(
+    context: typer.Context,
+    days: Annotated[
+        int | None, typer.Option(min=0, max=3650, help="Set how long later deletions are kept. 0 turns the trash off.")
+    ] = None,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """List the deleted repositories that you may undelete."""
+    from node.command import names
+
+    if days is None:
+        names.show_trash(url_of(context, node), Output(as_json))
+    else:
+        names.set_days(url_of(context, node), days, Output(as_json))
+
+
+@app.command()
+def undelete(
+    context: typer.Context,
+    name: RepoName,
+    as_: Annotated[str | None, typer.Option("--as", metavar="OWNER/NEW", help="Give it another name.")] = None,
+    by_id: ById = False,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Bring a repository back from the trash, with its settings."""
+    from node.command import names
+
+    names.undelete(url_of(context, node), name, Output(as_json), by_id=by_id, new=as_)
+
+
+@app.command()
+def purge(
+    context: typer.Context, name: RepoName, by_id: ById = False, yes: Yes = False, node: At = None, as_json: Json = False
+) -> None:
+    """Erase a repository in the trash. Asks for confirmation."""
+    from node.command import names
+
+    names.purge(url_of(context, node), name, Output(as_json), lambda question: yes or confirm(question, "erase"), by_id=by_id)

@@ -42,7 +42,7 @@ SIGNED_IN = {
 ADMINS = {"/settings": 200, f"/restore?ref=refs/heads/topic&to={'1' * 40}": 200}
 
 OF_A_REPOSITORY = OPEN | SIGNED_IN | ADMINS
-OF_THE_SITE = ("/", "/?q=e", "/acme", "/-/sign-in", "/-/new", "/-/account", "/-/cluster", "/-/push/20260101-0")
+OF_THE_SITE = ("/", "/?q=e", "/acme", "/-/sign-in", "/-/new", "/-/trash", "/-/account", "/-/cluster", "/-/push/20260101-0")
 
 ROLES = {
     # viewer: (what of the public repository, what of the private one)
