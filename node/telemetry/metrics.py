@@ -45,7 +45,7 @@ def optional(metric: Metric) -> Metric:
     return Metric(metric.name, metric.kind, metric.help, metric.labels, optional=True)
 
 
-GATES = ("writes", "reads", "fetches", "packs", "pages", "connections", "ssh", "lfs")
+GATES = ("writes", "reads", "fetches", "packs", "pages", "connections", "ssh", "lfs", "contents")
 TIMED_ROUTES = ("clone", "push", "rest", "page")
 ROUTES = ("refs", *TIMED_ROUTES, "lfs", "peer", "probe", "unread")
 REFUSALS = (
