@@ -16,6 +16,9 @@ from starlette.routing import Match
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from api.authorization import Authorizer
+from api.github.app import GitHubApi
+from api.github.native import CommitRoutes
+from api.github.request import Backend
 from api.lfs.app import PATH as LFS_PATH
 from api.lfs.app import Lfs
 from api.problems import Problem, problem
@@ -43,6 +46,7 @@ from api.server.middleware import RequestMiddleware, explained
 from api.sub_path import SubPath
 from api.web.app import Web
 from node.config import Config
+from node.pages.workers import Workers
 from node.peers.partition import Isolation
 from node.platform.machine import Sampler
 from node.ports.maintenance import IntegrityCheck, Rejoins
@@ -64,6 +68,7 @@ def create_app(
     direct: DirectEndpoint | None = None,
     smart_http: ASGIApp | None = None,
     web: Web | None = None,
+    rest_workers: Workers | None = None,
     integrity: IntegrityCheck | None = None,
     rejoins: Rejoins | None = None,
     isolation: Isolation | None = None,
@@ -82,10 +87,14 @@ def create_app(
 
     lfs = None if smart_http is None else Lfs(service, config)
     app = _Application(lifespan, request_log, web, smart_http, None if direct is None else Replicate(direct, config), lfs)
+    repositories, rate_limiter = RepositoryRoutes(service, config), RateLimiter(config)
+    backend = Backend(service, config, rest_workers, repositories.readable)
+    app.github = GitHubApi(backend, rate_limiter, request_log, web)
     routers = [
         HealthRoutes(service, sampler).router,
         SshRoutes(service, config).router,
-        RepositoryRoutes(service, config).router,
+        repositories.router,
+        CommitRoutes(backend).router,
         UndoRoutes(service, config).router,
         TransactionRoutes(service).router,
         AccessRoutes(service, config).router,
@@ -102,7 +111,7 @@ def create_app(
         routers.append(RejoinRoutes(rejoins, config).router)
     if isolation is not None:
         routers.append(DrillRoutes(isolation, config).router)
-    authorizer = [Depends(Authorizer(lambda: service.access, RateLimiter(config)))]
+    authorizer = [Depends(Authorizer(lambda: service.access, rate_limiter))]
     for router in routers:
         app.include_router(router, dependencies=authorizer)
     app.state.config = config
@@ -117,6 +126,7 @@ class _Application(FastAPI):
     beside it: FastAPI's work per request costs more than everything that is done for a peer's question."""
 
     sub_path: SubPath | None = None
+    github: GitHubApi
 
     def __init__(
         self,
@@ -157,6 +167,8 @@ class _Application(FastAPI):
                 return await self._smart_http(scope, receive, send)
             if self._replicate is not None and scope["path"].startswith(REPLICATE_PATH):
                 return await self._replicate(scope, receive, send)
+            if self.github.takes(scope):
+                return await self.github(scope, receive, send)
             if self._web is not None and self._web[0](scope):
                 return await self._web[1](scope, receive, send)
         await super().__call__(scope, receive, send)

@@ -64,6 +64,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", f"{_ONE}/history"): Needs(Right.READ, On.REPOSITORY),
     ("GET", f"{_ONE}/reflog"): Needs(Right.READ, On.REPOSITORY),
     ("POST", f"{_ONE}/restore-ref"): Needs(Right.WRITE, On.REPOSITORY),
+    ("POST", f"{_ONE}/commits"): Needs(Right.WRITE, On.REPOSITORY),
     ("GET", f"{_ONE}/replicas"): Needs(Right.READ, On.REPOSITORY),
     ("GET", f"{_ONE}/search"): Needs(Right.READ, On.REPOSITORY),
     ("GET", f"{_ONE}/quota"): Needs(Right.READ, On.REPOSITORY),
@@ -115,13 +116,16 @@ log = structlog.get_logger(__name__)
 class Authorizer:
     """A dependency of every REST route: lets a request in, and leaves ``by`` and ``who`` in its state."""
 
-    def __init__(self, access: Callable[[], AccessControl], rate_limiter: RateLimiter) -> None:
+    def __init__(
+        self, access: Callable[[], AccessControl], rate_limiter: RateLimiter, routes: Mapping[tuple[str, str], Needs] = ROUTES
+    ) -> None:
+        self._routes = routes
         self._access = access
         self._rate_limiter = rate_limiter
 
     async def __call__(self, request: Request) -> None:
         access, path = self._access(), request.scope["route"].path
-        needs = ROUTES.get((request.method, path))
+        needs = self._routes.get((request.method, path))
         if needs is None:
             raise problem("forbidden", "This node has no rule for this path, so nobody may use it.")
         from_browser = "origin" in request.headers or "sec-fetch-site" in request.headers

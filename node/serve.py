@@ -22,6 +22,7 @@ from pydantic import ValidationError
 
 from api.app import create_app
 from api.git.smart_http import SmartHttp
+from api.github.request import rest_workers
 from api.replicate import PATH as REPLICATE_PATH
 from api.request_log import RequestLog
 from api.server.connection import Connections
@@ -178,7 +179,7 @@ async def _live(
     direct: DirectEndpoint = DirectServer(codec, runtime.serving, transport=over_http)
     if isolation is not None:
         direct = GatedEndpoint(direct, isolation)
-    workers = Workers(store.git_environment)
+    workers, for_rest = Workers(store.git_environment), rest_workers(store.git_environment)
     smart_http = SmartHttp(runtime.service, config)
     request_log = RequestLog(debug=config.log_level == "debug", link=runtime.traces.link if config.otlp_url else None)
     connections = Connections(Limits.of(config), request_log)
@@ -188,6 +189,7 @@ async def _live(
         direct=direct,
         smart_http=smart_http,
         web=Web(runtime.service, config, workers) if config.pages else None,
+        rest_workers=for_rest,
         isolation=isolation,
         integrity=runtime.integrity,
         rejoins=runtime.membership,
@@ -195,7 +197,7 @@ async def _live(
     )
     ssh_context = SshContext(runtime.service, config, request_log, smart_http.budget, smart_http.rate_limiter)
     ssh = SshListener(ssh_context, host_keys, partial(runtime.status.takes, "read"), partial(setattr, runtime.status, "ssh"))
-    adapters = partial(_readings, config, request_log, connections, ssh, codec, journal, store, workers)
+    adapters = partial(_readings, config, request_log, connections, ssh, codec, journal, store, workers, for_rest)
     cut = asyncio.Event()
 
     async def follow() -> SqliteJournal:
@@ -216,6 +218,7 @@ async def _live(
         told = await _run(runtime, front, _metrics(config, runtime, adapters))
     finally:
         await workers.close()
+        await for_rest.close()
         if not cut.is_set():
             task.cancel()
         (following,) = await asyncio.gather(task, return_exceptions=True)
@@ -253,6 +256,7 @@ def _readings(
     journal: SqliteJournal,
     store: DiskObjects,
     workers: Workers,
+    for_rest: Workers,
 ) -> Iterator[Reading]:
     """What the adapters have counted."""
     yield from each("requests_total", request_log.told)
@@ -261,6 +265,7 @@ def _readings(
     yield from of_limiter("connections", connections.load)
     yield from of_limiter("ssh", ssh.load)
     yield from of_limiter("pages", workers.limiter.load)
+    yield from of_limiter("contents", for_rest.limiter.load)
     yield from of_limiter("packs", store.load)
     yield from each("messages_refused_total", codec.refused)
     yield from each("git_seconds", store.git_seconds)

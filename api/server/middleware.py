@@ -7,6 +7,7 @@ What is below HTTP semantics (framing, slow clients, crowds) was validated befor
 
 import asyncio
 import re
+from collections.abc import Callable
 from http import HTTPStatus
 from time import monotonic
 from urllib.parse import unquote_to_bytes
@@ -46,12 +47,21 @@ class RequestMiddleware:
     """Wraps one application. With ``rest``, the node's configuration, it is one that answers in JSON only: who accepts none is
     refused, and who calls the node by a strange name."""
 
-    def __init__(self, app: ASGIApp, request_log: RequestLog, route: str = "rest", *, rest: Config | None = None) -> None:
+    def __init__(
+        self,
+        app: ASGIApp,
+        request_log: RequestLog,
+        route: str = "rest",
+        *,
+        rest: Config | None = None,
+        explain: Callable[[Exception, Scope], Response] | None = None,
+    ) -> None:
         """``route``: what its requests count as, unless the application knows better."""
         self._app = app
         self._request_log = request_log
         self._route = route
         self._rest = rest
+        self._explain = explain or explained
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
@@ -78,7 +88,7 @@ class RequestMiddleware:
             if log_entry.status:
                 log_entry.tell("failed", "the answer broke off")
                 raise  # half an answer is out: uvicorn logs, and cuts the connection
-            await explained(error, scope)(scope, receive, answer)
+            await self._explain(error, scope)(scope, receive, answer)
         finally:
             self._request_log.end(log_entry, scope)
 

@@ -10,6 +10,7 @@ import msgspec
 
 from node.pages import blame, commits, downloads, files, refs, search
 from node.pages.git import Absent, Git, TooMuch, Unreadable
+from node.pages.github import operations
 from node.pages.jobs import HEAD_BYTES, HTML_BYTES_MAX, Job, Made, framed
 from node.pages.rendering import render, templates
 
@@ -28,6 +29,7 @@ MAKERS: Mapping[str, Callable[[Git, Job], Made]] = {
     "blob": downloads.blob,
     "patch": downloads.patch,
     "archive": downloads.archive,
+    "github": operations.make,
 }
 
 

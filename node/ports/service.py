@@ -337,10 +337,14 @@ class Service(Protocol):
         options: Sequence[bytes] = (),
         progress: Callable[[str], None] = lambda line: None,
         say: Callable[[str], None] = lambda text: None,
+        key: str | None = None,
+        stores: Oid | None = None,
     ) -> Outcome:
         """A push, from the first byte of its pack to its outcome. ``pack`` may not be read to its end; a client that sends none
         has an ``EMPTY_PACK``. ``shallow`` are the commits at which its history is cut. ``options`` are those of
         ``git push -o``. ``progress`` gets a line for it now and then, and ``say`` what ``Config.pre_receive`` prints.
+        ``key`` is recorded for ``pushed_with``. A push without commands ``stores`` an object of its pack, which then lasts
+        as if a ref to it had just been deleted (K3).
 
         Raises, and then nothing was written:
             PackRefused: in git's own words.
@@ -350,6 +354,11 @@ class Service(Protocol):
             ReadUnavailable: this node's copy is damaged and cannot be repaired in time, or this node is no member now.
             An exception of ``pack`` is passed on.
         """
+        ...
+
+    async def pushed_with(self, name: RepositoryName, key: str, version: int) -> Outcome | None:
+        """The committed push with this key. ``None``: there is none up to ``version``. Raises ``ReadUnavailable`` if this node
+        cannot tell."""
         ...
 
     async def read(self, name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = "") -> Register:

@@ -80,7 +80,7 @@ class ClientService:
         self.set_head, self.mark, self.check_push = writes.set_head, writes.mark, writes.check
         self.quotas = quotas = QuotaService(context, access)
         pushes = Pushes(context, registry, distributor, disk, read_repair, reads, writes, access, quotas)
-        self.push = pushes.push
+        self.push, self.pushed_with = pushes.push, writes.pushed_with
         self.access = access
         edits = AccessEdits(
             access, reads, writes, pushes, [issuer.name for issuer in config.issuers], sender.exchange, context.journal.levels

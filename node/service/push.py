@@ -22,6 +22,7 @@ from functools import partial
 
 from node.access.records import REGISTER
 from node.access.rules import Credential
+from node.maintenance.gc_roots import STORED_PREFIX
 from node.maintenance.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused, QuotaExceeded
 from node.ports.objects import EMPTY_PACK, PushBase, Quarantine
@@ -65,6 +66,8 @@ class PushRequest:
     shallow: Sequence[Oid] = ()
     options: Sequence[bytes] = ()
     progress: Callable[[str], None] = lambda line: None
+    key: str | None = None
+    stores: Oid | None = None
 
 
 @dataclass(slots=True)
@@ -135,17 +138,19 @@ class Pushes:
         options: Sequence[bytes] = (),
         progress: Callable[[str], None] = lambda line: None,
         say: Callable[[str], None] = lambda text: None,
+        key: str | None = None,
+        stores: Oid | None = None,
     ) -> Outcome:
         """See ``ports.Service``."""
         pusher = ClientPusher(self._access, self._protector, name, by, say)
         await pusher.admit()
-        return await self.take(PushRequest(name, commands, pack, atomic, shallow, options, progress), pusher)
+        return await self.take(PushRequest(name, commands, pack, atomic, shallow, options, progress, key, stores), pusher)
 
     async def take(self, request: PushRequest, pusher: Pusher) -> Outcome:
         """Runs a push whose ``pusher`` has been admitted once."""
         txn = self._context.entropy.txn_id()
         updates, refusals = select(request.commands, self._context.journal.levels.current.active)
-        if not updates or (request.atomic and refusals):
+        if not (updates or request.stores) or (request.atomic and refusals):
             return _rejected(txn, refusals)
 
         replica = await self._admit(request.name)
@@ -164,7 +169,7 @@ class Pushes:
                 if not await revalidation.helped(str(error)):
                     raise
                 await self._examine(push, quarantine)
-            if not push.updates or (request.atomic and push.refusals):
+            if not (push.updates or request.stores) or (request.atomic and push.refusals):
                 return _rejected(txn, push.refusals)
             if self._quotas.limits(request.name.key):
                 return await self._decide_within_quotas(push, quarantine)
@@ -253,7 +258,8 @@ class Pushes:
                 await self._complete(push, quarantine)
             needs_files = push.has_files and OPTION not in push.request.options
             if needs_files and (lacks := await lacking_files(self._registry, push.request.name, quarantine, push.revalidation)):
-                return _rejected(push.txn, push.refusals | {update.ref: lacks for update in push.updates})
+                rejected = _rejected(push.txn, push.refusals | {update.ref: lacks for update in push.updates})
+                return rejected if push.updates else replace(rejected, reason=lacks)
             outcome = await self._submit(push, quarantine)
             if outcome.kind is not OutcomeKind.REJECTED or outcome.reason != MARKED_MEANWHILE:
                 break
@@ -266,14 +272,19 @@ class Pushes:
         replica = await self._registry.get(push.request.name.key)
         register = replica.register
         await replica.place_objects()
+        tips = {update.new for update in push.updates if not update.deletes}
         try:
-            await quarantine.complete({update.new for update in push.updates if not update.deletes}, register.refs)
+            await quarantine.complete({push.request.stores} if push.request.stores else tips, register.refs)
         except PackRefused as error:
             raise PackRefused(f"{error} (the repository is being swept: fetch, and push again)") from error
         push.checked_against(register)
 
     async def _submit(self, push: _Push, quarantine: Quarantine) -> Outcome:
         name, atomic, watch = push.request.name, push.request.atomic, push.watch
+        key = push.request.key
+        # Voters compare the mark only for a request with packs or updates, and older nodes would not find this root.
+        if push.request.stores and quarantine.packs and self._context.journal.levels.current.active >= 2:
+            key = STORED_PREFIX + push.request.stores
         request = Request(
             push.txn,
             push.pusher.actor,
@@ -281,6 +292,7 @@ class Pushes:
             self._context.clock.wall_ms(),
             tuple(push.updates),
             packs=quarantine.packs,
+            key=key,
             marked=push.marked,
             dropped=push.dropped,
         )

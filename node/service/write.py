@@ -10,7 +10,7 @@ from node.access.rules import Credential, Right, Who, client_of
 from node.maintenance.garbage_collection import obstacle_to_sweep
 from node.maintenance.gc_roots import oldest_kept
 from node.maintenance.read_repair import ReadRepair
-from node.ports.errors import AccessRefused, Busy, NodeError, ReadRefused
+from node.ports.errors import AccessRefused, Busy, HistorySkipped, NodeError, ReadRefused
 from node.ports.service import Consistency
 from node.protocol.batch import Pending, form
 from node.protocol.change import ChangeKind, Request
@@ -173,6 +173,15 @@ class Writes:
         )
 
     # ------------------------------------------------------------ for pushes too
+
+    async def pushed_with(self, name: RepositoryName, key: str, version: int) -> Outcome | None:
+        """See ``ports.Service``."""
+        journal = self._context.journal
+        written, skipped = await journal.history(name.key, version - 1, 1), await journal.skipped(name.key)
+        done = await self._done_before(ChangeKind.UPDATE, name, key)
+        if done is None and (skipped or not written):
+            raise HistorySkipped(name.key, skipped.start if skipped else version)
+        return done
 
     def check(self, name: RepositoryName) -> None:
         """Raises ``Busy`` if there is no room for another write to wait."""

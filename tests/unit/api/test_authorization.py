@@ -94,6 +94,7 @@ TABLE = {
     ("GET", "/repos/{owner}/{repo}/history"): READERS,
     ("GET", "/repos/{owner}/{repo}/reflog"): READERS,
     ("POST", "/repos/{owner}/{repo}/restore-ref"): WRITERS,
+    ("POST", "/repos/{owner}/{repo}/commits"): WRITERS,
     ("GET", "/repos/{owner}/{repo}/replicas"): READERS,
     ("GET", "/repos/{owner}/{repo}/search"): READERS,
     ("GET", "/repos/{owner}/{repo}/quota"): READERS,

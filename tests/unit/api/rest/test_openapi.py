@@ -47,6 +47,7 @@ def test_every_path_of_the_issue_is_there_and_no_internal_one() -> None:
         ("GET", f"{one}/history"),
         ("GET", f"{one}/reflog"),
         ("POST", f"{one}/restore-ref"),
+        ("POST", f"{one}/commits"),
         ("GET", "/transactions/{transaction_id}"),
         ("GET", "/whoami"),
         ("GET", "/access"),
