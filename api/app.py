@@ -19,6 +19,9 @@ from api.authorization import Authorizer
 from api.forwarding.http import HttpForwarding
 from api.forwarding.upstream import PATH as FORWARD_PATH
 from api.forwarding.upstream import Upstream
+from api.github.app import GitHubApi
+from api.github.native import CommitRoutes
+from api.github.request import Backend
 from api.lfs.app import PATH as LFS_PATH
 from api.lfs.app import Lfs
 from api.problems import Problem, problem
@@ -52,6 +55,7 @@ from api.ssh.forwarding import ForwardedCommands
 from api.sub_path import SubPath
 from api.web.app import Web
 from node.config import Config
+from node.pages.workers import Workers
 from node.peers.partition import Isolation
 from node.platform.machine import Sampler
 from node.ports.maintenance import IntegrityCheck, Rejoins
@@ -73,6 +77,7 @@ def create_app(
     direct: DirectEndpoint | None = None,
     smart_http: ASGIApp | None = None,
     web: Web | None = None,
+    rest_workers: Workers | None = None,
     integrity: IntegrityCheck | None = None,
     rejoins: Rejoins | None = None,
     isolation: Isolation | None = None,
@@ -100,12 +105,16 @@ def create_app(
     app = _Application(lifespan, request_log, routed, web, smart_http, replicate, lfs)
     if forwarding is not None:
         app.forwarded = RequestMiddleware(_forwarded(app, config, forwarding, ssh), request_log, "peer")
+    repositories, rate_limiter = RepositoryRoutes(service, config), RateLimiter(config)
+    backend = Backend(service, config, rest_workers, repositories.readable)
+    app.github = GitHubApi(backend, rate_limiter, request_log, web)
     routers = [
         HealthRoutes(service, sampler).router,
         NodeRoutes(service, config).router,
         SshRoutes(service, config).router,
-        RepositoryRoutes(service, config).router,
         NameRoutes(service, config).router,
+        repositories.router,
+        CommitRoutes(backend).router,
         UndoRoutes(service, config).router,
         VoterRoutes(service).router,
         TransactionRoutes(service).router,
@@ -123,7 +132,7 @@ def create_app(
         routers.append(RejoinRoutes(rejoins, config).router)
     if isolation is not None:
         routers.append(DrillRoutes(isolation, config).router)
-    authorizer = [Depends(Authorizer(lambda: service.access, RateLimiter(config)))]
+    authorizer = [Depends(Authorizer(lambda: service.access, rate_limiter))]
     for router in routers:
         app.include_router(router, dependencies=authorizer)
     app.state.config = config
@@ -152,6 +161,7 @@ class _Application(FastAPI):
 
     sub_path: SubPath | None = None
     forwarded: ASGIApp | None = None
+    github: GitHubApi
 
     def __init__(
         self,
@@ -195,6 +205,8 @@ class _Application(FastAPI):
                 return await self._smart_http(scope, receive, send)
             if self._replicate is not None and scope["path"].startswith(REPLICATE_PATH):
                 return await self._replicate(scope, receive, send)
+            if self.github.takes(scope):
+                return await self.github(scope, receive, send)
             if self._web is not None and self._web[0](scope):
                 return await self._web[1](scope, receive, send)
         await super().__call__(scope, receive, send)

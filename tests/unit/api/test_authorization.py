@@ -95,6 +95,7 @@ TABLE = {
     ("GET", "/repos/{owner}/{repo}/reflog"): READERS,
     ("POST", "/repos/{owner}/{repo}/restore-ref"): WRITERS,
     ("GET", "/repos/{owner}/{repo}/voters"): READERS,
+    ("POST", "/repos/{owner}/{repo}/commits"): WRITERS,
     ("GET", "/repos/{owner}/{repo}/replicas"): READERS,
     ("GET", "/repos/{owner}/{repo}/search"): READERS,
     ("GET", "/repos/{owner}/{repo}/quota"): READERS,
