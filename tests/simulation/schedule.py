@@ -35,6 +35,9 @@ from tests.simulation.weather import Weather
 PEACE_S = 20.0
 """Within this time of calm everything must settle."""
 
+HANDOVER_SEEDS = 10**9
+"""Seeds from here on draw only from the profiles with handovers."""
+
 Say = Callable[[float, NodeId, str], None]
 
 
@@ -44,6 +47,8 @@ class Schedule:
     def __init__(self, seed: int, say: Say | None = None, profiles: tuple[Profile, ...] = PROFILES) -> None:
         self.seed = seed
         self._rng = rng = Random(seed)
+        if seed >= HANDOVER_SEEDS:
+            profiles = tuple(profile for profile in PROFILES if profile.handovers)
         self.profile = profile = rng.choices(profiles, tuple(profile.weight for profile in profiles))[0]
         self.weather = Weather(rng, profile)
         size = rng.choice(profile.sizes)

@@ -308,7 +308,6 @@ _TABLE = (
         Budget(claims=2, gossips=1),
         first=1,
         spare=0,
-        quick=True,
         prompt=True,
     ),
     Bound(
@@ -318,6 +317,7 @@ _TABLE = (
         ((1, "h13"), (1, "h12"), (2, "t1")),
         Budget(claims=3, leaves=1, gossips=1),
         first=2,
+        quick=True,
         spare=0,
         prompt=True,
     ),
@@ -329,6 +329,7 @@ _TABLE = (
         Budget(wipes=1),
         first=3,
         wipers=(2,),
+        quick=True,
         prompt=True,
     ),
     Bound(
