@@ -75,9 +75,9 @@ def test_up_down_up_and_purge(own: Cluster, work: Work) -> None:
     assert "already up: 3 nodes, no broker: direct transport" in again.err
     assert (again.json()["already_up"], again.json()["started"]) == (True, [])
     assert [own.pid(node) for node in NODES] == pids
-    other = told(_cli(own, "up", "--nodes", "5"), Exit.USAGE)
+    other = told(_cli(own, "up", "--nodes", "2"), Exit.USAGE)
     assert "has 3 nodes" in other
-    assert "only to a new cluster" in other
+    assert "can only grow" in other
     assert "to change its broker" in told(_cli(own, "up", "--broker", "local"), Exit.USAGE)
 
     name = own.create()

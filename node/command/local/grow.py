@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any
 
 from node.command import nodes
-from node.command.local import brokers, processes, shared_keys
+from node.command.local import brokers, git_credentials, processes, shared_keys
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, Home, NodePlace, write_private_text
 from node.command.local.init import NODES_MAX, make_files, settings_toml, toml_tables
 from node.command.observability.programs import prometheus_text
@@ -60,6 +60,8 @@ def prepare(home: Home, cluster: Cluster, places: list[NodePlace], image: str) -
     brokers.configure(home, replace(cluster, nodes=tuple(places)), cluster.broker)
     brokers.broker_of(home, grown, image).stop_for_new_users()
     _save(home, cluster, grown)
+    if token := git_credentials.secrets(home)[0]:
+        git_credentials.store(home, token)
     return grown
 
 

@@ -24,6 +24,13 @@ NODES_MAX = 15
 
 PORT = 3001
 
+NEW_CLUSTER = (
+    "# Initial values. Change them later with gitquorum node replicas and gitquorum repo trash --days.",
+    "replicas = 3",
+    "trash_days = 7",
+)
+"""Written to ``node.toml`` rather than made defaults, so that an upgraded cluster keeps its behavior."""
+
 
 def init(
     home: Home,
@@ -100,6 +107,7 @@ def node_toml(place: NodePlace, cluster: str, places: tuple[NodePlace, ...], key
         f"data_dir = {toml_string(place.data.name)}",
         f"private_key = {toml_string(place.key.name)}",
         f"access = {toml_string(access)}",
+        *NEW_CLUSTER,
         "",
         "# Set by gitquorum up: it follows the broker that was chosen.",
         'transport = "direct"',

@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 
 from node.command.local import authority, shared_keys
 from node.command.local.home import write_private_text
-from node.command.local.init import NODES_MAX, check_name, toml_string
+from node.command.local.init import NEW_CLUSTER, NODES_MAX, check_name, toml_string
 from node.command.output import CommandError, Exit, Output
 from node.config import Member
 from node.crypto.keys import write_private
@@ -84,6 +84,7 @@ def _node_toml(me: Member, members: Sequence[Member], cluster: str) -> str:
         'tls_key = "tls.pem"',
         'mutual_tls = "strict"',
         'access = "tokens"',
+        *NEW_CLUSTER,
     ]
     for member in members:
         lines += ["", "[[members]]", f"id = {toml_string(member.id)}", f"url = {toml_string(member.url)}"]
