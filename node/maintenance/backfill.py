@@ -72,11 +72,13 @@ class Backfill:
                 try:
                     self._registry.check()
                     await fill(self._context, repository)
+                    self._context.transfers.unfilled.pop(repository, None)
                 except HistoryRefused as error:
                     with suppress(NodeError):  # then the next round finds it again
                         (await self._registry.get(repository)).alarm(str(error), set_aside=True)
                 except NodeError as error:
                     failed += 1
+                    self._context.transfers.unfilled[repository] = None
                     if failed <= LOGGED_MAX:
                         log.warning("skipped history not learned yet", repository=repository, error=str(error))
             after = page[-1]
@@ -104,9 +106,9 @@ async def fill(context: Context, repository: RepoId) -> None:
         lowest = entries[0].change.base
         known = lowest.version, voters
         if lowest.version and lowest.version not in skipped:
-            (below,) = await journal.history(repository, lowest.version - 1, 1)
-            if below.change.position != lowest:
-                raise HistoryRefused(f"a snapshot stands on {lowest}, this node had {below.change.position}", divergent=True)
+            below = await journal.history(repository, lowest.version - 1, 1)
+            if below and (had := below[0].change.position) != lowest:
+                raise HistoryRefused(f"a snapshot stands on {lowest}, this node had {had}", divergent=True)
         await journal.fill_history(repository, entries)
         await asyncio.sleep(context.clock.now() - began_at)  # pushes have half of the time, at least
 

@@ -19,6 +19,7 @@ from node.protocol.quorum import VoterSet
 from node.protocol.repack import size_of
 from node.replica.context import Context
 from node.replica.host import ReplicaHost
+from node.replica.readiness import lost_here
 from node.replica.reads import Reader
 from node.replica.registry import Registry
 
@@ -83,7 +84,7 @@ class Handovers:
         while rounds < ROUNDS_MAX:
             if context.nodes.version != new.listed or register.voters.number >= new.number:
                 raise NotMoved("the nodes or the voters have changed meanwhile")
-            message = MakeCopy(repository, register.position, holders, size, urgent)
+            message = MakeCopy(repository, register.position, holders, size, urgent, await lost_here(context, register))
             state = await context.peers.ask(node, message, timeout_s=ASK_TIMEOUT_S)
             register = (await self._registry.get(repository)).register
             if state.copying:
@@ -112,7 +113,7 @@ class Handovers:
         voters, kept = register.voters, repository == REGISTER.key
         if self._context.config.me in voters.nodes:
             return False
-        question = CheckCopy(repository, register.position, thorough=True)
+        question = CheckCopy(repository, register.position, thorough=True, lost=await lost_here(self._context, register))
         lacks = [each for each in await asyncio.gather(*(self._lack(node, question, voters) for node in voters.nodes)) if each]
         if len(voters.nodes) - len(lacks) < (voters.majority if kept else len(voters.nodes)):
             raise NotMoved(f"the replaced copy stays: {'; '.join(lacks)}")

@@ -11,7 +11,7 @@ from node.access.records import REGISTER
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError
 from node.protocol.ids import NodeId, RepoId
-from node.protocol.messages import CheckCopy, CopyState, MakeCopy
+from node.protocol.messages import CheckCopy, CopyState, Lost, MakeCopy
 from node.replica.context import Context
 from node.replica.host import ReplicaHost
 from node.replica.readiness import lacking_files, shortfall
@@ -61,13 +61,15 @@ class IncomingCopies:
         if version and not (replica.has_copy or replica.votes):
             return _state(replica, "it has no copy")
         replica.catch_up(version, (sender,), message.committed)
-        missing = await shortfall(context, replica, version)
+        missing = await shortfall(context, replica, version, message.lost)
         if message.thorough and not missing:
-            missing = await self._check_packs(replica)
+            missing = await self._check_thoroughly(replica, message.lost)
         return _state(replica, missing)
 
-    async def _check_packs(self, replica: ReplicaHost) -> str:
+    async def _check_thoroughly(self, replica: ReplicaHost, lost: Lost) -> str:
         """P13: another copy is deleted on this answer."""
+        if (skipped := await self._context.journal.skipped(replica.repository)) and skipped.start < lost.versions[0]:
+            return "it lacks old history that the replaced copy has"
         if not await replica.place():
             return "its files are not written yet"
         register = replica.placed_register
@@ -111,9 +113,9 @@ class IncomingCopies:
         context, version = self._context, message.committed.version
         replica.catch_up(version, message.holders, message.committed)
         progress, progress_at, pause_s = None, 0.0, POLL_S
-        while missing := await shortfall(context, replica, version):
+        while missing := await shortfall(context, replica, version, message.lost):
             if replica.applied >= version:
-                for file in await lacking_files(context, replica.register):
+                for file in await lacking_files(context, replica.register, message.lost):
                     if await context.store.files.lacking([file]) and (problem := await context.files.fetch(file)):
                         return f"large file {file.sha256[:10]} cannot be downloaded ({problem})"
             if progress != (reached := (missing, replica.applied, incoming.received_bytes)):

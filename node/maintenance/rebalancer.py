@@ -181,7 +181,7 @@ class Rebalancer:
             for repository in listed:
                 row = rows.get(repository)
                 listing = None if row and (row.voters or row.position.version) else catalog.get(repository)
-                if listing and me in listing.voters.nodes and listing.state != "erased":
+                if listing and me in listing.voters.nodes:
                     page.append(Held(repository, ORIGIN, listing.voters, False))
             yield [each for each in page if last is None or each.repository <= last]
             if last is None:

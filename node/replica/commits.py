@@ -82,6 +82,14 @@ class Commits:
         elif entries[0].certificate is None:
             await self._context.journal.add_certificate(certificate)
 
+    async def check_handover(self, certificate: Certificate) -> None:
+        """P12: keeps the certificate of a handover that this node has inferred from the new voters' first claim."""
+        with suppress(NodeError):
+            for entry in await self._context.journal.history(self._host.repository, certificate.position.version - 1, 1):
+                handover = entry.change.handover if entry.certificate is None else None
+                if handover and not certificate.flaw(handover.old, self._context.signer.verify_history):
+                    await self.check_history(certificate)
+
     def _tell_files(self, effect: Apply) -> None:
         before, after = self._applier.register.files, effect.register.files
         if effect.change.kind is ChangeKind.UPLOAD and not effect.snapshot:

@@ -5,13 +5,14 @@ have reached one voter is never sent to another: without an answer its outcome i
 receiving side.
 """
 
+import asyncio
 from dataclasses import replace
 
-from node.ports.errors import TransportError
+from node.ports.errors import NoAnswer, TransportError
 from node.protocol.barrier import moved
 from node.protocol.events import Submitted
 from node.protocol.ids import NodeId
-from node.protocol.messages import INLINE_TOTAL_BYTES_MAX, Delegate, Query
+from node.protocol.messages import INLINE_TOTAL_BYTES_MAX, Delegate, Delegated, Query
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
@@ -40,7 +41,6 @@ async def delegate(context: Context, register: Register, submitted: Submitted, r
         submitted.judged_head,
         submitted.listed,
     )
-    timing = context.config.timing.of(request)
     voters, problems = register.voters, dict[NodeId, str]()
     while peer := _next(context, register, voters, problems):
         try:  # a voter that has just died must not turn a safe retry into an unknown outcome
@@ -53,7 +53,7 @@ async def delegate(context: Context, register: Register, submitted: Submitted, r
             problems[peer] = "no voter"
             continue
         try:
-            reply = await context.peers.ask(peer, message, timeout_s=STAGE_S + 3 * timing.prepare_s + timing.abort_s)
+            reply = await _ask(context, peer, message)
         except TransportError as error:
             return replace(refusal, kind=OutcomeKind.UNKNOWN, sent=True, reason=f"it was passed to {peer}: {error}")
         if reply.outcome is not None:
@@ -61,6 +61,21 @@ async def delegate(context: Context, register: Register, submitted: Submitted, r
         problems[peer] = reply.refusal
     said = ", ".join(f"{node} {problems.get(node, 'unreachable')}" for node in voters.nodes)
     return replace(refusal, reason=f"no voter took the request ({said}); nothing was voted on")
+
+
+async def _ask(context: Context, peer: NodeId, message: Delegate) -> Delegated:
+    """After a push's usual time, it waits only while the voter answers heartbeats."""
+    timing = context.config.timing.of(message.request)
+    usual_s = 2 * timing.prepare_s + timing.abort_s
+    asking = asyncio.create_task(context.peers.ask(peer, message, timeout_s=STAGE_S + usual_s))
+    try:
+        while not (await asyncio.wait([asking], timeout=usual_s))[0]:
+            if peer in context.peers.heartbeats.unanswering:
+                raise NoAnswer("it has fallen silent")
+        return asking.result()
+    finally:
+        asking.cancel()
+        await asyncio.gather(asking, return_exceptions=True)
 
 
 def _next(context: Context, register: Register, voters: VoterSet, tried: dict[NodeId, str]) -> NodeId | None:

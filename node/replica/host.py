@@ -206,9 +206,12 @@ class ReplicaHost:
                 self._messaging.reply(request, refused(message, str(error)))
 
     def _flaw(self, commit: Commit) -> str | None:
-        """P12: a commit of another set cannot be checked. The machine takes it only as a reason to catch up."""
+        """P12: a commit of another set is checked against history. The machine takes it only as a reason to catch up."""
         voters = self._machine.register.voters
-        return commit.certificate.flaw(voters, self._context.signer.verify_history) if commit.voters == voters.digest else None
+        if commit.voters == voters.digest:
+            return commit.certificate.flaw(voters, self._context.signer.verify_history)
+        self._tasks.spawn(self._commits.check_handover(commit.certificate))
+        return None
 
     def reply(self, sender: NodeId, message: TransportReply) -> None:
         """Handle a peer's verified reply."""

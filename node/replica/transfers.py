@@ -33,6 +33,8 @@ class Transfers:
         self.incoming: dict[RepoId, Incoming] = {}
         self.needed_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
         """When a copy last took part in a handover. It is not deleted right after that."""
+        self.unfilled = BoundedDict[RepoId, None](REMEMBERED_MAX)
+        """Repositories whose skipped history no node gave at the last try."""
         self.progress = Progress()
         self.changed = asyncio.Event()
         """Set when ``progress`` may be outdated."""

@@ -14,8 +14,8 @@ from node.replica.delegation import STAGE_S
 from node.replica.registry import Registry
 from node.service.disk import Disk
 
-REMEMBERED_MAX = 4096
-REMEMBERED_S = 600.0
+REMEMBERED_MAX = 1024
+REMEMBERED_S = 2 * STAGE_S
 """A sender repeats its message only right after a broken connection."""
 
 
@@ -39,10 +39,11 @@ class DelegatedWrites:
 
     async def _take(self, sender: NodeId, message: Delegate) -> Delegated:
         context, request = self._context, message.request
+        known = await context.journal.transaction(request.txn)  # it is written no later than the request's acceptance
+        if known is not None and known.outcome is not OutcomeKind.ABORTED:
+            reason = "the voter has received the request before; ask for the transaction"
+            return Delegated(Outcome(OutcomeKind.UNKNOWN, request.txn, reason=reason))
         try:
-            if await context.journal.transaction(request.txn) is not None:
-                reason = "this node has received the request before; ask for the transaction"
-                return Delegated(Outcome(OutcomeKind.UNKNOWN, request.txn, reason=reason))
             with context.store.files.kept(request.lfs.adds if request.lfs else ()):
                 async with asyncio.timeout(STAGE_S):
                     if refusal := await self._prepare(sender, message):
@@ -63,7 +64,7 @@ class DelegatedWrites:
                     message.tries,
                 )
                 return Delegated(await replica.submit(submitted))
-        except (NodeError, TimeoutError) as error:
+        except (NodeError, TimeoutError) as error:  # ``submit`` raises only before it has queued anything
             return Delegated(None, str(error) or "could not get the objects in time")
 
     async def _prepare(self, sender: NodeId, message: Delegate) -> str:
