@@ -228,6 +228,15 @@ class StageFile:
 
 
 @dataclass(frozen=True, slots=True)
+class Lost:
+    """What the sender lacks itself, and has failed to get from any node. Another copy is complete without it."""
+
+    versions: tuple[int, int] = (0, 0)
+    """A range of skipped history."""
+    files: tuple[Digest, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class MakeCopy:
     """Asks a future voter to copy the repository up to ``committed``. It is repeated until the copy is complete."""
 
@@ -237,6 +246,7 @@ class MakeCopy:
     size_bytes: int
     urgent: bool
     """False for a move that only improves the balance."""
+    lost: Lost = Lost()
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -250,6 +260,7 @@ class CheckCopy:
     committed: Position
     thorough: bool = False
     """P13: the sender wants to delete its own copy, so the receiver also looks for its pack files."""
+    lost: Lost = Lost()
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)

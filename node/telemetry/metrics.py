@@ -148,6 +148,12 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
         gauge("history_whole", "1 if this node's disk has all past changes. Take no other disk away while it is 0."),
         optional(gauge("lfs_missing", "Large files that are not on this node's disk yet. Absent until they are counted.")),
     ),
+    "Placement": (
+        gauge("under_replicated", "Repositories with too few live copies. Each is counted by one node, so add them up."),
+        gauge("moves_pending", "Copies that are still to be made. Each is counted by one node, so add them up."),
+        counter("handovers_total", "Changes of a repository's voters that this node has made."),
+        counter("moved_bytes_total", "Large packs and files that this node has received for repositories that move to it."),
+    ),
     "Webhooks, logs and traces": (
         counter("hook_events_total", "Tries to deliver an event, of all hooks together.", told=("ok", "failed")),
         gauge("hook_oldest_seconds", "Age of the oldest event that waits for its receiver."),
