@@ -122,12 +122,12 @@ def create_app(
         QuotaRoutes(service).router,
         SearchRoutes(service, web.workers if web else None).router,
         HookRoutes(service, config).router,
-        SnapshotRoutes(service, config).router,
+        SnapshotRoutes(service).router,
         BucketRoutes(service).router,
         UpgradeRoutes(service, config).router,
     ]
     if integrity is not None:
-        routers.append(RepairRoutes(integrity).router)
+        routers.append(RepairRoutes(integrity, lambda name: service.access.snapshot.lists.id_of(name)).router)
     if rejoins is not None:
         routers.append(RejoinRoutes(rejoins, config).router)
     if isolation is not None:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from node.access import rules
-from node.access.hooks import PREFIX, Hook, split_url
+from node.access.hooks import PREFIX, Hook, patterns_of, split_url
 from node.access.rules import Credential, Right, Ruling
 from node.common.bounded_dict import BoundedDict
 from node.hooks import commits, github, signatures, slack
@@ -87,16 +87,27 @@ class Delivery:
         deleted_at = register.deleted_at_version
         if deleted_at > version or (deleted_at == version and register.exists):
             raise Overtaken
-        moved = await past.movement(start if taken or start >= deleted_at else 0, version, deleted_at)
+        end = version if register.exists else deleted_at  # handovers may follow a deletion
+        if start >= end:
+            return None
+        moved = await past.movement(start if taken or start >= deleted_at else 0, end, deleted_at)
+        if not self._context.catalog.lists.is_live(repository):
+            if not await self._tells_deletion(past, repository, moved):
+                return None
+            moved.exists, moved.refs, moved.changes_left_out = False, {}, 0
         if self._access.snapshot.hooks.get(name) != hook:
             raise Overtaken
         if not moved.is_event or not self._may_read(hook, repository):
             return None
         if hook.format == "github":  # this format cannot say that changes are left out, so they follow
             return Told(await self._send_each_ref(name, hook, register, moved), version - moved.changes_left_out)
-        shown, url = register.name, self._context.config.client_url
-        body = slack.message(slack.line(moved, shown, url)) if hook.format == "slack" else moved.body(shown, url)
-        return Told(await self._send(name, hook, f"{shown} {moved.start} {moved.end}", body), version)
+        shown, url = self._context.catalog.lists.shown(register), self._context.config.client_url
+        body = (
+            slack.message(slack.line(moved, shown, url))
+            if hook.format == "slack"
+            else moved.body(repository, shown, url, len(register.refs))
+        )
+        return Told(await self._send(name, hook, f"{register.name} {moved.start} {moved.end}", body), version)
 
     async def test(self, name: str, hook: Hook) -> Reception:
         match hook.format:
@@ -108,11 +119,22 @@ class Delivery:
                 body = msgspec.json.encode({"type": "hook.test", "data": {"hook": name.removeprefix(PREFIX)}})
         return await self._post(name, hook, "ping", secrets.token_hex(16), body)
 
+    async def _tells_deletion(self, past: Past, repository: RepoId, moved: Movement) -> bool:
+        """A deletion is told once, and not if the name has passed on: receivers would discard the new repository."""
+        listing = self._context.catalog.get(repository)
+        if listing is None or self._context.catalog.lists.holder(listing.name):
+            return False
+        if listing.until_ms and moved.deleted:  # the trash was emptied
+            moved = await past.movement(moved.start, moved.end, 0)
+            return moved.trashed or bool(moved.changes_left_out)
+        return not moved.exists or bool(moved.changes_left_out)
+
     def _may_read(self, hook: Hook, repository: RepoId) -> bool:
         ruling = self.ruling(hook, repository)
         if ruling is Ruling.UNKNOWN or not self._access.known:
             raise ReadUnavailable("access rights are not known")
-        return ruling is Ruling.ALLOWED
+        name = self._context.catalog.name_of(repository).lower()
+        return ruling is Ruling.ALLOWED and not set(hook.repos).isdisjoint(patterns_of(name))
 
     async def _send_each_ref(self, name: str, hook: Hook, register: Register, moved: Movement) -> Reception:
         """One of GitHub's events for each branch and tag, the default branch first, until one fails."""
@@ -131,7 +153,8 @@ class Delivery:
             deleted = (await self._registry.get(key)).register.deleted_at_version != register.deleted_at_version
             if deleted or self._access.snapshot.hooks.get(name) != hook or not self._may_read(hook, key):
                 raise Overtaken
-            shown = github.repository(config, key, register.name, head, self._access.snapshot.repository(key), at_ms // 1000)
+            access = self._access.snapshot
+            shown = github.repository(config, key, access.lists.shown(register), head, access.repository(key), at_ms // 1000)
             body = msgspec.json.encode(github.push(shown, github.user(config, pusher), ref, old, new, added))
             if not (reception := await self._send(name, hook, event, body)).ok:
                 break

@@ -21,6 +21,9 @@ def line(moved: Movement, name: str, node_url: str) -> str:
     if not moved.exists:
         return f"{name}: {who} deleted the repository"
     what = _listed([_update(ref, *moved.refs[ref]) for ref in sorted(moved.refs)[:LISTED_MAX]], len(moved.refs))
+    if moved.previous:
+        named = "undeleted the repository" if moved.previous == name else f"renamed it from {moved.previous}"
+        what = f"{named}, {what}" if what else named
     if moved.changes_left_out:
         what = f"made {moved.end - moved.start:,} changes"
     return f"{name}: {who} {what or 'created the repository again'} {node_url}/{name}/pushes"

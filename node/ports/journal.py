@@ -150,6 +150,11 @@ class Journal(Protocol):
     def followed(self) -> Followed: ...
 
     @property
+    def files_removed(self) -> Mapping[str, int]:
+        """By the first two digits of their names: how often a repository has ceased to list a large file since the start."""
+        ...
+
+    @property
     def tree(self) -> Tree: ...
 
     @property

@@ -12,5 +12,5 @@ class QuotaUsage(NamedTuple):
 
 class Quotas(Protocol):
     async def usage(self, name: str) -> QuotaUsage:
-        """Of a repository, by its key, or of an owner. Raises ``NodeError``."""
+        """Of a repository, by its id, or of an owner. Raises ``NodeError``."""
         ...

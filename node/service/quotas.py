@@ -3,6 +3,8 @@
 Usage is the size of one copy of the packs, their indexes and the large files that the journal lists. The node that takes a
 write checks it, and counts its own writes in progress. It sees those of other nodes only after they are committed and it has
 counted again, so writes through several nodes at once can exceed a quota. A refusal always rests on a new count.
+
+Methods take the id of a repository, or the name of an owner. Quotas go by present names, and the trash counts for its owner.
 """
 
 import asyncio
@@ -13,7 +15,7 @@ from dataclasses import dataclass, field
 from math import inf
 
 from node.access.records import SYSTEM, quota_of
-from node.ports.errors import QuotaExceeded
+from node.ports.errors import QuotaExceeded, ReadUnavailable
 from node.ports.quotas import QuotaUsage
 from node.protocol.ids import RepoId
 from node.protocol.register import Register
@@ -23,6 +25,8 @@ from node.service.access import Access
 from node.text.sizes import size_text
 
 COUNT_AGE_S_MAX = 1.0
+REST_TIMES = 10
+"""A slow count is also good for so many times as long as it took."""
 PAGE = 500
 
 
@@ -32,6 +36,7 @@ class _Tally:
 
     counted_bytes: int = 0
     counted_at: float = -inf
+    took_s: float = 0.0
     reserved_bytes: int = 0
     """Of writes in progress."""
     written_bytes: int = 0
@@ -52,32 +57,59 @@ class QuotaService:
         self._tallies = defaultdict[str, _Tally](_Tally)
         """Only for names that a cluster admin has given a quota."""
 
-    def limits(self, repository: RepoId) -> Mapping[str, int]:
-        """The quotas that apply to a repository: its own and its owner's."""
-        records, owner = self._access.snapshot.records, repository.partition("/")[0]
-        names = () if owner == SYSTEM else (repository, owner)
+    def limits(self, repository: str) -> Mapping[str, int]:
+        """The quotas that apply to a repository, by name: its own and its owner's."""
+        records, name = self._access.snapshot.records, self._access.snapshot.lists.subject(repository)
+        owner = name.partition("/")[0]
+        names = () if owner == SYSTEM else (name, owner)
         return {name: limit for name in names if (limit := quota_of(records.get(name))) is not None}
 
-    async def reserve(self, repository: RepoId, size_bytes: int) -> AbstractContextManager[None]:
+    async def reserve(self, repository: str, size_bytes: int) -> AbstractContextManager[None]:
         """Enter the result at once, and leave it when the write has its outcome. Raises as ``check``."""
         await self.check(repository, size_bytes)
         return _reserved([self._tallies[name] for name in self.limits(repository)], size_bytes)
 
-    async def check(self, repository: RepoId, size_bytes: int) -> None:
+    async def check(self, repository: str, size_bytes: int) -> None:
         """Raises ``QuotaExceeded`` if so many more bytes do not fit, or another ``NodeError`` if the usage is unknown."""
-        clock = self._context.clock
-        if size_bytes and await self._refusal(repository, size_bytes, clock.now() - COUNT_AGE_S_MAX):
+        if size_bytes and await self._refusal(repository, size_bytes, fresh=False):
             await self._access.ask()  # the quota may just have been raised
-            if refusal := await self._refusal(repository, size_bytes, clock.now()):
+            if refusal := await self._refusal(repository, size_bytes, fresh=True):
                 raise QuotaExceeded(refusal)
 
     async def usage(self, name: str) -> QuotaUsage:
         await self._access.ask()
-        return QuotaUsage(await self.count(name), quota_of(self._access.snapshot.records.get(name)))
+        name = self._access.snapshot.lists.subject(name)
+        return QuotaUsage(await self.count(name, exact=True), quota_of(self._access.snapshot.records.get(name)))
 
-    async def count(self, name: str) -> int:
-        """The bytes of a repository or an owner."""
+    async def reserve_transfer(self, repository: RepoId, owner: str) -> AbstractContextManager[None]:
+        """Like ``reserve``, for a repository that passes to this owner."""
+        moves = self.limits(owner) and not self._context.catalog.name_of(repository).lower().startswith(f"{owner}/")
+        return await self.reserve(owner, await self._sum([repository], exact=True) if moves else 0)
+
+    async def count(self, name: str, *, exact: bool = False) -> int:
+        """The bytes of an owner, or of the repository that has this name. Unless ``exact``, a repository whose voters are all
+        unreachable counts as empty: it must not block writes to the others."""
         self._context.fence.check()
+        catalog, prefix = self._context.catalog, f"{name}/"
+        if not catalog.complete:
+            return await self._count_here(name)
+        if "/" in name:
+            return await self._sum([each] if (each := catalog.lists.holder(name)) else [], exact=exact)
+        ids, after = {each for each in catalog.trash if catalog.lists.subject(each) == prefix}, prefix
+        while page := {key: each for key, each in catalog.names(after, PAGE) if key.startswith(prefix)}:
+            ids.update(page.values())
+            after = max(page)
+            await asyncio.sleep(0)
+        return await self._sum(sorted(ids), exact=exact)
+
+    async def _sum(self, ids: list[RepoId], *, exact: bool) -> int:
+        found = await self._context.locator.find_all(ids, sizes=True)
+        if exact and len(found) < len(ids):
+            raise ReadUnavailable("the usage is unknown, because no voter of a repository answers")
+        return sum(each.size_bytes for each in found.values())
+
+    async def _count_here(self, name: str) -> int:
+        """Until the list of repositories is complete, every node stores all of them."""
         journal, total, after = self._context.journal, 0, f"{name}/"
         if "/" in name:
             return sum((await journal.sizes([RepoId(name)])).values())
@@ -87,10 +119,10 @@ class QuotaService:
             total, after = total + sum((await journal.sizes(page)).values()), page[-1]
         return total
 
-    async def _refusal(self, repository: RepoId, size_bytes: int, counted_after: float) -> str:
+    async def _refusal(self, repository: str, size_bytes: int, *, fresh: bool) -> str:
         limits = self.limits(repository)
         for name in limits:
-            await self._recount(name, counted_after)
+            await self._recount(name, fresh=fresh)
         for name, limit in limits.items():  # no wait from here to the reservation
             if (used := self._tallies[name].used_bytes) + size_bytes > limit:
                 return (
@@ -99,13 +131,15 @@ class QuotaService:
                 )
         return ""
 
-    async def _recount(self, name: str, unless_after: float) -> None:
-        tally = self._tallies[name]
+    async def _recount(self, name: str, *, fresh: bool) -> None:
+        tally, clock = self._tallies[name], self._context.clock
+        unless_after = clock.now() - (0 if fresh else max(COUNT_AGE_S_MAX, REST_TIMES * tally.took_s))
         async with tally.counting:
             if tally.counted_at <= unless_after:
-                began_at, written_bytes = self._context.clock.now(), tally.written_bytes
+                began_at, written_bytes = clock.now(), tally.written_bytes
                 tally.counted_bytes, tally.counted_at = await self.count(name), began_at
                 tally.written_bytes -= written_bytes
+                tally.took_s = clock.now() - began_at
 
 
 def stored_bytes(register: Register) -> int:

@@ -6,6 +6,7 @@ journal may lose, namely notes and commits for which no caller has waited.
 """
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -66,6 +67,7 @@ class MemoryJournal:
         self.followed, self.tree = MemoryFollowed(self), MemoryTree(self)
         self._transactions_max = transactions_max
         self._rows: dict[RepoId, Row] = {}
+        self.files_removed = Counter[str]()
         self._sequence = 0
         self._packs: dict[str, InlinePack] = {}
         self._transactions: dict[TxnId, TransactionRecord] = {}
@@ -188,6 +190,7 @@ class MemoryJournal:
         self.epochs.count()
         self._sequence += 1
         record = AcceptorRecord(max(row.record.promised, Ballot(moved.voters.first_round, NodeId(""), 0)))
+        self.files_removed.update(name[:2] for name in (row.register.files if row.register else ()))
         self._rows[repository] = Row(record, Register(repository, moved.voters), sequence=self._sequence, departure=moved)
         self._written()
         return True
@@ -373,6 +376,7 @@ class MemoryJournal:
             raise StorageError("a certificate of another change came with a commit; nothing was written")
         before = row.register or Register(change.repository, change.voters or VoterSet((self._identity.node,)))
         row.register = op.register if isinstance(op, SnapshotOp) else before.applied(change)
+        self.files_removed.update(name[:2] for name, each in before.files.items() if row.register.files.get(name) != each)
         row.history[change.position.version], row.departure = entry, None
         row.uses |= {(each.pack.sha256, each.version) for each in row.register.packs.values() if each.version > since}
         if since < change.base.version:

@@ -53,6 +53,7 @@ from node.storage.journal.group_commit import LINGER_S, WAITING_MAX, GroupCommit
 from node.storage.journal.integrity import SqliteIntegrity
 from node.storage.journal.levels import SqliteLevels
 from node.storage.journal.members import check_members
+from node.storage.journal.named_files import count_removals
 from node.storage.journal.path_guard import PathGuard
 from node.storage.journal.recovery import check_access, open_or_lose
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
@@ -89,6 +90,7 @@ class SqliteJournal:
         self._lock = lock
         self.epochs = SqliteEpochs(identity.journal, connection)
         self.levels = SqliteLevels(connection)
+        self.files_removed = count_removals(connection)
         self._sequence = reads.sequence(connection)
         self._transactions_max = transactions_max
         self._kept = transactions_max  # records since the last trim; this value makes the first notes cause one

@@ -119,6 +119,8 @@ TABLE = {
     ("POST", "/hooks"): ANYBODY,
     ("DELETE", "/hooks/{hook}"): ANYBODY,
     ("POST", "/hooks/{hook}/test"): ANYBODY,
+    ("GET", "/-/copies"): ROOTS,
+    ("GET", "/-/copies/{owner}/{repo}"): ROOTS,
     ("GET", "/snapshots"): ROOTS,
     ("GET", "/snapshots/{member}"): ROOTS,
     ("GET", "/snapshots/{owner}/{repo}"): ROOTS,

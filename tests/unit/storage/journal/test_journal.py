@@ -172,14 +172,17 @@ async def test_a_commit_stores_history_value_certificate_and_indexes_at_once(ben
     assert await bench.journal.find_key(RepoId("bob/other"), "once") is None
 
 
-async def test_the_size_of_a_repository_counts_packs_indexes_and_large_files(bench: Bench) -> None:
+async def test_sizes_and_removals_of_large_files_are_counted(bench: Bench) -> None:
     created, (packed, inline) = create(), pack(1)
     pushed = update(created, "tx-2", point(MAIN, 0, 1), packs=(packed,))
     upload = replace(request("tx-3"), lfs=LfsUpdate(adds=(LargeFile(packed.sha256, 1000),)))
     uploaded = Change(REPO, pushed.position, ChangeKind.UPLOAD, (upload,))
     await bench.commit_all(created, pushed, uploaded)
     assert await bench.journal.sizes([REPO, "no/such"]) == {REPO: len(inline.pack + inline.index) + 1000, "no/such": 0}
-    await bench.commit_all(delete(uploaded, "tx-4"))
+    assert not bench.journal.files_removed
+    again = Change(REPO, uploaded.position, ChangeKind.UPLOAD, (replace(upload, txn="tx-4"),))
+    await bench.commit_all(again, delete(again, "tx-5"))
+    assert bench.journal.files_removed == {packed.sha256[:2]: 2}
     assert await bench.journal.sizes([REPO]) == {REPO: 0}
 
 
