@@ -91,6 +91,8 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("POST", "/hooks"): ANYBODY,  # the body names the repositories
     ("DELETE", "/hooks/{hook}"): ANYBODY,  # its record names the maker
     ("POST", "/hooks/{hook}/test"): ANYBODY,
+    ("GET", "/-/copies"): ADMIN,
+    ("GET", "/-/copies/{owner}/{repo}"): ADMIN,
     ("GET", "/snapshots"): ADMIN,
     ("GET", "/snapshots/{member}"): ADMIN,
     ("GET", "/snapshots/{owner}/{repo}"): ADMIN,

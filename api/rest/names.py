@@ -60,7 +60,7 @@ class NameRoutes:
         self._config = config
         self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
         writing = ("upgrade-blocked", *BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS)
-        naming = ("bad-name", "bad-record", "repository-absent", "repository-exists", *writing)
+        naming = ("bad-name", "bad-record", "repository-absent", "repository-exists", "quota-exceeded", *writing)
         named = documented({200: Named, 202: Unsettled}, naming, headers={202: ("Location",)})
         page = documented({200: TrashPage}, READ_PROBLEMS, headers={200: ("Link",)})
         for method, path, endpoint, operation, body, responses in (

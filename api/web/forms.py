@@ -17,7 +17,7 @@ from api.server.middleware import noted
 from api.web.page_request import Page, PageRequest
 from node.access.records import RecordRefused, RepositoryRecord
 from node.access.rules import Ruling
-from node.ports.errors import AccessRefused, Busy, ReadUnavailable
+from node.ports.errors import AccessRefused, Busy, QuotaExceeded, ReadUnavailable
 from node.ports.levels import UpgradeRefused
 from node.protocol.ids import RefName
 from node.protocol.names import NameRefused, check_writable_ref
@@ -62,7 +62,7 @@ def refusals(req: PageRequest, at: str = "") -> Iterator[None]:
     """Raises ``NotDone`` for what the person can repair or try again. ``at`` is the field that a wrong value comes from."""
     try:
         yield
-    except (RecordRefused, NameRefused, AccessRefused, Busy, ReadUnavailable, UpgradeRefused, Problem) as error:
+    except (RecordRefused, NameRefused, AccessRefused, Busy, QuotaExceeded, ReadUnavailable, UpgradeRefused, Problem) as error:
         if isinstance(error, AccessRefused) and error.decision.answer is not Ruling.FORBIDDEN:
             raise
         what = noted(error, req.request.scope)

@@ -89,6 +89,11 @@ class Catalog:
         """In order, in every state. ``gitquorum/access`` is not listed."""
         return self._page(after, limit, lambda key: key if self.lists.entries[key].listing else None)
 
+    def ids_at(self, offset: int, limit: int) -> tuple[list[RepoId], int]:
+        """Like ``ids``, from an offset. Also returns the next offset."""
+        ids = self.ids(self._keys[offset - 1] if offset else "", limit) if offset <= len(self._keys) else []
+        return ids, bisect_right(self._keys, ids[-1]) if ids else offset
+
     def names(self, after: str, limit: int) -> list[tuple[RepoId, RepoId]]:
         """(name in lower case, id) of live repositories, in the order of their names."""
         return self._page(after, limit, lambda key: (key, found) if (found := self.lists.holder(key)) else None)

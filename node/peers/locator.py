@@ -58,18 +58,22 @@ class Locator:
         named = f" ({', '.join(voters.nodes)})" if voters else ""
         raise ReadUnavailable(f"too few of the nodes that store this repository{named} answer; try again")
 
-    async def find_all(self, repositories: Sequence[RepoId], *, fresh: bool = False) -> dict[RepoId, Location]:
+    async def find_all(
+        self, repositories: Sequence[RepoId], *, fresh: bool = False, sizes: bool = False
+    ) -> dict[RepoId, Location]:
         """Omits those for which no voter answers."""
         found: dict[RepoId, Location] = {}
         for start in range(0, len(repositories), LOCATIONS_MAX):
-            found |= await self._search(repositories[start : start + LOCATIONS_MAX], fresh)
+            found |= await self._search(repositories[start : start + LOCATIONS_MAX], fresh, sizes)
         return found
 
-    async def _search(self, repositories: Sequence[RepoId], fresh: bool) -> dict[RepoId, Location]:
+    async def _search(self, repositories: Sequence[RepoId], fresh: bool, sizes: bool) -> dict[RepoId, Location]:
         found: dict[RepoId, Location] = {}
         asked: dict[RepoId, set[NodeId]] = {repository: set() for repository in repositories}
         while questions := self._next_round(asked, found):
-            answers = await asyncio.gather(*(self._ask(node, Locate(tuple(ids), fresh)) for node, ids in questions.items()))
+            answers = await asyncio.gather(
+                *(self._ask(node, Locate(tuple(ids), fresh, sizes)) for node, ids in questions.items())
+            )
             for node, locations in zip(questions, answers, strict=True):
                 for location in locations:
                     repository, known = location.repository, self.known.get(location.repository)

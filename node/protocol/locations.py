@@ -16,6 +16,7 @@ class Locate:
     repositories: tuple[RepoId, ...]
     fresh: bool = False
     """Whether a voter must confirm its answer with a majority."""
+    sizes: bool = False
 
     def __post_init__(self) -> None:
         if not 0 < len(self.repositories) <= LOCATIONS_MAX:
@@ -35,6 +36,8 @@ class Location:
     name: str
     head: RefName
     deleted_at_version: int
+    size_bytes: int = 0
+    """What counts for quotas. Only if the question asks for sizes."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -690,6 +690,9 @@ class UploadPage:
     """The answer: ``LargeFile.upload`` of each."""
 
     named: tuple[str, ...]
+    nodes_version: int | Unset = UNSET
+    generation: str | Unset = UNSET
+    """Changes when the node restarts, or ceases to name a file with this prefix."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -698,6 +701,7 @@ class HookMarks:
 
     run: str = ""
     since: int = 0
+    with_waiting: bool | Unset = UNSET
 
 
 @dataclass(frozen=True, slots=True)
@@ -739,6 +743,8 @@ class HookMarkPage:
     troubles: tuple[tuple[str, str], ...] = ()
     """For people: (hook, why its events fail on the answering node)."""
     pauses: tuple[HookPause, ...] = ()
+    waiting: tuple[tuple[str, RepoId, float], ...] | Unset = UNSET
+    """For people: (hook, repository, seconds) of the oldest events that wait on the answering node."""
 
 
 AnyDownload = Download | DownloadFile

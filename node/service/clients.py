@@ -98,7 +98,7 @@ class ClientService:
         )
         outcomes = Outcomes(context, registry, records, access, reads.limiter)
         self.transaction, self.outcome_at = outcomes.transaction, outcomes.at
-        self.names = names = NameService(context, access, reads, writes, edits, writer)
+        self.names = names = NameService(context, access, reads, writes, edits, writer, quotas)
         self.create, self.delete = names.create, names.delete
         self.edit_access, self.create_token = edits.edit, edits.create_token
         self.files = LargeFileService(context, relays, bucket, disk, writes, access, quotas)

@@ -125,6 +125,9 @@ class Directory:
             with suppress(NodeError):
                 row = None if self._registry.peek(repository) else rows.get(repository)
                 found.append(_location(row or await self._read(repository, question.fresh)))
+        if question.sizes:
+            sizes = await self._context.journal.sizes([each.repository for each in found])
+            found = [replace(each, size_bytes=sizes[each.repository]) for each in found]
         return Locations(tuple(found))
 
     async def _rows(self, repositories: Sequence[RepoId]) -> dict[RepoId, Register]:

@@ -92,9 +92,9 @@ class Forks:
                 raise ReadUnavailable(f"{source} has too many packs for a fork; try again after the next repack")
             if await self.context.store.files.lacking([each.file for each in parent.files.values() if not each.file.upload]):
                 raise ReadUnavailable(f"this node lacks large files of {source}; ask another node, or see: gitquorum doctor")
-            if self._quotas.limits(name.key):  # an earlier try may have stored a part
+            if self._quotas.limits(name.owner_id):  # an earlier try may have stored a part
                 lacking_bytes = max(0, stored_bytes(parent) - await self._quotas.count(name.key))
-                stack.enter_context(await self._quotas.reserve(name.key, lacking_bytes))
+                stack.enter_context(await self._quotas.reserve(name.owner_id, lacking_bytes))
             created = await self._names.create(name, by=by, head=parent.head, key=key, parent=parent)
             if created.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
                 return Forked(created, parent)

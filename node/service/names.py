@@ -7,6 +7,7 @@ and answers once ``transitions.py`` has finished it (N5).
 import asyncio
 import heapq
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 
@@ -28,6 +29,7 @@ from node.replica.context import Context
 from node.service.access import Access
 from node.service.access_edits import AccessEdits
 from node.service.lists import ListWriter, NotWritten
+from node.service.quotas import QuotaService
 from node.service.read import Reads
 from node.service.transitions import Transitions
 from node.service.write import Writes
@@ -40,7 +42,14 @@ class NameService:
     """Takes the requests that come to one node."""
 
     def __init__(
-        self, context: Context, access: Access, reads: Reads, writes: Writes, edits: AccessEdits, writer: ListWriter
+        self,
+        context: Context,
+        access: Access,
+        reads: Reads,
+        writes: Writes,
+        edits: AccessEdits,
+        writer: ListWriter,
+        quotas: QuotaService,
     ) -> None:
         self.transitions = Transitions(context, writes, writer)
         self._context = context
@@ -50,6 +59,7 @@ class NameService:
         self._writes = writes
         self._edits = edits
         self._writer = writer
+        self._quotas = quotas
 
     async def create(
         self, name: RepositoryName, *, by: Credential, head: RefName | None, key: str | None, parent: Register | None = None
@@ -137,7 +147,8 @@ class NameService:
         if not self._catalog.enabled and new.key != name.key and await self._edits.exists(new):
             raise NameTaken(new)
         await self._catalog.enable(actor)
-        return await self._transition(name.key, actor, edit, admit)
+        with await self._quotas.reserve_transfer(name.key, new.owner_id):
+            return await self._transition(name.key, actor, edit, admit)
 
     # ------------------------------------------------------------ the trash
 
@@ -160,7 +171,8 @@ class NameService:
             return naming.undeleted(access, repository, new or RepositoryName.parse(listing.name), step)
 
         actor = (await admit()).name
-        return await self._decided(repository, actor, edit, admit)
+        with await self._quotas.reserve_transfer(repository, new.owner_id) if new else nullcontext():
+            return await self._decided(repository, actor, edit, admit)
 
     async def purge(self, repository: RepoId, *, by: Credential) -> Outcome:
         def edit(access: Snapshot) -> Tags:

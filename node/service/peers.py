@@ -47,7 +47,6 @@ from node.protocol.messages import (
     TransportReply,
     TransportRequest,
     TreeHashes,
-    UploadPage,
     Uploads,
 )
 from node.protocol.register import Register
@@ -169,7 +168,7 @@ class PeerService:
                 problem = self._disk.failed or await self._context.files.follow(sender, message)
                 return Staged(repository, not problem, problem)
             case Uploads(prefix):
-                return UploadPage(await in_bucket.named(self._context, prefix))
+                return await in_bucket.named(self._context, prefix)
             case Locate() | Latest():
                 return await self._directory.answer(message)
             case Transaction(txn):

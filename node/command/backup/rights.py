@@ -26,6 +26,7 @@ from node.command.backup.protection import Protections
 from node.command.backup.source import Source
 from node.command.client import get
 from node.command.output import CommandError, Exit
+from node.protocol.ids import RepoId
 
 
 class Rights:
@@ -34,7 +35,8 @@ class Rights:
     def __init__(self, source: Source, folder: Folder, backup: Backup, *, trust_names: bool = False) -> None:
         self._trust_names = trust_names
         self._source = source
-        self._unsure = backup.unsure
+        self._unsure = set(map(backup.key_of, backup.unsure))
+        self._listed = bool(backup.names)
         self._saved = _saved(folder, backup)
         closed = get(source.url, "/whoami").body.get("access") == "tokens"
         if self._saved and not closed:
@@ -58,6 +60,13 @@ class Rights:
     @property
     def _is_new(self) -> bool:
         return not self._same and len(self._own) <= 1 and all(record.get("admin") for record in self._own.values())
+
+    def renamed(self, backup: Backup) -> dict[RepoId, RepoId]:
+        """On the cluster that was backed up: the present names of the saved repositories that have another one by now."""
+        now = self._source.names() if self._same else {}
+        return {
+            backup.key_of(each): now[each] for each in backup.repositories if now.get(each) not in (None, backup.key_of(each))
+        }
 
     def stranger(self, repository: str) -> str:
         """The account or group here that would own it, and may not be the one that owned it; or empty."""
@@ -90,6 +99,8 @@ class Rights:
 
     def left_out(self, restored: AbstractSet[str], *, accounts: bool) -> Iterator[str]:
         """Call it last. ``accounts``: whether the whole backup was asked for."""
+        if accounts and self._listed and not self._same:
+            yield "the trash, redirects from former names, the nodes, and the settings for replicas and trash days"
         if not self._saved:
             return
         yield from omissions(self._saved, records(self._source.url), restored, accounts=accounts)
