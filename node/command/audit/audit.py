@@ -19,7 +19,7 @@ from node.access.lists import Event
 from node.access.log import RecordChange, blobs_of, changes_of, concerns, holder_of
 from node.access.records import REGISTER, for_logs
 from node.command.access.log import words
-from node.command.audit.cluster import bearers, elsewhere, settings_changed
+from node.command.audit.cluster import bearers, elsewhere, list_blobs, settings_changed
 from node.command.audit.proof import Checked, Proofs, ReadBlobs, gaps
 from node.command.audit.rights import Rights
 from node.command.audit.writers import Line, Writer
@@ -94,7 +94,7 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
     rows = chain(proofs.changes(db), gaps(db))
     while page := list(islice(rows, PAGE)):
         records = [row.change for row in page if row.change and _changes_rights(row.change)]
-        oids = set().union(*map(blobs_of, records))
+        oids = set().union(*map(blobs_of, records), *map(list_blobs, records))
         blobs = read(oids) if oids else {}
         for row in page:
             if row.change is None:

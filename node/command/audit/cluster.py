@@ -3,10 +3,18 @@
 import sqlite3
 from collections.abc import Iterator, Mapping
 
-from node.access.lists import CLUSTER_PREFIX, Lists
+from node.access.lists import CLUSTER_PREFIX, LIST_PREFIXES, Lists
 from node.access.nodes import NODES_KEY, decode_nodes
-from node.protocol.change import RefUpdate
-from node.protocol.ids import Oid
+from node.protocol.change import Change, RefUpdate
+from node.protocol.ids import ZERO_OID, Oid
+
+
+def list_updates(change: Change) -> Iterator[RefUpdate]:
+    return (update for request in change.requests for update in request.updates if update.ref.startswith(LIST_PREFIXES))
+
+
+def list_blobs(change: Change) -> set[Oid]:
+    return {oid for update in list_updates(change) for oid in (update.old, update.new)} - {ZERO_OID}
 
 
 def settings_changed(update: RefUpdate, blobs: Mapping[Oid, bytes]) -> Iterator[tuple[str, str]]:

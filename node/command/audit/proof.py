@@ -16,10 +16,10 @@ from itertools import count
 
 from nacl.signing import VerifyKey
 
-from node.access.lists import LIST_PREFIXES, Lists, cluster_tag
-from node.access.log import updates_of
+from node.access.lists import Lists, cluster_tag
 from node.access.nodes import NODES_KEY, NodeList, decode_nodes
 from node.access.records import REGISTER
+from node.command.audit.cluster import list_updates
 from node.config import Config
 from node.crypto.keys import read_public, verify_by
 from node.ports.errors import JournalRefused
@@ -70,9 +70,8 @@ class Proofs:
         _unpack(db)
         oids = {}
         for row in self._checked(db, db.execute(_VERSIONS, (REGISTER.key,))):
-            for update in updates_of(row.change) if row.change and row.change.value else ():
-                if update.ref.startswith(LIST_PREFIXES):
-                    oids[update.ref] = update.new
+            for update in list_updates(row.change) if row.change and row.change.value else ():
+                oids[update.ref] = update.new
                 if update.ref == cluster_tag(NODES_KEY) and (blob := read([update.new]).get(update.new)):
                     self.trust(decode_nodes(blob))
         blobs = read(set(oids.values())) if oids else {}

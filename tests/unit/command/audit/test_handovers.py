@@ -8,6 +8,7 @@ import pytest
 
 from node.access.log import blobs_of
 from node.access.records import REGISTER
+from node.command.audit.cluster import list_blobs
 from node.command.audit.writers import Json
 from tests.kit.runtime import A, B, simulated
 from tests.unit.command.audit.test_audit import Recorded, keep, lines, run
@@ -27,7 +28,7 @@ async def live(recorded):
         await cluster.settle(2)
         for key in ("bob/later", "bob/web", REGISTER.key):
             recorded.entries += await cluster[A].journal.history(key, 0, 100)
-        wanted = set().union(*(blobs_of(entry.change) for entry in recorded.entries))
+        wanted = set().union(*(blobs_of(entry.change) | list_blobs(entry.change) for entry in recorded.entries))
         recorded.blobs = await cluster[A].store.reader.read_blobs(str(REGISTER), wanted)
         recorded.config = cluster.config(A)
 
