@@ -113,6 +113,8 @@ class HealthRoutes:
             ssh=state.ssh,
             history_whole=state.history_whole,
             clock_skew_s=state.clock_skew_s,
+            repositories=state.repositories,
+            without_quorum=state.without_quorum,
             lfs_missing=state.lfs_missing,
             lfs_store=state.lfs_store,
             lfs_store_problem=state.lfs_store_problem,

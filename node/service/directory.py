@@ -30,7 +30,7 @@ class _Feed:
     """What is left of one node's most recently changed repositories."""
 
     node: NodeId
-    question: Latest | None = Latest(None, ROWS)  # noqa: RUF009 - frozen
+    question: Latest | None
     rows: deque[Changed] = field(default_factory=deque)
 
 
@@ -84,7 +84,7 @@ class Directory:
         """See ``ports.Contents``. Merges the journals of all live nodes."""
         context, seen = self._context, set[RepoId]()
         others = context.peers.others - context.peers.silent if self._catalog.complete else ()
-        feeds = [_Feed(node) for node in (context.config.me, *others)]
+        feeds = [_Feed(node, Latest(None, ROWS)) for node in (context.config.me, *others)]
         await asyncio.gather(*map(self._refill, feeds))
         while feeds := [feed for feed in feeds if feed.rows]:
             feed = max(feeds, key=lambda each: each.rows[0].at_ms)
@@ -146,7 +146,9 @@ class Directory:
     async def _read(self, repository: RepoId, fresh: bool) -> Register:
         replica = await self._registry.get(repository)
         if self._context.config.me not in replica.register.voters.nodes:
-            return Register(repository, replica.register.voters)
+            return Register(repository, replica.voters)
+        if not replica.votes:
+            raise ReadUnavailable("this node is still copying the repository")
         return await self._reader.linearizable(replica) if fresh else replica.register
 
 

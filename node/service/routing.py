@@ -61,9 +61,7 @@ class NodeRouting:
             replica = await self._registry.get(repository)
         except NodeError:
             return not forwarded
-        return context.config.me in replica.register.voters.nodes and not (
-            forwarded and (replica.aside or self._overloaded(repository))
-        )
+        return replica.votes and not (forwarded and (replica.aside or self._overloaded(repository)))
 
     def _overloaded(self, repository: RepoId) -> bool:
         try:
