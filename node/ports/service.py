@@ -105,6 +105,9 @@ class NodeState:
     clock_skew_s: float = 0.0
     history_whole: bool = True
     """K10: ``False`` until the history that snapshots have skipped is on this node's disk."""
+    repositories: int | None = None
+    """Those that this node votes on. ``None``: not counted."""
+    without_quorum: int = 0
     lfs_missing: int | None = 0
     """L6: large files that are not on this node's disk yet. ``None``: it has not counted them."""
     lfs_store: str = ""

@@ -29,6 +29,7 @@ from node.ports.errors import AccessRefused, NodeError, ReadUnavailable
 from node.ports.routing import current
 from node.protocol.ids import RefName, RepoId
 from node.protocol.names import RepositoryName
+from node.protocol.quorum import VoterSet
 from node.protocol.refs import EMPTY
 from node.protocol.register import Register
 from node.replica.context import Context
@@ -170,6 +171,12 @@ class Access:
     def known(self) -> bool:
         """Whether the records are new enough to decide by."""
         return self.open or self._context.clock.now() - self._known_at <= self._context.config.access_max_age_s
+
+    @property
+    def voters(self) -> VoterSet | None:
+        """Those of the register, if it is loaded."""
+        replica = self._registry.peek(REGISTER.key)
+        return None if replica is None else replica.voters
 
     @property
     def age_s(self) -> float:

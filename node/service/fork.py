@@ -99,6 +99,8 @@ class Forks:
             if created.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
                 return Forked(created, parent)
             name = self.context.catalog.lists.resolve(name)
+            if created.kind is OutcomeKind.REJECTED and not (await self.registry.get(name.key)).votes:
+                return Forked(created, parent)  # a fork of this parent would be stored here
             for _ in range(TRIES):
                 fork, finished = await self._unfinished(name, parent)
                 if finished:  # a repeated Idempotency-Key gets its first answer; else it exists

@@ -22,7 +22,7 @@ class Reads:
     def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair) -> None:
         self._registry = registry
         self._catalog = context.catalog
-        self._me, self._locator = context.config.me, context.locator
+        self._locator = context.locator
         self._reader = Reader(context)
         self._read_repair = read_repair
         config = context.config
@@ -91,7 +91,7 @@ class Reads:
     async def _look(self, name: RepositoryName, consistency: Consistency, client: str) -> Register:
         replica = await self._registry.get(name.key)
         linearizable = consistency is Consistency.LINEARIZABLE
-        if self._me not in replica.register.voters.nodes:
+        if not replica.votes:
             at = await self._locator.find(name.key, fresh=linearizable)
             return _existing(name, Register(name.key, at.voters, at.position, at.exists, at.name, at.head))
         try:
