@@ -109,6 +109,23 @@ async def test_rest_pages_and_large_files(site):
     assert not (site.folder / "nodes" / site.outsider / "acme").exists()
 
 
+@pytest.mark.slow
+async def test_the_github_api(site):
+    one = f"/api/v3/repos/{WEB}"
+    assert (await call(site, "PUT", f"{one}/contents/docs%2Fa b", json={"message": "Add", "content": "aGk="})).status == 201
+    assert (await call(site, "GET", f"{one}/contents/docs/a b", Accept="application/vnd.github.raw")).body == b"hi"
+    blob = (await call(site, "POST", f"{one}/git/blobs", json={"content": "loose"})).json["sha"]
+    assert (await call(site, "POST", f"{one}/forks")).json["full_name"] == "ada/web"
+    assert site.forwarded == site.voters[:1] * 4
+    for node in NODES:
+        assert (await call(site, "GET", f"{one}/git/blobs/{blob}", node=node)).status == 200
+    (outsider,) = set(NODES) - set(site.cluster[node].runtime.nodes.place("ada/new"))
+    assert (
+        await call(site, "POST", "/api/v3/user/repos", node=outsider, json={"name": "new", "auto_init": True})
+    ).status == 201
+    assert [each["name"] for each in (await call(site, "GET", "/api/v3/users/ada/repos")).json] == ["new", "web"]
+
+
 async def test_a_push_fails_over_until_its_body_is_sent_and_never_after(site, monkeypatch):
     first, second, third = site.voters
     await push(site, [push_body("abandoned")[:-30]], then="hang up")
