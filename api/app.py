@@ -107,7 +107,7 @@ def create_app(
         app.forwarded = RequestMiddleware(_forwarded(app, config, forwarding, ssh), request_log, "peer")
     repositories, rate_limiter = RepositoryRoutes(service, config), RateLimiter(config)
     backend = Backend(service, config, rest_workers, repositories.readable)
-    app.github = GitHubApi(backend, rate_limiter, request_log, web)
+    app.github = GitHubApi(backend, rate_limiter, request_log, web, routed)
     routers = [
         HealthRoutes(service, sampler).router,
         NodeRoutes(service, config).router,

@@ -88,13 +88,20 @@ _CONTROL = re.compile(r"[\x00-\x1f]")
 
 
 class GitHubApi:
-    def __init__(self, backend: Backend, rate_limiter: RateLimiter, request_log: RequestLog, web: Web | None) -> None:
+    def __init__(
+        self,
+        backend: Backend,
+        rate_limiter: RateLimiter,
+        request_log: RequestLog,
+        web: Web | None,
+        routed: Callable[[ASGIApp], ASGIApp],
+    ) -> None:
         self._backend = backend
         self._rate_limiter = rate_limiter
         self._web = web
         needs = {(route.method, route.path): route.needs for route in ROUTES}
         self._authorizer = Authorizer(lambda: backend.service.access, rate_limiter, needs)
-        self._app = RequestMiddleware(self._serve, request_log, explain=_explain)
+        self._app = RequestMiddleware(routed(self._serve), request_log, explain=_explain)
 
     def takes(self, scope: Scope) -> bool:
         """A repository named ``api/v3`` keeps its pages."""
