@@ -132,8 +132,9 @@ class Restorer:
         """Returns why it has failed, or an empty string."""
         context = self._context
         if isinstance(verdict, Wait):
-            listing = context.catalog.get(repository)
-            return "" if listing and listing.state == "erased" else verdict.reason  # its voters may have been removed
+            if context.catalog.is_abandoned(repository):
+                await context.catalog.refresh()  # a recovery's new id begins in that state
+            return "" if context.catalog.is_abandoned(repository) else verdict.reason
         if context.config.me in verdict.voters.nodes or await self._has_copy(repository, first_voters):
             for name in await context.store.cleanup.namesakes(repository):
                 await context.store.cleanup.tidy(name, at_start=False)
