@@ -38,6 +38,7 @@ from api.rest.hooks import HookRoutes
 from api.rest.names import NameRoutes
 from api.rest.nodes import NodeRoutes
 from api.rest.quotas import QuotaRoutes
+from api.rest.recovery import RecoveryRoutes
 from api.rest.rejoin import RejoinRoutes
 from api.rest.repair import RepairRoutes
 from api.rest.repositories import RepositoryRoutes
@@ -116,6 +117,7 @@ def create_app(
         repositories.router,
         CommitRoutes(backend).router,
         UndoRoutes(service, config).router,
+        RecoveryRoutes(service, config).router,
         VoterRoutes(service).router,
         TransactionRoutes(service).router,
         AccessRoutes(service, config).router,

@@ -111,6 +111,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/drill/isolation"): ADMIN,
     ("PUT", "/drill/isolation"): ADMIN,
     ("DELETE", "/drill/isolation"): ADMIN,
+    ("POST", "/-/recover"): OPERATOR,
     ("POST", "/rejoin"): OPERATOR,
     ("GET", "/-/nodes"): ADMIN,
     ("POST", "/-/nodes"): OPERATOR,

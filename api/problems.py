@@ -70,6 +70,7 @@ KINDS = _catalogue(
     ProblemType("hook-exists", 409, "Hook exists", "Choose another name, or remove that hook."),
     ProblemType("upgrade-blocked", 409, "Upgrade blocked", "Start every node with the new version, then try again."),
     ProblemType("node-change-refused", 409, "Nodes not changed", "Correct what is named, then try again."),
+    ProblemType("recovery-refused", 409, "Repository not recovered", "Correct what is named, then try again."),
     ProblemType("ref-not-restored", 409, "Ref not restored", "Check the ref's current value and its protection."),
     ProblemType("conflict", 409, "Conflict", "Nothing was changed. Read the current state, and base the request on it."),
     ProblemType("body-too-large", 413, "Request body too large", "Send a smaller body."),

@@ -32,7 +32,8 @@ TRASH_DAYS = "trash-days"
 
 ENABLED_TAG, COMPLETE_TAG = RefName(CLUSTER_PREFIX + ENABLED), RefName(CLUSTER_PREFIX + COMPLETE)
 
-State = Literal["live", "trash", "erasing", "erased"]
+State = Literal["live", "trash", "erasing", "erased", "abandoned", "recovering"]
+"""For the last two see ``service/recovery.py``. An abandoned id is neither moved nor restored."""
 Action = Literal["renamed", "trashed", "undeleted", "erased"]
 
 

@@ -153,7 +153,7 @@ class Rebalancer:
             for held in page:
                 if held.voters is None:
                     tally.counts["copies"] += 1
-                elif not context.fence.unrestored(held.repository):
+                elif not (context.fence.unrestored(held.repository) or context.catalog.is_abandoned(held.repository)):
                     self._inspect(held, held.voters, view, tally)
             if len(tally.jobs) > 2 * QUEUE_MAX:
                 tally.jobs = heapq.nsmallest(QUEUE_MAX, tally.jobs)

@@ -75,6 +75,10 @@ class Catalog:
     def get(self, repository: RepoId) -> Listing | None:
         return self.lists.get(repository)
 
+    def is_abandoned(self, repository: RepoId) -> bool:
+        listing = self.get(repository)
+        return listing is not None and listing.state == "abandoned"
+
     def id_of(self, name: str) -> RepoId:
         return self.lists.id_of(name)
 

@@ -20,6 +20,7 @@ from node.ports.nodes import NodeAdministration
 from node.ports.objects import Stored
 from node.ports.overview import Overview
 from node.ports.quotas import Quotas
+from node.ports.recovery import Recovery
 from node.ports.snapshots import Snapshots
 from node.protocol.ids import ZERO_OID, NodeId, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.levels import FINAL, Levels
@@ -270,6 +271,9 @@ class Service(Protocol):
 
     @property
     def names(self) -> Names: ...
+
+    @property
+    def recovery(self) -> Recovery: ...
 
     @property
     def hooks(self) -> Hooks: ...

@@ -40,6 +40,7 @@ from node.service.overview import NodeOverview
 from node.service.push import Pushes
 from node.service.quotas import QuotaService
 from node.service.read import Reads
+from node.service.recovery import RecoveryService
 from node.service.routing import NodeRouting
 from node.service.shared_fetches import Fetches
 from node.service.snapshots import NodeSnapshots
@@ -99,6 +100,7 @@ class ClientService:
         outcomes = Outcomes(context, registry, records, access, reads.limiter)
         self.transaction, self.outcome_at = outcomes.transaction, outcomes.at
         self.names = names = NameService(context, access, reads, writes, edits, writer, quotas)
+        self.recovery = RecoveryService(context, registry, writes, writer)
         self.create, self.delete = names.create, names.delete
         self.edit_access, self.create_token = edits.edit, edits.create_token
         self.files = LargeFileService(context, relays, bucket, disk, writes, access, quotas)

@@ -164,7 +164,7 @@ class _Filling:
         packs = parent.needs(0).packs if refs else ()
         if packs:
             await self._stage(packs)
-        for portion in _portions(refs):
+        for portion in portions(refs):
             updates = tuple(RefUpdate(ref, ZERO_OID, parent.refs[ref].oid, parent.refs[ref].peeled) for ref in portion)
             head = parent.head if portion[-1] == parent.head else None
             last, packs = await self._submit(ChangeKind.UPDATE, updates=updates, head=head, packs=packs), ()
@@ -212,7 +212,7 @@ class _Filling:
         )
 
 
-def _portions(refs: Sequence[RefName]) -> Iterator[Sequence[RefName]]:
+def portions(refs: Sequence[RefName]) -> Iterator[Sequence[RefName]]:
     """Each fits into one change."""
     first = size = 0
     for number, ref in enumerate(refs):

@@ -206,7 +206,7 @@ class NodeService:
         catalog, after = self._context.catalog, ""
         await self._check_not_voting(node, [REGISTER.key], advice)
         while ids := catalog.ids(after, PAGE):
-            await self._check_not_voting(node, ids, advice)
+            await self._check_not_voting(node, [each for each in ids if not catalog.is_abandoned(each)], advice)
             after = ids[-1]
 
     async def _check_not_voting(self, node: NodeId, repositories: list[RepoId], advice: str) -> None:

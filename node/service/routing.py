@@ -52,7 +52,11 @@ class NodeRouting:
         """Also true where no other node would know better: the handler then refuses the request."""
         context, request = self._context, current()
         forwarded, listing = request is not None and request.via is not None, context.catalog.get(repository)
-        if (listing is None and not forwarded) or repository == REGISTER.key or (listing and listing.state == "erased"):
+        if (
+            (listing is None and not forwarded)
+            or repository == REGISTER.key
+            or (listing and listing.state in ("erased", "abandoned"))
+        ):
             return True
         if context.fence.unrestored(repository):
             context.fence.hasten(repository)

@@ -26,6 +26,7 @@ from node.ports.levels import MemberLevels, UpgradeState
 from node.ports.lfs import Forked
 from node.ports.nodes import ClusterReport
 from node.ports.quotas import QuotaUsage
+from node.ports.recovery import RecoveryRefused
 from node.ports.service import (
     AccessControl,
     AccessLogPage,
@@ -70,6 +71,11 @@ def make_config(tmp_path: Path, **settings: Any) -> Config:
             **settings,
         }
     )
+
+
+class FakeRecovery:
+    async def recover(self, actor, name, *, accept_loss):
+        raise RecoveryRefused("a majority of its voters answers")
 
 
 class FakeNodes:
@@ -128,6 +134,7 @@ class FakeService:
     access_changes: list[RecordChange] = field(default_factory=list)
     access: AccessControl = field(default_factory=lambda: FakeAccess())
     nodes: FakeNodes = field(default_factory=FakeNodes)
+    recovery: FakeRecovery = field(default_factory=FakeRecovery)
     upgrade: FakeUpgrades = field(default_factory=FakeUpgrades)
     quotas: "FakeQuotas" = field(default_factory=lambda: FakeQuotas())
     hooks: FakeHooks = field(default_factory=FakeHooks)

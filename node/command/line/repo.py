@@ -104,6 +104,21 @@ def where(context: typer.Context, name: RepoName, node: At = None, as_json: Json
 
 
 @app.command()
+def recover(
+    context: typer.Context,
+    name: RepoName,
+    source: Annotated[str, typer.Option("--from", help="The node whose copy continues.", metavar="NODE")],
+    accept_loss: Annotated[bool, typer.Option("--accept-loss", help="Do it. Otherwise only show what may be lost.")] = False,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Continue a repository from one copy, after most of its nodes are lost for good."""
+    from node.command import recover as recovering
+
+    recovering.recover(url_of(context, node), name, source, Output(as_json), accept_loss=accept_loss)
+
+
+@app.command()
 def access(context: typer.Context, name: RepoName, node: At = None, as_json: Json = False) -> None:
     """Show the permissions on a repository and where each comes from."""
     from node.command.access import settings

@@ -139,6 +139,7 @@ TABLE = {
     ("GET", "/drill/isolation"): ROOTS,
     ("PUT", "/drill/isolation"): ROOTS,
     ("DELETE", "/drill/isolation"): ROOTS,
+    ("POST", "/-/recover"): OPERATORS,
     ("POST", "/rejoin"): OPERATORS,
     ("GET", "/-/nodes"): ROOTS,
     ("POST", "/-/nodes"): OPERATORS,

@@ -40,6 +40,7 @@ def test_every_path_of_the_issue_is_there_and_no_internal_one() -> None:
         ("DELETE", "/-/nodes/{node}"),
         ("POST", "/-/invitations"),
         ("POST", "/-/join"),
+        ("POST", "/-/recover"),
         ("GET", "/readyz"),
         ("GET", "/problems/{slug}"),
         ("POST", "/repos"),
