@@ -156,6 +156,9 @@ class Authorizer:
             name: Target = CLUSTER if needs.on is On.CLUSTER else SELF
             if needs.on is On.REPOSITORY:
                 name = request.state.name = await access.resolve(named(request), by)
+            elif path.startswith(("/scrub/", "/repair/")) and access.snapshot.lists.enabled:
+                lists, typed = access.snapshot.lists, named(request)
+                request.state.name = typed if lists.get(typed.key) else lists.resolve(typed)  # alarms name ids
             who = request.state.who = await admitted(access, by, needs.right, name, request.scope, self._rate_limiter)
             self._rate_limiter.count(client_of(access, who, request.scope))
             repository = named(request).key if "repo" in request.path_params else ""

@@ -15,7 +15,7 @@ from node.ports.nodes import NodeAdministration
 from node.ports.objects import Stored
 from node.ports.service import ReplicaView, Waiting, Wanted
 from node.protocol.ids import NodeId, RepoId
-from node.protocol.messages import HistoryEntry, Query, Status
+from node.protocol.messages import History, HistoryEntry, Query, Status
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
 from node.replica.context import Context
@@ -157,9 +157,21 @@ class ClientService:
         return None
 
     async def history(self, name: RepositoryName, since: int, limit: int, *, earlier: bool = False) -> Sequence[HistoryEntry]:
-        self._registry.check()
+        replica = await self._registry.get(name.key)
+        if not (replica.has_copy or replica.votes):
+            return await self._history_of_voter(name.key, since, limit, earlier)
         since = since if earlier else max(since, await self._deleted_at(name.key))
         return await self._context.journal.history(name.key, since, limit)
+
+    async def _history_of_voter(self, repository: RepoId, since: int, limit: int, earlier: bool) -> Sequence[HistoryEntry]:
+        """For requests about several repositories, which cannot be forwarded."""
+        locator = self._context.locator
+        found = await locator.find(repository)
+        question = History(repository, since if earlier else max(since, found.deleted_at_version), limit, with_packs=False)
+        for voter in locator.ranked(repository, found.voters.others(self._context.config.me)):
+            with suppress(TransportError):
+                return (await self._context.peers.ask(voter, question, timeout_s=2.0)).entries
+        raise ReadUnavailable("no node that stores this repository answers; try again")
 
     async def _deleted_at(self, repository: RepoId) -> int:
         """The version of its last deletion: what came before is another repository's."""

@@ -3,8 +3,10 @@
 Enabling has no coordinator, so a crash only delays it:
 
 1. Any node writes the record ``ENABLED``. A member that has read it begins no creation without an entry.
-2. Each member waits for its earlier creations, lists every row of its journal, and records that it has done so.
-3. When all have, any of them writes ``COMPLETE``.
+2. Each member waits for its earlier creations and deletions, and records that it is ``ready``.
+3. When all are, each lists the rows of its journal and records that it is ``done``. Any earlier, it could take a creation
+   that is still under way for an absent repository.
+4. When all are, any of them writes ``COMPLETE``.
 """
 
 import asyncio
@@ -24,7 +26,8 @@ from node.peers.catalog import Edit
 from node.ports.errors import Busy, NodeError, ReadUnavailable, RepositoryAbsent
 from node.ports.levels import UpgradeRefused
 from node.ports.service import Command, Consistency
-from node.protocol.ids import ZERO_OID, NodeId, RefName, RepoId
+from node.protocol.change import ChangeKind, RefUpdate, Request
+from node.protocol.ids import ZERO_OID, NodeId, Oid, RefName, RepoId
 from node.protocol.levels import too_low
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
@@ -61,7 +64,7 @@ class ListWriter:
 
     def __init__(self, context: Context, access: Access, reads: Reads, writes: Writes, pushes: Pushes) -> None:
         self._unlisted = 0
-        """Creations under way that began before this node read ``ENABLED``."""
+        """Creations and deletions under way that began before this node read ``ENABLED``."""
         self._context = context
         self._catalog = context.catalog
         self._access = access
@@ -80,9 +83,18 @@ class ListWriter:
             for tag, content in tags.items()
             if content is not None or tag in old
         ]
+        if oids and all(self._is_stored(oid, old) for oid in oids.values()):  # no pack, so no git
+            context, updates = self._context, tuple(RefUpdate(RefName(each.ref), each.old, each.new) for each in commands)
+            request = Request(context.entropy.txn_id(), actor, context.config.me, context.clock.wall_ms(), updates)
+            return await self._writes.submit(ChangeKind.UPDATE, REGISTER, request, admit, atomic=True)
         if not old:
             await self._writes.make(REGISTER, actor, admit)  # REJECTED: it exists
         return await self._pushes.take(PushRequest(REGISTER, commands, whole(pack), atomic=True), InternalPusher(actor, admit))
+
+    def _is_stored(self, oid: Oid, refs: Mapping[RefName, Ref]) -> bool:
+        """``gitquorum/access`` is never swept, so it keeps whatever a tag has pointed to."""
+        known = self._access.shared.get(oid)
+        return known is not None and refs.get(known[0]) == Ref(oid)
 
     async def change(self, actor: str, edit: Callable[[Snapshot], Tags], admit: Admit = always) -> Outcome | None:
         """Writes what ``edit`` makes of the newest records, and reads it back. ``None``: there was nothing to write.
@@ -127,7 +139,7 @@ class ListWriter:
 
     @contextmanager
     def unlisted(self) -> Iterator[None]:
-        """Surrounds a creation without an entry."""
+        """Surrounds a creation or deletion without an entry."""
         self._unlisted += 1
         try:
             yield
@@ -136,8 +148,13 @@ class ListWriter:
 
     async def adopt(self, repository: RepoId) -> None:
         """Lists a repository ahead of its turn, if it exists."""
-        if name := await self._name_of(repository):
-            await self._add({repository: Listing(self._catalog.founders.nodes, name)})
+        try:
+            if name := await self._name_of(repository):
+                await self._add({repository: Listing(self._catalog.founders.nodes, name)})
+        except ReadUnavailable:  # voters that know the complete list do not answer for an id that it lacks
+            await self._catalog.refresh()
+            if not self._catalog.complete:
+                raise
 
     async def enable(self, actor: str) -> None:
         """See ``Catalog.enable``."""
@@ -149,7 +166,7 @@ class ListWriter:
                 while not self._catalog.complete:  # noqa: ASYNC110 - once in a cluster's life
                     await asyncio.sleep(POLL_S)
         except TimeoutError:
-            late = ", ".join(_late(self._catalog.lists)) or "the cluster"
+            late = ", ".join(self._late("ready") or self._late("done")) or "the cluster"
             raise ReadUnavailable(f"the list of repositories is being built, and waits for {late}; try again") from None
 
     async def _begin(self, actor: str) -> None:
@@ -186,16 +203,22 @@ class ListWriter:
 
     async def _contribute(self) -> None:
         me = self._context.config.me
-        if me in _late(self._catalog.lists):
+        if me in self._late("ready"):
             while self._unlisted:  # noqa: ASYNC110 - each has a deadline
                 await asyncio.sleep(POLL_S)
+            await self.update(SYSTEM, lambda _: {_record("ready", me): b"true"})
+        if me in self._late("done") and not self._late("ready"):
             await self._context.journal.flush()
             after: str | None = ""
             while after is not None:
                 after = await self._list_page(after)
-            await self.update(SYSTEM, lambda _: {_listed_by(me): b"true"})
-        if not _late(self._catalog.lists):
+            await self.update(SYSTEM, lambda _: {_record("done", me): b"true"})
+        if not self._late("done"):
             await self.update(SYSTEM, lambda lists: {} if lists.complete else {COMPLETE: b"true"})
+
+    def _late(self, step: str) -> list[NodeId]:
+        """The founders that have not taken this step yet."""
+        return [node for node in self._catalog.founders.nodes if _record(step, node) not in self._catalog.lists.cluster]
 
     async def _list_page(self, after: str) -> str | None:
         """Returns where the next page begins."""
@@ -227,10 +250,5 @@ class ListWriter:
         return ""
 
 
-def _listed_by(node: NodeId) -> str:
-    return f"lists/by/{node.replace('.', '%2E')}"
-
-
-def _late(lists: Lists) -> list[NodeId]:
-    """The founders that have not listed their journals yet."""
-    return [node for node in lists.founders.nodes if _listed_by(node) not in lists.cluster]
+def _record(step: str, node: NodeId) -> str:
+    return f"lists/{step}/{node.replace('.', '%2E')}"

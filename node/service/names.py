@@ -118,7 +118,8 @@ class NameService:
         try:
             await self._writer.prepare()
             if not self._catalog.enabled:
-                return await self._edits.delete(name, by=by, key=key)
+                with self._writer.unlisted():
+                    return await self._edits.delete(name, by=by, key=key)
             await self._catalog.enable(actor)
             if done := await self._done_before(ChangeKind.DELETE, asked_of(name), key):
                 return done
