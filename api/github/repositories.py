@@ -145,7 +145,7 @@ def _created(req: ApiRequest, name: RepositoryName, outcome: Outcome) -> ApiRequ
         error = {"resource": "Repository", "code": "custom", "field": "name", "message": "name already exists on this account"}
         raise problem("invalid-request", f"Repository creation failed: {outcome.reason}.", errors=[error])
     require_committed(req, outcome)
-    return replace(req, parts={"owner": name.owner, "repo": name.name})
+    return replace(req, parts={"owner": name.owner, "repo": name.name}, created=req.service.access.snapshot.lists.resolve(name))
 
 
 def _shown(req: ApiRequest, register: Register) -> Json:

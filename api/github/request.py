@@ -13,13 +13,12 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
-from api.authorization import by, client_of
+from api.authorization import by, client_of, named
 from api.etags import ASK_AGAIN, etag_of, is_kept
 from api.freshness import Freshness, position_headers
 from api.git.budget import Budget, Share
 from api.problems import problem
 from api.rest.bodies import read_body
-from api.rest.parameters import repository_name
 from api.web.contents import make
 from api.web.page_request import PageRequest
 from api.web.revisions import Rev, rev_of
@@ -98,14 +97,16 @@ class ApiRequest(PageRequest):
     body: bytes = b""
     headers: dict[str, str] = field(default_factory=dict)
     """Of the answer."""
+    created: RepositoryName | None = None
+    """The repository that this request has made. It takes the place of the one in the path."""
 
     async def target(self) -> RepositoryName:
         """The repository that the path names, as the service knows it."""
-        return await repository_name(self.parts["owner"], self.parts["repo"])
+        return self.created or named(self.request)
 
     def full_name(self, register: Register) -> str:
         """The name that clients know a repository by."""
-        return register.name
+        return self.service.access.snapshot.lists.shown(register)
 
     def settings(self, register: Register) -> RepositoryRecord:
         return self.service.access.snapshot.repository(register.repository)
@@ -114,7 +115,7 @@ class ApiRequest(PageRequest):
         """Sets ``register``. The right is checked again, because a body or a turn may have taken long."""
         name = await self.target()
         self.found = await self.service.read(name, fresh.consistency, fresh.at_least, client=self.client)
-        await self.service.access.require(self.by, Right.FETCH, name.key)
+        await self.service.access.require(self.by, Right.FETCH, name)
         self.headers |= position_headers(self.found.position)
 
     @property

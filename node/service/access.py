@@ -14,20 +14,22 @@ import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
+from itertools import islice
 
 import structlog
 
 from node.access import logins, operators, rules, sessions
 from node.access import tickets as lfs_tickets
-from node.access.lists import ENABLED_TAG, LIST_PREFIXES, Resolved
+from node.access.lists import ENABLED_TAG, ENTRY_PREFIX, LIST_PREFIXES, Resolved
 from node.access.records import REGISTER
 from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Target, Who
 from node.access.snapshot import Snapshot
+from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
 from node.maintenance.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, NodeError, ReadUnavailable
 from node.ports.routing import current
-from node.protocol.ids import RefName, RepoId
+from node.protocol.ids import Oid, RefName, RepoId
 from node.protocol.names import RepositoryName
 from node.protocol.quorum import VoterSet
 from node.protocol.refs import EMPTY
@@ -49,6 +51,9 @@ NOW_S = 0.05
 
 RECORDS_INLINE_MAX = 1000
 """More are read in a thread, as at the start."""
+
+SHARED_MAX, SHARED_BYTES_MAX = 4096, 512
+"""Recent small entries of the list that are kept as blobs. Most new repositories share one, so no git has to read it."""
 
 EVERYBODY = Who("anonymous", Right.OPERATOR, CLUSTER)
 
@@ -83,6 +88,8 @@ class Access:
         self._next: asyncio.Task[bool] | None = None
         self._told: set[str] = set()
         self._failure = ""
+        self.shared = BoundedDict[Oid, tuple[RefName, bytes]](SHARED_MAX)
+        """With a tag that has pointed to it."""
         self._catalog = context.catalog
         context.catalog.source = self
 
@@ -284,11 +291,15 @@ class Access:
             changed = refs.keys_changed_since(self.refs) | self._unread
             if changed:
                 wanted = {refs[ref].oid for ref in changed if ref in refs}
-                blobs = await (await self._registry.get(REGISTER.key)).read_blobs(register, wanted)
+                blobs = {oid: self.shared[oid][1] for oid in wanted if oid in self.shared}
+                blobs |= await (await self._registry.get(REGISTER.key)).read_blobs(register, wanted - blobs.keys())
                 read = {ref: blobs.get(refs[ref].oid, b"") if ref in refs else None for ref in changed}
                 self.stored = await self._updated(register, read)
                 self.snapshot = Snapshot(lists=self.stored.lists) if self.open else self.stored
                 self.changed.set()
+                for tag, blob in islice(read.items(), SHARED_MAX):
+                    if blob and len(blob) <= SHARED_BYTES_MAX and tag.startswith(ENTRY_PREFIX):
+                        self.shared[refs[tag].oid] = tag, blob
                 self._unread = frozenset(ref for ref in changed if ref in refs and refs[ref].oid not in blobs)
                 for tag, reason in self.snapshot.unreadable.items():
                     if tag in changed:
