@@ -152,7 +152,7 @@ def main():
     with tempfile.TemporaryDirectory() as folder, lab(options.broker, access="tokens") as cluster:
         url = cluster.node(1).url
         assert request(url, "PATCH", "/access", body={"bench": {"kind": "user"}}).ok
-        token = request(url, "POST", "/tokens", body={"holder": "bench", "name": "bench", "may": "all"}).body["token"]
+        token = request(url, "POST", "/tokens", body={"for": "bench", "name": "bench", "may": "all"}).body["token"]
         ours = Server(url, "/api/v3", token)
         with gitea(options.gitea) as theirs:
             version = theirs.call("", "GET", "/version")["version"]

@@ -18,7 +18,7 @@ def main():
         subprocess.run(["npm", "install", "--prefix", folder, "--ignore-scripts", "--no-audit", PACKAGE], check=True)
         url = cluster.node(1).url
         assert request(url, "PATCH", "/access", body={"octo": {"kind": "user", "admin": True}}).ok
-        token = request(url, "POST", "/tokens", body={"holder": "octo", "name": "test", "may": "all"}).body["token"]
+        token = request(url, "POST", "/tokens", body={"for": "octo", "name": "test", "may": "all"}).body["token"]
         script = shutil.copy(Path(__file__).with_suffix(".mjs"), folder)
         subprocess.run(["node", script], env=os.environ | {"URL": url, "TOKEN": token}, check=True, timeout=120)
         git("clone", f"{cluster.node(2).url}/octo/web.git", cwd=Path(folder))

@@ -68,7 +68,7 @@ def unused(monkeypatch):
 def token_of(cluster, account):
     records = {account: {"kind": "user"}, f"{account}s": {"kind": "group", "members": {account: "admin"}}}
     assert request(cluster.url(1), "PATCH", "/access", body=records).ok
-    return cluster.post(1, "/tokens", {"holder": account, "name": "test", "may": "all"}).body["token"]
+    return cluster.post(1, "/tokens", {"for": account, "name": "test", "may": "all"}).body["token"]
 
 
 def client(cluster, node, token=None):
