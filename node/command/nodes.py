@@ -81,8 +81,10 @@ def watch(url: str, output: Output) -> Listed:
     shown = ""
     while not (listed := survey(url))["settled"]:
         states = ((each["node_id"], _joined(_moving(each), each["problem"])) for each in listed["nodes"])
-        line = "; ".join(f"{node}: {state}" for node, state in states if state)
-        if line not in ("", shown):
+        line = (
+            "; ".join(f"{node}: {state}" for node, state in states if state) or "waiting for the nodes to count their copies …"
+        )
+        if line != shown:
             output.progress(shown := line)
         time.sleep(2 * POLL_S)
     return listed

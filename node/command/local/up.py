@@ -145,6 +145,7 @@ def _start_missing(
         if broker.ours and broker.running():
             started.append("broker")
     output.progress(f"broker: {cluster.broker.title}")
+    founding = not any((node.data / ".journal").exists() for node in cluster.nodes)
     new = [node for node in cluster.nodes if grow.is_new(node)]
     for node in missing:
         processes.start(node)
@@ -157,10 +158,21 @@ def _start_missing(
         grow.admit(home, cluster, new, old[0].url, output)
     with output.waiting(f"starting {', '.join(node.id for node in missing) or 'nothing'}, waiting for a write quorum …"):
         wait_ready(cluster.nodes, ready_timeout_s)
+        if founding and "replicas" in read_toml(cluster.nodes[0].config):
+            _wait_listed(cluster.nodes[0], ready_timeout_s)
         if cluster.broker.kind != "direct" and broker.running():
             brokers.wait_connected(cluster, output)
     output.progress(f"{len(cluster.nodes)} nodes ready to write after {time.monotonic() - began:.1f} s")
     return cluster, started
+
+
+def _wait_listed(node: NodePlace, timeout_s: float) -> None:
+    """A new cluster needs all its nodes until it has written its lists. After that, the user may stop one."""
+    give_up_at = time.monotonic() + timeout_s
+    while (listed := get(node.url, "/-/nodes").body).get("version") == 0 or listed.get("settled") is False:
+        if time.monotonic() >= give_up_at:
+            raise CommandError(f"the nodes have not finished founding the cluster; see {node.log}", Exit.UNAVAILABLE)
+        time.sleep(POLL_S)
 
 
 def check_ports(nodes: list[NodePlace], or_else: str = "") -> None:
