@@ -129,7 +129,7 @@ def create_app(
         UpgradeRoutes(service, config).router,
     ]
     if integrity is not None:
-        routers.append(RepairRoutes(integrity, lambda name: service.access.snapshot.lists.id_of(name)).router)
+        routers.append(RepairRoutes(integrity).router)
     if rejoins is not None:
         routers.append(RejoinRoutes(rejoins, config).router)
     if isolation is not None:

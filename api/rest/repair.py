@@ -4,7 +4,7 @@ Not part of the public API, so not in its document. Only a cluster admin may use
 """
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import asdict
 from typing import Any
 
@@ -12,14 +12,12 @@ from fastapi import APIRouter, Depends, Response
 
 from api.rest.parameters import Name, only
 from node.ports.maintenance import IntegrityCheck, RepairReport
-from node.protocol.ids import RepoId
 
 
 class RepairRoutes:
     """The routes; ``router`` is what the application includes."""
 
-    def __init__(self, integrity: IntegrityCheck, id_of: Callable[[str], RepoId]) -> None:
-        self._id_of = id_of
+    def __init__(self, integrity: IntegrityCheck) -> None:
         self._integrity = integrity
         self.router = APIRouter(dependencies=[Depends(only())], include_in_schema=False)
         add = self.router.add_api_route
@@ -41,16 +39,16 @@ class RepairRoutes:
 
     async def begin_one(self, name: Name) -> Response:
         """Starts a check of one repository."""
-        return _json({"run": self._integrity.begin(self._id_of(name.key))}, 202)
+        return _json({"run": self._integrity.begin(name.key)}, 202)
 
     async def examine(self, name: Name) -> Response:
         """The repository's damage on this node. Changes nothing."""
-        plan = await self._integrity.examine(self._id_of(name.key))
+        plan = await self._integrity.examine(name.key)
         return _json({"repo_id": str(name), "found": list(plan.found), "would": plan.would})
 
     async def repair(self, name: Name) -> Response:
         """Checks the repository and repairs what is damaged. Answers at the end, which may take long."""
-        return _json(_report(await self._integrity.repair(self._id_of(name.key))))
+        return _json(_report(await self._integrity.repair(name.key)))
 
 
 def _report(report: RepairReport) -> dict[str, Any]:

@@ -17,6 +17,7 @@ from pathlib import Path
 from node.access.hooks import Hook, patterns_of
 from node.access.lists import Event
 from node.access.log import RecordChange, blobs_of, changes_of, concerns, holder_of
+from node.access.nodes import NodeList
 from node.access.records import REGISTER, for_logs
 from node.command.access.log import words
 from node.command.audit.cluster import bearers, elsewhere, list_blobs, settings_changed
@@ -71,18 +72,26 @@ def audit(home: Home, node: str | None, wanted: AuditFilter, earlier: Sequence[S
     """Raises ``CommandError`` (FAILED) after the result if anything is not proven."""
     place = _place(home, node)
     config = Config.from_file(place.config)
-    proofs = Proofs(config, earlier)
-    if config.existing_cluster and (nodes := load_nodes(config.data_dir)):
-        Output().warning(f"{place.id} joined later, so the founders and keys in its nodes.json are trusted too")
-        proofs.trust(nodes)
     try:
         with copied(config.data_dir) as db, records_of(config.data_dir) as read:
             disk = {"node": place.id, "encrypted": encrypted(config.data_dir)}
-            flaws = write(db, proofs, read, wanted, writer, disk)
+            flaws = write(db, proofs_for(config, load_nodes(config.data_dir), earlier), read, wanted, writer, disk)
     except (OSError, StorageError, sqlite3.Error) as error:
         raise CommandError(f"the journal of {place.id} cannot be read: {error}; try another one with --node") from error
     if flaws:
         raise CommandError(f"{flaws} entries on {place.id} failed verification; check another node with --node")
+
+
+def proofs_for(config: Config, nodes: NodeList | None, earlier: Sequence[Sequence[str]] = ()) -> Proofs:
+    """``nodes`` comes from the disk that is audited. So it counts only where ``members`` cannot say who the founders were."""
+    if nodes and config.existing_cluster:
+        Output().warning(f"{config.me} has existing_cluster set, so the founders and keys in its nodes.json are trusted too")
+        (proofs := Proofs(config, earlier)).trust(nodes)
+        return proofs
+    if nodes and len(nodes.founders) > 1 and set(nodes.founders) < set(config.voters.nodes):
+        Output().warning(f"according to nodes.json, the founders were {', '.join(nodes.founders)}")
+        return Proofs(config, (*earlier, nodes.founders))
+    return Proofs(config, earlier)
 
 
 def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: AuditFilter, writer: Writer, disk: Line) -> int:

@@ -76,6 +76,7 @@ class Placed(Cluster):
         return [tuple(event.get(field) for field in fields) for event in events]
 
 
+@pytest.mark.slow
 @simulated
 async def test_each_push_is_told_once_while_all_voters_are_replaced():
     async with Placed() as cluster:
@@ -167,6 +168,7 @@ async def test_one_node_lists_every_id_for_a_backup_while_others_are_created(mon
         assert found == names | {"gitquorum/access"}
 
 
+@pytest.mark.slow
 @simulated
 async def test_the_bucket_keeps_a_file_that_evades_two_rounds_of_questions(monkeypatch):
     """Before a node is asked, the file passes to a repository that this node does not store."""

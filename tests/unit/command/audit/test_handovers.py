@@ -8,8 +8,11 @@ import pytest
 
 from node.access.log import blobs_of
 from node.access.records import REGISTER
+from node.command.audit.audit import proofs_for
 from node.command.audit.cluster import list_blobs
 from node.command.audit.writers import Json
+from node.command.journals import copied
+from node.config import Config
 from tests.kit.runtime import A, B, simulated
 from tests.unit.command.audit.test_audit import Recorded, keep, lines, run
 from tests.unit.service.test_partial_copies import Placed
@@ -31,6 +34,7 @@ async def live(recorded):
         wanted = set().union(*(blobs_of(entry.change) | list_blobs(entry.change) for entry in recorded.entries))
         recorded.blobs = await cluster[A].store.reader.read_blobs(str(REGISTER), wanted)
         recorded.config = cluster.config(A)
+        recorded.joined, recorded.nodes = cluster.config("node-4"), cluster[A].runtime.nodes.current
 
 
 @pytest.fixture(scope="module")
@@ -67,3 +71,13 @@ def test_new_voters_count_only_after_a_proven_handover(recorded, tmp_path, capsy
     asyncio.run(keep(entries, tmp_path))
     problems = [each["problem"] for each in lines(recorded, tmp_path, capsys, repository="bob/site")]
     assert [not problem for problem in problems] == [True, *[proven] * (len(problems) - 1)]
+
+
+@pytest.mark.parametrize(("first", "joined", "proven"), [(0, False, True), (2, True, True), (2, False, False)])
+def test_only_a_node_that_joined_takes_keys_from_the_audited_disk(recorded, tmp_path, first, joined, proven):
+    asyncio.run(keep(recorded.entries, tmp_path))
+    config = Config(**{**dict(recorded.joined), "members": recorded.joined.members[first:], "existing_cluster": joined})
+    proofs = proofs_for(config, recorded.nodes)
+    with copied(tmp_path) as db:
+        proofs.read_lists(db, lambda oids: recorded.blobs)
+        assert {not each.flaw for each in proofs.changes(db)} == {proven}
