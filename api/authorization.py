@@ -158,7 +158,8 @@ class Authorizer:
                 name = request.state.name = await access.resolve(named(request), by)
             elif path.startswith(("/scrub/", "/repair/")) and access.snapshot.lists.enabled:
                 lists, typed = access.snapshot.lists, named(request)
-                request.state.name = typed if lists.get(typed.key) else lists.resolve(typed)  # alarms name ids
+                is_id = lists.get(typed.key) and not lists.holder(typed.key)  # alarms name ids, but a present name comes first
+                request.state.name = typed if is_id else lists.resolve(typed)
             who = request.state.who = await admitted(access, by, needs.right, name, request.scope, self._rate_limiter)
             self._rate_limiter.count(client_of(access, who, request.scope))
             repository = named(request).key if "repo" in request.path_params else ""

@@ -497,7 +497,7 @@ def audit(
 
     if as_csv and as_json:
         raise CommandError("--csv and --json cannot be used together", Exit.USAGE)
-    times = {
+    times: dict[str, Any] = {
         name: at.replace(tzinfo=at.tzinfo or UTC).timestamp() * 1000
         for name, at in (("since_ms", since), ("until_ms", until))
         if at is not None

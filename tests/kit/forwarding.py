@@ -20,6 +20,7 @@ NODES = (A, B, C, "node-4")
 class ForwardingSite(Site):
     def __init__(self, cluster, folder):
         self.ssh_contexts = {}
+        self.servers = {}
         self.forwarded = []
         """The receiver of each forwarded request."""
         self.faults = {}
@@ -33,7 +34,16 @@ class ForwardingSite(Site):
         git, upstream = SmartHttp(service, config), Upstream(service.routing, lambda _: None)
         ssh = self.ssh_contexts[node] = SshContext(service, config, RequestLog(), git.budget, git.rate_limiter, upstream)
         web = Web(service, config, self.workers[node])
-        app = create_app(service, config, smart_http=git, web=web, request_log=ssh.request_log, upstream=upstream, ssh=ssh)
+        app = create_app(
+            service,
+            config,
+            smart_http=git,
+            web=web,
+            request_log=ssh.request_log,
+            upstream=upstream,
+            ssh=ssh,
+            integrity=self.cluster[node].runtime.integrity,
+        )
 
         async def watched(scope, receive, send):
             if scope.get("path", "").startswith("/replicate/forward/"):
@@ -68,14 +78,14 @@ async def forwarding_site(folder, **settings):
         )
         await stack.enter_async_context(cluster)
         await until(lambda: all(cluster[node].service.access.snapshot.lists.complete for node in NODES), every_s=0.02)
-        site, servers = ForwardingSite(cluster, folder), []
+        site = ForwardingSite(cluster, folder)
         for node in NODES:
             stack.push_async_callback(site.workers[node].close)
             serving = serve(site.apps[node], cluster.config(node), sockets=[sockets[node]], cut=site.cuts[node])
-            servers.append(asyncio.create_task(serving))
+            site.servers[node] = asyncio.create_task(serving)
         try:
             yield site
         finally:
             for cut in site.cuts.values():
                 cut.set()
-            await asyncio.gather(*servers)
+            await asyncio.gather(*site.servers.values())
