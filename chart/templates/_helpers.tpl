@@ -39,7 +39,11 @@ host_names = ["{{ .Release.Name }}", "{{ .Release.Name }}.{{ .Release.Namespace 
 data_dir = "/data/node"
 private_key = "key.pem"
 access = "tokens"
-{{- if ge $ordinal (int .Values.founders) }}
+replicas = 3
+trash_days = 7
+{{- /* A sole founder that loses its volume must find the others, and not found a second cluster. */}}
+{{- $grown := and (eq (int .Values.founders) 1) (gt (len .Values.publicKeys) 1) }}
+{{- if or $grown (ge $ordinal (int .Values.founders)) }}
 existing_cluster = true
 {{- end }}
 {{- if eq .Values.mesh "none" }}
@@ -54,7 +58,7 @@ transport = "amqp"
 queue_type = {{ quote .Values.rabbitmq.queueType }}
 {{- end }}
 {{ .Values.extraConfig }}
-{{- range append (until (int .Values.founders)) $ordinal | uniq }}
+{{- range append (until (ternary 2 (int .Values.founders) $grown)) $ordinal | uniq }}
 [[members]]
 id = "{{ $root.Release.Name }}-{{ . }}"
 url = "{{ include "gitquorum.scheme" $root }}://{{ $root.Release.Name }}-{{ . }}.{{ $root.Release.Name }}-nodes.{{ $root.Release.Namespace }}.svc:3001"
