@@ -83,7 +83,8 @@ def dataloss(home: Home, output: Output) -> dict[str, Any]:
     sources = at_once(_source, nodes)
     listed = max(sources, key=_list_version).listed
     erased = {each.id for each in listed.values() if each.state in ("erasing", "erased") and not _at_risk(each.id, sources)}
-    names = sorted({name for source in sources for name in source.holds}.union(listed) - erased)
+    accepted = {each.id for each in listed.values() if each.state == "abandoned"}  # by ``repo recover --accept-loss``
+    names = sorted({name for source in sources for name in source.holds}.union(listed) - erased - accepted)
     _add_refs(nodes, sources, names)
     known = [source for source in sources if source.how != "nothing" and not source.forgot]
     repositories = [

@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Iterator, Mapping
 
-from node.access.lists import CLUSTER_PREFIX, LIST_PREFIXES, Lists
+from node.access.lists import CLUSTER_PREFIX, ENABLED, LIST_PREFIXES, Lists
 from node.access.nodes import NODES_KEY, decode_nodes
 from node.protocol.change import Change, RefUpdate
 from node.protocol.ids import ZERO_OID, Oid
@@ -26,7 +26,7 @@ def settings_changed(update: RefUpdate, blobs: Mapping[Oid, bytes]) -> Iterator[
 
 
 def _settings(key: str, blob: bytes | None) -> dict[str, str]:
-    if blob is None:
+    if blob is None or (key.startswith("lists/") and key != ENABLED):  # the steps of enabling the lists
         return {}
     if key != NODES_KEY:
         return {f"cluster {key}": blob.decode(errors="replace")}
