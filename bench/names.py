@@ -11,37 +11,13 @@ import time
 from collections.abc import Callable
 
 from bench.growth.idle import process_of
-from bench.growth.idlers import AT_MS, name_of
+from bench.growth.idlers import SEED, list_idlers, seed
 from bench.lab import Lab, lab, machine, tell, wait
-from node.access.lists import entry_tag
-from node.access.records import REGISTER
 from node.command.client import request
 from node.command.local import processes
 from node.config import Config
-from node.protocol.acceptor import CommitOp
-from node.protocol.change import UPDATES_PER_REQUEST_MAX, Change, ChangeKind, RefUpdate, Request
-from node.protocol.ids import ZERO_OID, TxnId
-from node.storage.journal.journal import SqliteJournal
 
-SEED = "bench/seed"
 TIMEOUT_S = 300.0
-
-
-async def prefill(config: Config, numbers: range) -> None:
-    """All entries share the blob of ``SEED``, as those of real repositories with the same voters do."""
-    journal = SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster)
-    try:
-        register = (await journal.load(REGISTER.key, config.voters)).register
-        blob, position = register.refs[entry_tag(SEED)].oid, register.position
-        for first in range(0, len(numbers), UPDATES_PER_REQUEST_MAX):
-            batch = numbers[first : first + UPDATES_PER_REQUEST_MAX]
-            updates = tuple(RefUpdate(entry_tag(name_of(number)), ZERO_OID, blob) for number in batch)
-            asked = Request(TxnId(f"20270115-e{batch[0]:019}"), "bench", config.voters.nodes[0], AT_MS, updates)
-            change = Change(REGISTER.key, position, ChangeKind.UPDATE, (asked,))
-            await journal.write(CommitOp(REGISTER.key, change), at_ms=AT_MS)
-            position = change.position
-    finally:
-        await journal.close()
 
 
 def measure(cluster: Lab, size: int, rounds: int) -> dict[str, float]:
@@ -91,14 +67,13 @@ def main() -> None:
     parser.add_argument("--json", action="store_true")
     options, made = parser.parse_args(), 0
     with lab() as cluster:
-        assert request(cluster.node(1).url, "PATCH", "/-/trash", body={"days": 7}, timeout_s=TIMEOUT_S).ok
-        cluster.create(SEED)
+        seed(cluster)
         for size in sorted(options.sizes):
             if size > made:
                 _settle(cluster)
                 processes.stop(cluster.nodes, TIMEOUT_S)
                 for node in cluster.nodes:
-                    asyncio.run(prefill(Config.from_file(node.config), range(made, size)))
+                    asyncio.run(list_idlers(Config.from_file(node.config), range(made, size)))
                 for node in cluster.nodes:
                     processes.start(node)
             made, figures = size, {"repositories": size, **measure(cluster, size, options.rounds), **machine()}

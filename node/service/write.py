@@ -12,6 +12,7 @@ from node.maintenance.garbage_collection import obstacle_to_sweep
 from node.maintenance.gc_roots import oldest_kept
 from node.maintenance.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, Busy, HistorySkipped, NodeError, ReadRefused, RepositoryAbsent
+from node.ports.routing import current
 from node.ports.service import Consistency
 from node.protocol.batch import Pending, form
 from node.protocol.change import ChangeKind, Request
@@ -227,7 +228,8 @@ class Writes:
                 for stale in (False, True):  # N5: a request that was judged by an older list is judged again
                     if stale:
                         await catalog.refresh()
-                        request = replace(request, txn=self._context.entropy.txn_id())
+                        if not ((routed := current()) and routed.via):  # a forwarding node may name the first id
+                            request = replace(request, txn=self._context.entropy.txn_id())
                     if admit is not always:
                         listed = await catalog.confirm(name, register.labeled) if catalog.enabled else catalog.version
                     await admit()

@@ -15,6 +15,7 @@ from node.ports.service import Consistency, TokenRequest
 from node.protocol.change import ChangeKind
 from node.protocol.messages import Prepare, Promise
 from node.protocol.outcome import OutcomeKind
+from node.protocol.register import LABELED_MEANWHILE
 from node.protocol.table import SMALL_MAX, Table
 from tests.fakes.fakes import LATENCY_S
 from tests.kit.levels import at_level_1
@@ -50,6 +51,18 @@ def hide_list(cluster, node):
     cluster.network.rule = lambda sender, to, message: (
         None if node in (sender, to) and getattr(message, "repository", "") == REGISTER.key else LATENCY_S
     )
+
+
+def overtake(client, work):
+    """``work`` runs after the client has computed its next write, and before that is submitted."""
+    writes = client.service.writes
+
+    async def later(*arguments, **options):
+        del writes.submit
+        committed(await work)
+        return await writes.submit(*arguments, **options)
+
+    writes.submit = later
 
 
 def reveal_list(cluster):
@@ -135,17 +148,16 @@ async def test_settings_move_with_the_name_and_the_next_holder_inherits_nothing(
         assert {each.name for each in log.changes} == {WEB, SITE}
 
 
-@pytest.mark.parametrize("delay_s", [0, 0.004])
 @simulated
-async def test_a_setting_that_races_with_a_rename_is_never_left_behind(delay_s):
+async def test_a_setting_that_races_with_a_rename_is_never_left_behind():
     async with with_web(access="tokens") as (cluster, client):
-        renaming = asyncio.create_task(client.rename(WEB, SITE))
-        await asyncio.sleep(delay_s)
-        edit = cluster[B].service.edit_access(OPERATOR, {WEB: {"archived": True}})
-        edited, _ = await asyncio.gather(edit, renaming, return_exceptions=True)
-        committed(renaming.result())
-        await cluster.settle(1)
-        assert set(client.service.access.snapshot.records) == (set() if isinstance(edited, RepositoryAbsent) else {SITE})
+        other = Client(cluster, B)
+        overtake(other, client.rename(WEB, SITE))
+        with pytest.raises(RepositoryAbsent):
+            await other.service.edit_access(OPERATOR, {WEB: {"archived": True}})
+        overtake(client, other.service.edit_access(OPERATOR, {SITE: {"archived": True}}))
+        committed(await client.rename(SITE, WEB))
+        assert set(client.service.access.snapshot.records) == {WEB}
 
 
 @simulated
@@ -191,6 +203,23 @@ async def test_a_node_with_an_old_list_acknowledges_no_push_into_the_wrong_repos
 
 
 @simulated
+async def test_a_push_that_meets_a_newer_label_is_judged_again_and_commits(monkeypatch):
+    async with with_web() as (cluster, client):
+        replica, reasons = await cluster[B].replica(parse(WEB)), []
+        submit = replica.submit
+
+        async def overtaken(*arguments):
+            if not reasons:
+                committed(await client.rename(WEB, SITE))
+            reasons.append((outcome := await submit(*arguments)).reason)
+            return outcome
+
+        monkeypatch.setattr(replica, "submit", overtaken)
+        committed(await Client(cluster, B).push(WEB, 2, 1))
+        assert (reasons, await client.main(SITE)) == ([LABELED_MEANWHILE, ""], 2)
+
+
+@simulated
 async def test_the_trash_frees_the_name_and_keeps_content_and_settings():
     async with with_web(access="tokens") as (cluster, client):
         deployer, eve = await holder(cluster, WEB), await account(cluster, "eve")
@@ -223,16 +252,19 @@ async def test_the_trash_is_emptied_when_its_time_is_over(monkeypatch):
             await client.undelete(WEB)
 
 
-@pytest.mark.parametrize("first", [A, B])
 @simulated
-async def test_of_an_undelete_and_an_erasure_at_once_only_one_succeeds(first):
+async def test_of_an_undelete_and_an_erasure_at_once_only_the_first_succeeds():
     async with with_web() as (cluster, client):
+        other = Client(cluster, B)
         committed(await client.delete(WEB))
-        purge = cluster[B if first == A else A].service.names.purge(WEB, by=OPERATOR)
-        back, erased = await asyncio.gather(Client(cluster, first).undelete(WEB), purge, return_exceptions=True)
-        await cluster.settle(15)
-        assert isinstance(back, RepositoryAbsent) != isinstance(erased, RepositoryAbsent)
-        assert (WEB in cluster[C].store.repositories) == isinstance(erased, RepositoryAbsent)
+        overtake(other, client.undelete(WEB))
+        with pytest.raises(RepositoryAbsent):
+            await other.service.names.purge(WEB, by=OPERATOR)
+        assert await other.main(WEB) == 1
+        committed(await client.delete(WEB))
+        overtake(client, other.service.names.purge(WEB, by=OPERATOR))
+        with pytest.raises(RepositoryAbsent):
+            await client.undelete(WEB)
 
 
 @simulated
