@@ -1,6 +1,5 @@
 """With more nodes than copies: finding repositories, lists, readiness, and nodes that only follow the access rights."""
 
-
 import pytest
 
 from node.access.records import REGISTER
