@@ -138,7 +138,8 @@ class Reader:
         if not answers:
             self._later(reading, reading.pause_s)
             return
-        wall = reading.wall = barrier(answers)
+        wall = barrier(answers)
+        reading.wall = wall
         if self._serve(reading, wall.applied):
             return
         self._prefetch(wall, answers)
