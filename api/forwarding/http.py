@@ -29,7 +29,7 @@ from node.ports.errors import ReadUnavailable
 from node.ports.routing import Elsewhere, RoutedRequest
 from node.protocol.ids import RepoId
 
-KEPT_BYTES_MAX = 16 * 1024**2
+KEPT_BYTES_MAX = 64 * 1024
 
 _HTTP = f"{PATH}http"
 _HOP_BY_HOP = frozenset(
@@ -62,7 +62,7 @@ class HttpForwarding:
             if scope["type"] != "http":
                 return await app(scope, receive, send)
             request = scope.get("forwarded") or RoutedRequest(self._upstream.routing)
-            body = _Body(receive, request)
+            body = _Body(receive)
             try:
                 with request:
                     return await app(scope, body.receive, send)
@@ -70,6 +70,8 @@ class HttpForwarding:
                 if request.via is not None:
                     log_entry_of(scope).route = "peer"
                     raise problem("not-a-voter") from None
+                if body.lost:
+                    raise problem("body-too-large", f"This request may have at most {KEPT_BYTES_MAX} bytes.") from None
                 repository = elsewhere.repository
             if failure := await _Relay(self._upstream, self._config, scope, body, send).run(repository):
                 with RoutedRequest(request.routing, failure=failure):
@@ -113,18 +115,19 @@ class HttpForwarding:
 
 
 class _Body:
-    """Keeps what a handler reads before it knows its repository. Handlers limit that to a small form or JSON document."""
+    """Keeps a small body, because the handlers that create and fork find their repository in it."""
 
-    def __init__(self, receive: Receive, request: RoutedRequest) -> None:
+    def __init__(self, receive: Receive) -> None:
         self.kept = bytearray()
-        self.ended = False
+        self.ended = self.lost = False
         self.next = receive
-        self._request = request
 
     async def receive(self) -> Message:
         message = await self.next()
-        if not self._request.pinned and len(self.kept) <= KEPT_BYTES_MAX:
-            self.kept += message.get("body", b"")
+        piece = message.get("body", b"")
+        self.lost |= len(self.kept) + len(piece) > KEPT_BYTES_MAX
+        if not self.lost:
+            self.kept += piece
             self.ended = not message.get("more_body")
         return message
 
@@ -143,7 +146,7 @@ class _Relay:
         self._send = send
         self._log_entry = log_entry_of(scope)
         self._pushes = self._log_entry.route == "push"
-        self._started = False
+        self._started = self._finished = False
         self._sent = asyncio.Event()
         """Set when the client's body has been read to its end, or the client has gone."""
 
@@ -153,9 +156,9 @@ class _Relay:
         watching = asyncio.create_task(self._client_gone())
         try:
             await asyncio.wait((relaying, watching), return_when=asyncio.FIRST_COMPLETED)
-            if not relaying.done():
+            if not (relaying.done() or self._finished):
                 raise ClientDisconnect
-            relaying.result()
+            await relaying
             self._log_entry.route = "peer"
         except ReadUnavailable as error:
             return error
@@ -167,7 +170,8 @@ class _Relay:
             relaying.cancel()
             watching.cancel()
             await asyncio.gather(relaying, watching, return_exceptions=True)
-        await self._finish()
+        if not self._finished:
+            await self._finish()
         return None
 
     def _outgoing(self, repository: RepoId) -> Outgoing:
@@ -218,6 +222,8 @@ class _Relay:
             await self._start(response.status, self._headers(response))
             async for piece in response.content.iter_any():
                 await self._send({"type": "http.response.body", "body": piece, "more_body": True})
+            if self._body.ended:  # at once: a client that knows the length sends its next request now
+                await self._finish()
 
     def _headers(self, response: aiohttp.ClientResponse) -> list[tuple[bytes, bytes]]:
         return [(name.lower(), value) for name, value in response.raw_headers if name.lower() not in _HOP_BY_HOP]
@@ -233,13 +239,17 @@ class _Relay:
             async with asyncio.timeout(PUSH_LINGER_S if in_band else LINGER_S):
                 while not self._body.ended:
                     self._body.ended = not (await self._body.next()).get("more_body")
+        self._finished = True
         await self._send({"type": "http.response.body", "body": b"", "more_body": False})
 
     def _failure(self, lost: VoterLost) -> Problem | None:
         if self._started:  # the server cuts an unfinished answer, so that the client knows
             self._log_entry.tell("failed", str(lost))
             return None
-        return problem("no-answer", f"The node {lost}. The request may or may not have taken effect.")
+        if self._scope["method"] in ("GET", "HEAD"):
+            return problem("no-answer", f"The node {lost}. Try again.")
+        # Not through the handler again: after a deletion, it would answer 404.
+        raise problem("no-answer", f"The node {lost}. The request may or may not have taken effect.")
 
     async def _report_unknown(self, lost: VoterLost) -> None:
         """On the error side-band, because git shows only the number of a status."""

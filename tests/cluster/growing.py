@@ -58,7 +58,7 @@ class Client:
     def __init__(self, scene, number):
         self.scene, self.ssh = scene, number % 2
         self.repository, self.branch = scene.repositories[number % len(scene.repositories)], f"client-{number}"
-        self.path, self.commits, self.transactions = scene.folder / self.branch, 0, []
+        self.path, self.commits, self.acknowledged = scene.folder / self.branch, 0, []
         self.busy = threading.Lock()
         scene.git("init", "-b", self.branch, self.path)
         scene.git("lfs", "install", "--local", cwd=self.path)
@@ -73,8 +73,8 @@ class Client:
         scene.git("add", ".", cwd=self.path)
         scene.git("commit", "-m", "Work", cwd=self.path)
         self.tip = scene.git("rev-parse", "HEAD", cwd=self.path).out.strip()
-        if pushed := self._try("push", self.branch):
-            self.transactions.append(pushed.transaction)
+        if self._try("push", self.branch):
+            self.acknowledged.append(self.tip)
             if large and self._try("clone", "--bare", "--single-branch", "-b", self.branch, clone := f"{self.path}.git"):
                 assert scene.git("rev-parse", "HEAD", cwd=clone).out.strip() == self.tip, "a clone lacks an acknowledged push"
                 shutil.rmtree(clone)
@@ -157,8 +157,8 @@ class Scene:
 
     def progress(self, stage):
         """Waits for one more push of each client."""
-        for client, worker, before in zip(self.clients, self.workers, [len(c.transactions) for c in self.clients], strict=True):
-            wait(lambda c=client, w=worker, n=before: len(c.transactions) > n or w.done(), PATIENCE_S, "pushes continue")
+        for client, worker, before in zip(self.clients, self.workers, [len(c.acknowledged) for c in self.clients], strict=True):
+            wait(lambda c=client, w=worker, n=before: len(c.acknowledged) > n or w.done(), PATIENCE_S, "pushes continue")
         self.report(stage)
 
     @contextmanager
@@ -207,7 +207,7 @@ class Scene:
         tips = {(client.repository, f"refs/heads/{client.branch}", client.tip) for client in self.clients}
         wait(lambda: tips <= self.receiver.seen, PATIENCE_S, "webhooks report every branch")
         audited = self.cli("audit", "--json", "--node", self.serving[-1].id).out
-        assert not [txn for client in self.clients for txn in client.transactions if txn not in audited]
+        assert not [tip for client in self.clients for tip in client.acknowledged if tip not in audited]
         self.cli("verify")
         self.cli("backup", backups := self.folder / "backups")
         self.cli("backup", "verify", backups)

@@ -64,11 +64,15 @@ def dying_before(site, node, text):
     """The node's server dies just before it would send these bytes."""
 
     async def fault(app, scope, receive, send):
+        held = []
+
         async def sending(message):
+            held.append(message)
             if text in message.get("body", b""):
                 site.cuts[node].set()
                 await asyncio.Future()
-            await send(message)
+            while held and "body" in message:
+                await send(held.pop(0))
 
         await app(scope, receive, sending)
 
@@ -107,6 +111,11 @@ async def test_rest_pages_and_large_files(site):
     assert "main" in await ada.reads(f"/{WEB}/pushes")
     assert (await call(site, "PATCH", "/access", json={WEB: {"about": "The shop"}})).status == 200
     assert not (site.folder / "nodes" / site.outsider / "acme").exists()
+
+    site.faults[site.voters[0]] = dying_before(site, site.voters[0], b"transaction_id")
+    site.forwarded.clear()
+    assert (await call(site, "DELETE", f"/repos/{WEB}")).status == 502
+    assert site.forwarded == site.voters[:1]
 
 
 @pytest.mark.slow
