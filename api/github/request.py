@@ -39,6 +39,8 @@ PREFIX = "/api/v3"
 JSON = "application/json; charset=utf-8"
 NOT_OFFERED = "Not Found: gitquorum offers only the Git part of GitHub's API, and not this endpoint."
 BODY_BYTES_MAX = 8 * 1024**2
+BODY_COPIES = 3
+"""In memory at once: the body, the job and the pack."""
 PAGES_MAX = 100_000
 NO_REV = Rev("", "")
 LATEST = Freshness(Consistency.LINEARIZABLE)
@@ -80,12 +82,10 @@ class Backend:
         req = ApiRequest(request, self.service, self.config, self.workers, request.path_params, by(request), backend=self)
         req.who = getattr(request.state, "who", ANONYMOUS)
         req.client = client_of(self.service.access, req.who, request.scope)
-        with Share(self._budget, BODY_BYTES_MAX) as share:
+        size = BODY_BYTES_MAX if "transfer-encoding" in request.headers else int(request.headers.get("content-length", "0"))
+        with Share(self._budget, BODY_COPIES * size) as share:
             if not req.reads:
-                chunked = "transfer-encoding" in request.headers
-                size = BODY_BYTES_MAX if chunked else int(request.headers.get("content-length", "0"))
                 await share.take(size if size <= BODY_BYTES_MAX else 0)  # read_body refuses a larger one unread
-                share.complete()
                 req.body = await read_body(request, bytes_max=BODY_BYTES_MAX, timeout_s=self.config.body_timeout_s)
             elif "repo" in req.parts:
                 await req.look_up(fresh)

@@ -32,8 +32,7 @@ def merge(git: Git, job: Job, call: Call) -> Made:
 def _merged(git: Git, job: Job, builder: Builder, base: str, head: str) -> str:
     words = ("merge-tree", "--write-tree", "--name-only", "--no-messages", "-z", base, head)
     with TemporaryDirectory() as folder:
-        Path(folder, "info").mkdir()
-        Path(folder, "info", "alternates").write_bytes(bytes(Path(job.folder, "objects").absolute()))
+        _link_packs(Path(job.folder, "objects", "pack").absolute(), Path(folder, "pack"))
         git = git.with_variables(GIT_OBJECT_DIRECTORY=folder)
         try:
             output = git.whole(*words, may_find_nothing=True)
@@ -47,3 +46,13 @@ def _merged(git: Git, job: Job, builder: Builder, base: str, head: str) -> str:
         for path in Path(folder).glob("??/*"):
             builder.add(ShaFile.from_path(str(path)))
     return tree
+
+
+def _link_packs(source: Path, target: Path) -> None:
+    """Git touches a pack instead of writing an object that it has, and the node would suspect damage. A ``.mtimes`` file marks
+    a cruft pack, which git never touches."""
+    target.mkdir()
+    for index in source.glob("*.idx"):
+        for file in (index, index.with_suffix(".pack")):
+            (target / file.name).symlink_to(file)
+        (target / index.name).with_suffix(".mtimes").touch()

@@ -76,6 +76,20 @@ async def test_bad_input_is_named_and_moves_nothing(tmp_path):
         assert await version(here) == before
 
 
+async def test_a_merge_touches_no_stored_pack(tmp_path):
+    async with site(tmp_path, access="open") as here:
+        api, first = Api(here), await here.create(WEB, {"a": "1\n2\n3\n"})
+        await here.commit(WEB, {"a": "x\n2\n3\n"}, branch="topic", onto=first)
+        await api("POST", NATIVE, files({"a": "1\n2\ny\n"}, branch="other", base="main", expected_head=None))
+        await api.create("blobs", content="x\n2\ny\n")
+        await api("GET", "contents/a")
+        packs = {path: path.stat().st_mtime_ns for path in here.cluster[A].store.path(WEB).glob("objects/pack/*.pack")}
+        await api("POST", "merges", {"base": "other", "head": "topic"}, 201)
+        assert len(packs) == 4
+        assert packs == {path: path.stat().st_mtime_ns for path in packs}
+        assert (await api("GET", "contents/a?ref=other", accept="application/vnd.github.raw")).body == b"x\n2\ny\n"
+
+
 async def test_protection_tokens_quotas_and_pre_receive_apply(tmp_path):
     program = tmp_path / "pre-receive"
     program.write_text('#!/bin/sh\nread old new ref\n! git log -1 --format=%s "$new" | grep WIP\n')
