@@ -21,7 +21,7 @@ def test_the_committed_document_is_what_the_code_says() -> None:
     assert committed.read_text() == openapi.text(bare_app()), "run: python docs/generate_openapi.py"
 
 
-def test_every_path_of_the_issue_is_there_and_no_internal_one() -> None:
+def test_every_public_path_is_there_and_no_internal_one() -> None:
     one = "/repos/{owner}/{repo}"
     found = {(method.upper(), path) for path, methods in DOCUMENT["paths"].items() for method in methods}
     assert found == {
@@ -55,6 +55,7 @@ def test_every_path_of_the_issue_is_there_and_no_internal_one() -> None:
         ("DELETE", "/-/trash/{owner}/{repo}"),
         ("GET", f"{one}/refs"),
         ("GET", f"{one}/replicas"),
+        ("GET", f"{one}/voters"),
         ("GET", f"{one}/sweep"),
         ("POST", f"{one}/sweep"),
         ("GET", f"{one}/history"),

@@ -87,6 +87,8 @@ async def test_the_front_page_names_the_tip_even_if_it_changed_no_file(here):
     assert f"/commit/{await here.commit(WEB, {})}" in await html(here)
 
 
+@pytest.mark.slow
+@pytest.mark.alone  # a page has a time limit
 async def test_blame_shows_8000_lines_of_alternating_commits(here):
     await here.create(WEB, {"a": "".join(f"line {n}\n" for n in range(8000))})
     second = await here.commit(WEB, {"a": "".join(f"line {n}{'!' * (n % 2)}\n" for n in range(8000))})
