@@ -185,7 +185,7 @@ class Writes:
         """See ``ports.Service``."""
         journal = self._context.journal
         written, skipped = await journal.history(name.key, version - 1, 1), await journal.skipped(name.key)
-        done = await self._done_before(ChangeKind.UPDATE, name, key)
+        done = await self.done_before(ChangeKind.UPDATE, name, key)
         if done is None and (skipped or not written):
             raise HistorySkipped(name.key, skipped.start if skipped else version)
         return done

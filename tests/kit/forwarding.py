@@ -39,6 +39,7 @@ class ForwardingSite(Site):
             config,
             smart_http=git,
             web=web,
+            rest_workers=self.workers[node],
             request_log=ssh.request_log,
             upstream=upstream,
             ssh=ssh,
