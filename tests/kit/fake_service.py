@@ -200,6 +200,9 @@ class FakeService:
         keeps_from = register.position.version if now else register.deleted_at_version + 1
         return self._write(register, ChangeKind.MARK, actor="anonymous", head=None, key=None, keeps_from=keeps_from)
 
+    async def push(self, name, commands, pack, **_):
+        return self._outcome(OutcomeKind.REJECTED, "missing necessary objects")
+
     def update(self, name: str, updates: Sequence[RefUpdate]) -> Outcome:
         """For tests: a push that was committed."""
         register = self._register(RepositoryName.parse(name).key)

@@ -3,6 +3,7 @@
 In process, over a fake node with one repository in it; seeded, so that a failure is repeatable; bounded by examples.
 """
 
+import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +22,8 @@ from schemathesis.specs.openapi.checks import (
 )
 
 from api.app import create_app
+from node.access.rules import Credential
+from node.protocol.names import RepositoryName
 from tests.kit.fake_service import FakeService, make_config
 
 load_all_checks()
@@ -48,8 +51,16 @@ EXPECTED = [
     allow_header_conformance,
 ]
 
-APP = create_app(FakeService(), make_config(Path("/nonexistent"), public_url="http://testserver"))
+SERVICE = FakeService()
+APP = create_app(SERVICE, make_config(Path("/nonexistent"), public_url="http://testserver"))
 SCHEMA: Any = schemathesis.openapi.from_asgi("/openapi.json", APP)
+
+
+@pytest.fixture(autouse=True)
+def one_repository():
+    """No operation depends on which others this process has tested."""
+    vars(SERVICE).update(vars(FakeService()))
+    asyncio.run(SERVICE.create(RepositoryName("alice", "project"), by=Credential(), head=None, key=None))
 
 
 @pytest.mark.parametrize("checks", [EXPECTED], ids=["all"])  # without a parameter, pytest 9.2 gives all operations one id
