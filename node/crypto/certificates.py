@@ -7,6 +7,16 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
 
+AUTHORITY_NAME = "gitquorum CA"
+
+
+def issued_by_cluster(certificate: bytes) -> bool:
+    """Whether a PEM certificate names an issuer that ``gitquorum init`` has made."""
+    try:
+        return x509.load_pem_x509_certificate(certificate).issuer.rfc4514_string().startswith(f"CN={AUTHORITY_NAME} ")
+    except ValueError:
+        return False
+
 
 def draft(
     subject: x509.Name, key: CertificatePublicKeyTypes, issuer: x509.Name, days: int, *, ca: bool
