@@ -53,6 +53,7 @@ from api.rest.schemas.repositories import (
 )
 from api.rest.tagged import TaggedRoute
 from node.access.lists import asked_of
+from node.access.records import REGISTER
 from node.access.rules import Right, Who, right_of
 from node.config import Config
 from node.ports.lfs import Forked
@@ -331,7 +332,10 @@ class RepositoryRoutes:
         give its name away."""
 
         def readable(repository: RepoId) -> bool:
-            return right_of(self._service.access.snapshot, who, repository) >= Right.FETCH
+            access = self._service.access
+            if repository == REGISTER.key and access.open and access.snapshot.lists.enabled:
+                return False  # clients of an open cluster expect only what they have created
+            return right_of(access.snapshot, who, repository) >= Right.FETCH
 
         found: list[Register] = []
         size = count

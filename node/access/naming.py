@@ -8,11 +8,15 @@ N4: a name, its settings and the hooks that name it move in one write. Each tran
 ``finished`` follows its label (N5).
 """
 
+import dataclasses
+
 import msgspec
 from msgspec.structs import replace
 
+from node.access.hooks import OPERATOR
 from node.access.lists import NO_ENTRY, Entry, Listing, Lists, Transition, entry_tag
 from node.access.records import KEYS_TAG, RecordRefused, RepositoryRecord, encode, tag_of
+from node.access.rules import rights
 from node.access.snapshot import Snapshot
 from node.protocol.ids import RefName, RepoId
 from node.protocol.names import RepositoryName
@@ -63,8 +67,10 @@ def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Tr
         return tags
     _check_free(access.lists, name)
     settings = _carried(_settings(access, before), before, name, keep_access=keep_access)
+    after = dataclasses.replace(access, records={**access.records, name.key: settings or RepositoryRecord()})
     for hook_name, hook in access.hooks.items():
-        if before.key in hook.repos:
+        # A hook shows the new name to its maker, who may have no right to know it.
+        if before.key in hook.repos and (hook.by == OPERATOR or any(rights(after, hook.by, name.key))):
             repos = dict.fromkeys(name.key if each == before.key else each for each in hook.repos)
             tags[tag_of(hook_name)] = encode(replace(hook, repos=tuple(repos)))
     return tags | {tag_of(before.key): None, tag_of(name.key): None if settings is None else encode(settings)}

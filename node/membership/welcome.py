@@ -5,6 +5,7 @@ from typing import Any
 from urllib.parse import unquote, urlsplit
 
 from node.config import Config, Member
+from node.crypto.certificates import issued_by_cluster
 from node.crypto.invitations import Welcome
 
 OWN = {
@@ -22,7 +23,8 @@ def welcome(config: Config, members: Iterable[Member]) -> Welcome:
     paths = {"hook.key": config.hook_key, "ssh.key": config.ssh_host_keys}
     if config.tls_certificate is not None:
         settings |= {"tls_certificate": "cert.pem", "tls_key": "tls.pem"}
-        paths |= {name: config.tls_certificate.with_name(name) for name in ("ca.pem", "ca.key")}
+        if issued_by_cluster(config.tls_certificate.read_bytes()):  # the key of an operator's own CA never leaves
+            paths |= {name: config.tls_certificate.with_name(name) for name in ("ca.pem", "ca.key")}
     if config.amqp_url:
         settings["amqp_url"] = ",".join(_shareable(url.strip(), config.me) for url in config.amqp_url.split(","))
     return Welcome(settings, {name: path.read_bytes() for name, path in paths.items() if path.exists()})

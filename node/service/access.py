@@ -159,6 +159,8 @@ class Access:
     async def decide(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Decision:
         """``rules.decide``, with records that are new enough for the answer."""
         if self.open:
+            if right > Right.READ and self._catalog.enabled and (on if isinstance(on, str) else on.key) == REGISTER.key:
+                return Decision(Ruling.FORBIDDEN, EVERYBODY, f"{REGISTER} is reserved for the lists of nodes and repositories")
             return Decision(Ruling.ALLOWED, EVERYBODY)
         if self.known or credential.operator or credential.flaw:
             decision = self.judge(credential, right, on)

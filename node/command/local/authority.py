@@ -21,7 +21,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from node.command.local.home import Home, write_private_text
 from node.command.output import CommandError, Output
 from node.config import Config
-from node.crypto.certificates import common_name, draft, private_pem
+from node.crypto.certificates import AUTHORITY_NAME, common_name, draft, private_pem
 
 CA, CA_KEY, CERTIFICATE, KEY = "ca.pem", "ca.key", "cert.pem", "tls.pem"
 AUTHORITY_DAYS = 20 * 365
@@ -31,7 +31,7 @@ CERTIFICATE_DAYS = 820
 
 def create(*folders: Path) -> None:
     """Writes one new authority to all these folders."""
-    key, name = ec.generate_private_key(ec.SECP256R1()), common_name(f"gitquorum CA {secrets.token_hex(4)}")
+    key, name = ec.generate_private_key(ec.SECP256R1()), common_name(f"{AUTHORITY_NAME} {secrets.token_hex(4)}")
     certificate = draft(name, key.public_key(), name, AUTHORITY_DAYS, ca=True).sign(key, SHA256())
     for folder in folders:
         write_private_text(folder / CA_KEY, private_pem(key))
