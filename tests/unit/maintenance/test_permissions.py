@@ -1,5 +1,6 @@
 """A file that a node may not use affects one repository, is named, and needs no restart once it is fixed."""
 
+import asyncio
 import errno
 import os
 
@@ -49,7 +50,9 @@ async def test_a_folder_that_cannot_be_synced_does_not_fail_the_disk(node, denie
     assert not node.journal.failed
     denied.clear()
     await until(lambda: not alarms.last, every_s=0.02)
-    assert not await node.journal.unsynced()
+    async with asyncio.timeout(30):
+        while await node.journal.unsynced():  # noqa: ASYNC110  (the journal records the sync after the alarm has ended)
+            await asyncio.sleep(0.02)
 
 
 async def test_a_pack_that_cannot_be_read_is_not_damaged(node, denied, tmp_path):
