@@ -84,11 +84,10 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
     def quorum(self, rule: str = "majority") -> int:
         """Yes votes that a change needs under ``rule``: ``majority``, ``all`` or a number of voters.
 
-        Raises:
-            QuorumRefused: if the rule names fewer than a majority or more than all. A handover may change the number of
-                voters, so after one a number is kept within those bounds instead.
+        The setting is validated against all members. A repository may have another number of voters, so a number is kept
+        between their majority and all of them.
         """
-        if self.number and rule.isdecimal():
+        if rule.isdecimal():
             return min(max(int(rule), self.majority), len(self.nodes))
         return quorum(len(self.nodes), rule)
 
@@ -117,7 +116,7 @@ def blocking(voters: int) -> int:
 
 
 def quorum(voters: int, rule: str) -> int:
-    """See ``VoterSet.quorum``."""
+    """Raises ``QuorumRefused`` if the rule names fewer than a majority or more than all."""
     least = majority(voters)
     if rule == "majority":
         return least

@@ -102,8 +102,8 @@ def test_a_handover_cannot_hide_in_another_kind_of_change():
         formed(CREATED, ChangeKind.UPDATE, handover=REPLACE)
 
 
-def test_a_numeric_quorum_stays_possible_after_a_handover():
-    assert [ABC.successor(nodes, 0).quorum("2") for nodes in ("a", "abd", "abcd")] == [1, 2, 3]
+def test_a_numeric_quorum_stays_possible_for_any_voters():
+    assert [VoterSet.of(nodes).quorum("2") for nodes in ("a", "abd", "abcd")] == [1, 2, 3]
 
 
 def test_a_push_behind_a_handover_goes_on_at_a_voter_that_stays():
