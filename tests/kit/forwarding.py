@@ -43,6 +43,7 @@ class ForwardingSite(Site):
             request_log=ssh.request_log,
             upstream=upstream,
             ssh=ssh,
+            rest_workers=self.workers[node],
             integrity=self.cluster[node].runtime.integrity,
         )
 
