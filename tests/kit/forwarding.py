@@ -39,7 +39,6 @@ class ForwardingSite(Site):
             config,
             smart_http=git,
             web=web,
-            rest_workers=self.workers[node],
             request_log=ssh.request_log,
             upstream=upstream,
             ssh=ssh,
