@@ -7,7 +7,7 @@ and answers once ``transitions.py`` has finished it (N5).
 import asyncio
 import heapq
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 
@@ -17,7 +17,7 @@ from node.access.naming import NameTaken, Tags
 from node.access.records import REGISTER, SYSTEM
 from node.access.rules import SELF, Credential, Right, Who, right_of
 from node.access.snapshot import Snapshot
-from node.ports.errors import AccessRefused, Busy, NodeError, RepositoryAbsent
+from node.ports.errors import AccessRefused, Busy, NodeError, ReadRefused, RepositoryAbsent
 from node.ports.routing import require_local
 from node.ports.service import Consistency
 from node.protocol.change import ChangeKind
@@ -121,6 +121,8 @@ class NameService:
                 with self._writer.unlisted():
                     return await self._edits.delete(name, by=by, key=key)
             await self._catalog.enable(actor)
+            if key is not None:
+                await self._catalog.refresh()
             if done := await self._done_before(ChangeKind.DELETE, asked_of(name), key):
                 return done
             await self._check_exists(name)
@@ -234,6 +236,9 @@ class NameService:
         for _ in range(NAMESAKES_MAX):
             if key is None or (listing := self._catalog.get(repository)) is None:
                 break
+            if listing.last and listing.last.key == key:  # the list may be ahead of this node's copy
+                with suppress(ReadRefused):
+                    await self._reads.read(RepositoryName.parse(repository), Consistency.LINEARIZABLE)
             if done := await self._writes.done_before(kind, RepositoryName.parse(repository), key):
                 return done
             if listing.last and listing.last.key == key:  # this node has no copy of its history
