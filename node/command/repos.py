@@ -58,7 +58,8 @@ def delete(url: str, name: str, output: Output, confirm: Callable[[str], bool], 
     found = get(url, path_of(repository))
     if not found.ok:
         raise refuse(found, name)
-    name = found.body.get("repo_id", name)  # a former name leads to it too
+    if (present := found.body.get("repo_id", name)).lower() != repository.key:
+        raise CommandError(f"{name} was renamed to {present}, and can be deleted only by that name", Exit.NOT_FOUND)
     if not confirm(f"Delete {name} (version {found.body.get('version')}) on every node?"):
         raise CommandError(f"{name} was not deleted")
     answer = write(url, "DELETE", path_of(repository) + "?permanent=true" * permanent, look=f"gitquorum repo show {name}")

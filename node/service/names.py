@@ -15,7 +15,7 @@ from node.access import naming
 from node.access.lists import TRASH_DAYS, Listing, Lists, State, asked_of
 from node.access.naming import NameTaken, Tags
 from node.access.records import REGISTER, SYSTEM
-from node.access.rules import SELF, Credential, Right, Who, right_of
+from node.access.rules import SELF, Credential, Decision, Right, Ruling, Who, right_of
 from node.access.snapshot import Snapshot
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadRefused, RepositoryAbsent
 from node.ports.routing import require_local
@@ -108,10 +108,14 @@ class NameService:
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None, permanent: bool = False) -> Outcome:
         """See ``ports.Service``."""
         admit = partial(self._access.require, by, Right.ADMIN, name)
-        actor = (await admit()).name
+        who = await admit()
+        actor = who.name
 
         def edit(access: Snapshot) -> Tags:
             listing = _listing(access.lists, name, "live")
+            if listing.key != asked_of(name).key:  # the caller may believe that the rename has left a copy behind
+                reason = f"the repository was renamed to {listing.name}, and can be deleted only by that name"
+                raise AccessRefused(Decision(Ruling.HIDDEN, who, reason))
             kept = access.lists.trash_days and not permanent and name.owner_id != SYSTEM
             return naming.deleted(access, name.key, self.transitions.step("trashed" if kept else "erased", listing, actor, key))
 

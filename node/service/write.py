@@ -168,11 +168,12 @@ class Writes:
         certificate = entry.certificate
         record = await self._records.find(txn)
         votes = record.votes if record else ()
+        voters = entry.change.voters or (await self._registry.get(name.key)).voters
         return Outcome(
             OutcomeKind.COMMITTED,
             txn,
-            certificate.quorum if certificate else self._context.config.write_quorum,
-            len(self._context.config.voters.nodes),
+            certificate.quorum if certificate else self._context.quorum(name.key, voters),
+            len(voters.nodes),
             votes,
             position=entry.change.position,
             change=entry.change,

@@ -6,6 +6,7 @@ import json
 import pytest
 
 from api.authorization import ROUTES, On
+from node.command.output import Exit
 from tests.kit.access import group, tokens, user
 from tests.kit.asgi import ask
 from tests.kit.git_node import git
@@ -55,10 +56,9 @@ async def test_the_table_of_routes_and_roles_holds_for_a_former_name_and_in_the_
             for who in SECRETS:
                 got = await answer(method, path, "eve/first", who)
                 assert got.status < 500
-                assert (got.status if got.status in (401, 403, 404) else OK) == roles[who], (method, path, who, got.body)
+                wanted = roles[who] or (404 if (method, path) == ("DELETE", f"/repos{ONE}") else OK)
+                assert (got.status if got.status in (401, 403, 404) else OK) == wanted, (method, path, who, got.body)
                 assert who not in ("nobody", "rival") or b"acme/secret" not in got.body
-                if not client.lists.is_live("eve/first"):
-                    committed(await client.undelete("eve/first"))
 
         await here.edit({"acme/secret": {"public": True}})
         committed(await client.delete("acme/secret"))
@@ -81,7 +81,9 @@ async def test_the_command_renames_deletes_and_undeletes(tmp_path, capsys):
         assert tip.encode() in await asyncio.to_thread(git, "ls-remote", shell.remote("root/web"))
         assert set(json.loads((await shell.run("access export")).out)) == {"root", "root/site"}
         await shell.run("repo trash --days 3")
-        assert "repo undelete root/Site" in (await shell.run("repo delete root/web --yes")).out
+        assert "renamed to root/Site" in (await shell.run("repo delete root/web --yes", code=Exit.NOT_FOUND)).err
+        assert "renamed to root/Site" in (await shell.rest("DELETE", "/repos/root/web")).body["detail"]
+        assert "repo undelete root/site" in (await shell.run("repo delete root/site --yes")).out
         await shell.run("repo create root/site")
         assert "--as" in (await shell.run("repo undelete root/site", code=1)).err
         await shell.run("repo delete root/site --yes")
