@@ -13,7 +13,7 @@ import faulthandler
 import resource
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import cast
@@ -65,7 +65,7 @@ from node.storage.hook_marks import SqliteMarks
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.migration_settings import STAYS_OPEN, migrate_settings
 from node.storage.journal.reopen import Open, another
-from node.storage.node_list import load_nodes, save_nodes
+from node.storage.node_list import keeps_copy, load_nodes, save_nodes
 from node.telemetry.port import MetricsPort
 from node.telemetry.readings import each, of_limiter
 from node.telemetry.scrapes import Scrapes, Source
@@ -124,14 +124,16 @@ def take_descriptors() -> None:
 
 
 async def _serve(config: Config) -> None:
-    if (known := await asyncio.to_thread(load_nodes, config.data_dir)) and config.me in known.having("removed"):
+    if (known := await asyncio.to_thread(load_nodes, config.data_dir, config.private_key)) and config.me in known.having(
+        "removed"
+    ):
         raise NodeError(f"{config.me} was removed from its cluster; to use this machine again, add it as a new node")
     signer, certificate = _keyring(config), ServerCertificate.of(config)
     hook_key = read_hook_key(config.hook_key) if config.hook_targets else b""
     host_keys = HostKeys(config.ssh_host_keys) if config.ssh_url else None
 
     def open_(lost: str) -> SqliteJournal:
-        members = None if config.existing_cluster or load_nodes(config.data_dir) else config.voters
+        members = None if config.existing_cluster or load_nodes(config.data_dir, config.private_key) else config.voters
         return SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster, members=members, lost=lost)
 
     following: SqliteJournal | None = await asyncio.to_thread(open_, "")
@@ -160,7 +162,7 @@ async def _live(
     """Run the node as long as this journal lasts. Returns the next one, or ``None`` if the process was told to stop."""
     store = await asyncio.to_thread(DiskObjects, config.data_dir, _limits(config))
     epochs = SeenEpochs(journal.epochs)
-    nodes = Nodes(config, await asyncio.to_thread(load_nodes, config.data_dir), partial(save_nodes, config.data_dir))
+    nodes = await _nodes(config)
     signer.set_keys(nodes.public_keys, nodes.retired_keys)
     nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
     codec = Codec(config.signed_cluster, config.me, signer, epochs, members=nodes, levels=journal.levels)
@@ -301,6 +303,16 @@ def _keyring(config: Config) -> Keyring:
     public = {NodeId(member.id): member.public_keys for member in config.members}
     retired = {NodeId(member.id): member.retired_keys for member in config.members}
     return Keyring(config.me, read_private(config.private_key), public, retired)
+
+
+async def _nodes(config: Config) -> Nodes:
+    places = config.data_dir, config.private_key
+    nodes = Nodes(config, await asyncio.to_thread(load_nodes, *places), partial(save_nodes, *places))
+    nodes.outlasts_data = keeps_copy(config.private_key)
+    if nodes.current.grown:
+        with suppress(OSError):  # a node with a full disk must still start
+            await save_nodes(*places, nodes.current)  # one of the two copies may be missing
+    return nodes
 
 
 async def _probe(config: Config, own: Keyring, epochs: SeenEpochs, node: NodeId, record: NodeRecord) -> Pong:

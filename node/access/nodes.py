@@ -61,6 +61,10 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         if not self.founders or not self.nodes.keys() >= set(self.founders):
             raise ValueError("the founders are not listed")
 
+    @property
+    def grown(self) -> bool:
+        return len(self.nodes) > len(self.founders)
+
     def having(self, *states: NodeStanding) -> tuple[NodeId, ...]:
         """The nodes in these states, sorted."""
         return tuple(sorted(node for node, record in self.nodes.items() if record.state in states))

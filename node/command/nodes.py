@@ -18,6 +18,7 @@ TIMEOUT_S = 600.0
 SURVEY_TIMEOUT_S = 30.0
 JOIN_TIMEOUT_S = 120.0
 POLL_S = 0.5
+ADD_TRIES = 5
 
 Listed = dict[str, Any]
 
@@ -32,7 +33,16 @@ def resolve(url: str, name: str) -> str:
 
 
 def add(url: str, body: Mapping[str, Any]) -> None:
-    _call(url, "POST", PATH, f"cannot add {body['node_id']}", body)
+    """The request is idempotent, so it is repeated if a busy cluster misses a deadline."""
+    for left in reversed(range(ADD_TRIES)):
+        try:
+            _call(url, "POST", PATH, f"cannot add {body['node_id']}", body)
+        except CommandError as error:
+            if not left or error.code is not Exit.UNAVAILABLE:
+                raise
+            time.sleep(2 * POLL_S)
+        else:
+            return
 
 
 def invite(url: str, body: Mapping[str, Any], output: Output) -> None:

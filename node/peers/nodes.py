@@ -36,6 +36,8 @@ class Nodes:
         """``save`` keeps a list for the next start, which passes it as ``stored``."""
         self._config = config
         self._save = save
+        self.outlasts_data = True
+        """Whether a copy of the list is kept outside the data directory."""
         self._configured = {
             NodeId(each.id): NodeRecord(each.url, each.public_keys, each.retired_keys) for each in config.members
         }
@@ -71,7 +73,7 @@ class Nodes:
     @property
     def joined(self) -> bool:
         """Whether this node belongs to a cluster that exists already, so that it must never found one."""
-        return self._config.existing_cluster or self._config.me not in self.founders.nodes
+        return self._config.existing_cluster or self.current.grown
 
     def state(self, node: NodeId) -> NodeStanding | None:
         record = self.current.nodes.get(node)

@@ -87,6 +87,7 @@ class NodeService:
         edit = partial(edits.add, node=node, record=record)
         if edit(self._nodes.current) == self._nodes.current:
             return
+        self._check_sole_founder()
         pong = await self._reach(node, record)
         self._check_machine(node, pong.levels.supported, pong.at_ms)
         if pong.member_record is None or pong.member_record.state is not MemberState.NEW:
@@ -97,6 +98,7 @@ class NodeService:
         if self._config.access == "open":
             raise NodeChangeRefused('with access = "open", invitations would give anyone the shared keys: use --key instead')
         await self._begin()
+        self._check_sole_founder()
         own, now_s = self._nodes.records[self._config.me], self._now_s
         text = InvitationText(node, own.url, own.public_keys)
         invitation = Invitation(self._checked(node, record), text.public_key, now_s + INVITATION_S)
@@ -119,6 +121,14 @@ class NodeService:
         sealed = (await asyncio.to_thread(welcome, self._config, members)).seal(request, self._context.signer.sign)
         await self._keeper.change(f"operator/{node}", redeem)
         return sealed
+
+    def _check_sole_founder(self) -> None:
+        config = self._config
+        if len(config.members) == 1 and not config.existing_cluster and not self._nodes.outlasts_data:
+            raise NodeChangeRefused(
+                f"{config.me} cannot write beside its private key, so it would found a second cluster if it lost its data: "
+                "restart it with existing_cluster = true first"
+            )
 
     def _check_machine(self, node: NodeId, supported_level: int, at_ms: int) -> None:
         if supported_level < (level := self._context.journal.levels.current.prepared):
@@ -210,11 +220,11 @@ class NodeService:
             after = ids[-1]
 
     async def _check_not_voting(self, node: NodeId, repositories: list[RepoId], advice: str) -> None:
-        found = await self._context.locator.find_all(repositories)
+        found = await self._context.locator.find_all(repositories, fresh=True)  # P8: a majority must have the handover
         for repository in repositories:
             name, location = self._context.catalog.name_of(repository), found.get(repository)
             if location is None:
-                raise NodeChangeRefused(f"no node that stores {name} answers, and {node} may be one of them")
+                raise NodeChangeRefused(f"too few voters of {name} answer, and {node} may be one of them")
             if node in location.voters.nodes:
                 raise NodeChangeRefused(f"{node} still votes on {name}; {advice}")
 

@@ -1,5 +1,6 @@
 """Real nodes join and leave, by the commands that the manual gives."""
 
+import shutil
 import subprocess
 import sys
 from contextlib import ExitStack, closing
@@ -14,7 +15,6 @@ from node.command.local import sockets
 from node.command.local.home import Home
 from node.command.local.machines import init_machines
 from node.command.remote.trust import trusting
-from node.config import Config
 from tests.cluster.harness import Cluster, free_port_range, wait
 from tests.kit.command_cluster import Recorder
 
@@ -27,6 +27,11 @@ def test_a_local_cluster_grows_from_one_node_which_then_leaves(tmp_path, work):
         name, first = cluster.create(), work.commit()
         work.git("push", cluster.url(1, name), "HEAD:refs/heads/main")
         cluster.cli("up", "--nodes", "3", timeout_s=180)
+        cluster.cli("node", "list", "--watch", timeout_s=180)
+        cluster.kill(1)
+        shutil.rmtree(cluster.home / "node-1" / "data")
+        cluster.cli("up", timeout_s=180)
+        assert cluster.ls_remote(1, name)["refs/heads/main"] == first, "it has rejoined, and founded no second cluster"
         assert "too few" in cluster.cli("node", "drain", "1", ok=False).said
         assert "survives 0" in cluster.cli("node", "replicas", "2").said
         cluster.cli("node", "drain", "1", "--watch", timeout_s=180)
@@ -69,7 +74,6 @@ def test_a_machine_joins_by_invitation_over_mutual_tls_and_moves(tmp_path, capsy
         wait(lambda: joined(urls[1]), 90, "the second node", 0.3)
         for file in ("hook.key", "ssh.key", "ca.pem", "key.pem"):
             assert ((first / file).read_bytes() == (second / file).read_bytes()) is (file != "key.pem")
-        assert Config.from_file(first / "node.toml").existing_cluster
         assert "was used" in node("join", invitation, "--folder", str(tmp_path / "third"))[1]
 
         assert node("list", "--watch")[0] == 0

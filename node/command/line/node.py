@@ -40,7 +40,6 @@ def add(
 ) -> None:
     """Print an invitation for a new machine. To grow a local cluster, use: gitquorum up --nodes N."""
     from node.command import nodes
-    from node.command.local.grow import forbid_founding
 
     at, output = url_of(context, node), Output(as_json)
     body = {"node_id": name, "url": url, "zone": zone, "weight": weight}
@@ -48,9 +47,6 @@ def add(
         nodes.invite(at, body, output)
     else:
         nodes.add(at, {**body, "public_key": key})
-    if home_of(context).has_node(at):
-        forbid_founding(home_of(context), output)
-    if key is not None:
         nodes.show(nodes.wait_active(at, [name], output), output)
 
 

@@ -5,7 +5,6 @@ interrupted growth.
 """
 
 import shutil
-import tomllib
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -13,18 +12,18 @@ from typing import Any
 from node.command import nodes
 from node.command.local import brokers, git_credentials, processes, shared_keys
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, Home, NodePlace, write_private_text
-from node.command.local.init import NODES_MAX, make_files, settings_toml, toml_tables
+from node.command.local.init import NODES_MAX, make_files, settings_toml
 from node.command.observability.programs import prometheus_text
 from node.command.output import CommandError, Exit, Output
 from node.storage.node_list import load_nodes
-from node.text.files import read_text, read_toml
+from node.text.files import read_toml
 
 STOP_S = 30.0
 
 
 def new_places(home: Home, cluster: Cluster, total: int) -> list[NodePlace]:
     """Skips the names of removed nodes. Raises ``CommandError`` (USAGE)."""
-    listed = [name for node in cluster.nodes if (known := load_nodes(node.data)) for name in known.nodes]
+    listed = [name for node in cluster.nodes if (known := load_nodes(node.data, node.key)) for name in known.nodes]
     used = {*listed, *(folder.name for folder in home.node_folders)}
     offset = cluster.nodes[0].port - int(cluster.nodes[0].id.removeprefix("node-"))
     places = [home.place(f"node-{n}", offset + n) for n in range(1, SSH_ABOVE + 1) if offset + n + METRICS_ABOVE <= 65_535]
@@ -68,7 +67,7 @@ def prepare(home: Home, cluster: Cluster, places: list[NodePlace], image: str) -
 def is_new(node: NodePlace) -> bool:
     """Whether it may have yet to be added to the list of nodes."""
     try:
-        return bool(read_toml(node.config).get("existing_cluster")) and load_nodes(node.data) is None
+        return bool(read_toml(node.config).get("existing_cluster")) and load_nodes(node.data, node.key) is None
     except (OSError, ValueError):  # the node reports that when it starts
         return False
 
@@ -88,9 +87,7 @@ def admit(home: Home, cluster: Cluster, new: list[NodePlace], url: str, output: 
                 for each in refused:
                     shutil.rmtree(each.folder)
             raise
-    members = [_member(each) for each in nodes.wait_active(url, [node.id for node in new], output)["nodes"]]
-    for node in cluster.nodes:
-        _append_members(node, members)
+    nodes.wait_active(url, [node.id for node in new], output)
     if unlisted:
         output.progress("repositories move in the background; follow them with: gitquorum node list --watch")
 
@@ -102,28 +99,6 @@ def forget(home: Home, name: str, output: Output) -> None:
         if removed := [node for node in cluster.nodes if node.id == name]:
             _drop(home, cluster, removed)
             output.progress(f"stopped {name}; you may delete {removed[0].folder}")
-
-
-def forbid_founding(home: Home, output: Output) -> None:
-    """A node whose ``members`` names only itself would found a second cluster after losing its disk."""
-    path = home.load().nodes[0].config if home.exists else home.config
-    settings = read_toml(path)
-    if len(settings["members"]) > 1 or "existing_cluster" in settings:
-        return
-    try:
-        path.write_text(f"existing_cluster = true\n{read_text(path)}")  # in place, so that root does not become its owner
-    except OSError:
-        output.warning(f"add existing_cluster = true to {path}, or this node founds a new cluster if it loses its disk")
-
-
-def _append_members(node: NodePlace, members: list[dict[str, Any]]) -> None:
-    """So that the node finds the cluster again if it loses its data directory."""
-    named = {each["id"] for each in read_toml(node.config)["members"]}
-    if missing := [each for each in members if each["id"] not in named]:
-        text = read_text(node.config) + toml_tables("members", missing)
-        with suppress(tomllib.TOMLDecodeError):  # the user has rewritten the members as an inline array
-            tomllib.loads(text)
-            write_private_text(node.config, text)
 
 
 def _member(listed: dict[str, Any]) -> dict[str, Any]:

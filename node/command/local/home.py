@@ -262,7 +262,7 @@ class Home:
         from node.storage.node_list import load_nodes
 
         configured = {each["id"]: each["url"].rstrip("/") for each in settings["members"]}
-        if (listed := load_nodes(self.folder / settings.get("data_dir", "data"))) is None:
+        if (listed := load_nodes(self.folder / settings.get("data_dir", "data"), self.folder / "key.pem")) is None:
             return configured
         return {node: each.address(configured.get(node)) for node, each in listed.nodes.items() if each.state != "removed"}
 

@@ -149,11 +149,11 @@ def settings_toml(settings: Mapping[str, Any], made_by: str) -> str:
     return (
         f"# Made by {made_by}. Every setting is described in docs/reference.md.\n"
         + _toml_pairs({name: value for name, value in settings.items() if name not in tables})
-        + "".join(toml_tables(name, rows) for name, rows in tables.items())
+        + "".join(_toml_tables(name, rows) for name, rows in tables.items())
     )
 
 
-def toml_tables(name: str, rows: Sequence[Mapping[str, Any]]) -> str:
+def _toml_tables(name: str, rows: Sequence[Mapping[str, Any]]) -> str:
     return "".join(f"\n[[{name}]]\n{_toml_pairs(row)}" for row in rows)
 
 

@@ -70,6 +70,15 @@ async def test_another_machine_needs_tls():
             await cluster[A].service.nodes.invite("operator", B, NodeRecord("http://git2.invalid"))
 
 
+@simulated
+async def test_a_single_node_does_not_grow_if_it_could_forget_that():
+    async with Cluster((A,), access="tokens") as cluster:
+        cluster[A].runtime.nodes.outlasts_data = False
+        for grow in (cluster.add_node, lambda: invited(cluster[A])):
+            with pytest.raises(NodeChangeRefused, match="existing_cluster"):
+                await grow()
+
+
 def test_a_truncated_invitation_is_explained():
     text = InvitationText(B, RECORD.url, (public_text(KEY),)).encode()
     for length in range(len(text)):
@@ -78,7 +87,7 @@ def test_a_truncated_invitation_is_explained():
 
 
 async def test_a_damaged_list_is_ignored(tmp_path):
-    await save_nodes(tmp_path, nodes := NodeList(3, {B: RECORD}, (B,)))
+    await save_nodes(tmp_path, tmp_path / "key.pem", nodes := NodeList(3, {B: RECORD}, (B,)))
     assert load_nodes(tmp_path) == nodes
     whole = (tmp_path / FILE_NAME).read_bytes()
     for damaged in (whole[:50], whole.replace(b'"version":3', b'"version":7')):
