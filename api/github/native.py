@@ -86,8 +86,10 @@ class _Commit:
         return await self._req.run("repeat_commit", Rev(update.new, update.new)), self._earlier
 
     def _key(self) -> str | None:
-        """Other clients, and earlier repositories of this name, have keys of their own."""
-        scoped = f"{self._req.register.deleted_at_version} {self._req.who.holder} {self._given_key}"
+        """Other clients, and earlier repositories of this name, have keys of their own. A repository that holds a token
+        counts by its id, because it may be renamed between two attempts."""
+        register, holder = self._req.register, self._req.who.holder
+        scoped = f"{register.deleted_at_version} {register.repository if '/' in holder else holder} {self._given_key}"
         return self._given_key and f"commit {sha256(scoped.encode()).hexdigest()}"
 
     async def _build(self, ref: RefName, old: str) -> Made:

@@ -9,6 +9,7 @@ from markupsafe import Markup
 
 from node.pages.charsets import charset_of, decode
 from node.pages.git import WORD_LENGTH_MAX, Absent, Git, Unreadable
+from node.pages.github.objects import valid
 from node.pages.html import text_of, visible
 from node.pages.jobs import Job, Made
 from node.pages.links import fits
@@ -68,7 +69,11 @@ def as_json(git: Git, job: Job) -> Made:
     output, whole = _grep(git, job, commit, path, REST_GREP_S)
     found = _LINE.findall(output)
     matches = [
-        {"path": name.decode(errors="replace"), "line": int(number), "text": decode(text).removesuffix("\r")[:TEXT_LENGTH_MAX]}
+        {
+            "path": name.decode(errors="replace"),
+            "line": int(number),
+            "text": valid(decode(text)).removesuffix("\r")[:TEXT_LENGTH_MAX],
+        }
         for name, number, text in found[: job.lines]
     ]
     result = {"commit": commit, "matches": matches, "complete": whole and len(found) == len(matches)}

@@ -28,6 +28,7 @@ from node.command.journals import copied
 from node.command.local.home import Home, NodePlace
 from node.command.output import CommandError, Exit, Output
 from node.config import Config
+from node.maintenance.gc_roots import STORED_PREFIX
 from node.platform.encryption import encrypted
 from node.ports.errors import StorageError
 from node.protocol.change import Change, ChangeKind, Request
@@ -173,6 +174,9 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
         yield {**common, "what": "repository", "change": created if change.kind is ChangeKind.CREATE else "deleted"}
     elif request.head is not None:
         yield {**common, "what": "HEAD", "change": request.head}
+    elif request.packs and not request.updates:
+        what = request.key if request.key and request.key.startswith(STORED_PREFIX) else "objects"
+        yield {**common, "what": what, "change": "stored without a ref"}
     for update in request.updates:
         old, new = ("none" if oid == ZERO_OID else oid for oid in (update.old, update.new))
         yield {**common, "what": update.ref, "change": f"{old} → {new}"}

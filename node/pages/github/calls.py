@@ -1,5 +1,6 @@
 """What a node asks of a worker for one REST request, and the request bodies that the worker decodes."""
 
+import json
 from datetime import datetime
 from typing import Annotated, Literal, TypeVar
 
@@ -48,6 +49,19 @@ def decoded(body: bytes, shape: type[Body]) -> Body:
     except msgspec.ValidationError as error:
         raise Refused(f"Invalid request: {error}.") from error
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise Refused(f"Problems parsing JSON: {error}.", "malformed-json") from error
+
+
+def check_unique_fields(body: bytes) -> None:
+    """Raises ``Refused`` if a decoded body has a field twice, as the rest of the native API does."""
+
+    def check(pairs: list[tuple[str, object]]) -> None:
+        if len(dict(pairs)) != len(pairs):
+            raise Refused("The JSON body has a field twice.")
+
+    try:
+        json.loads(body, object_pairs_hook=check)
+    except (ValueError, RecursionError) as error:  # in a field that ``decoded`` has skipped
         raise Refused(f"Problems parsing JSON: {error}.", "malformed-json") from error
 
 
@@ -121,7 +135,7 @@ class FileChange(Struct, forbid_unknown_fields=True):
 class CommitTarget(Struct, kw_only=True):
     """The part of ``CommitFiles`` that the node reads."""
 
-    branch: str | None = None
+    branch: Annotated[str, Meta(min_length=1)] | None = None
     expected_head: Sha | UnsetType | None = UNSET
     base: str | None = None
 

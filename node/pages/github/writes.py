@@ -100,6 +100,8 @@ def create_tag(git: Git, job: Job, call: Call) -> Made:
     except BadRefName as error:
         raise Refused(f"The tag's name is not valid: {error}.") from error
     _require(git, [(asked.object, asked.type)])
+    if object_id(asked.object) == Tree().id:  # see ``Builder.commit``
+        builder.add(Tree())
     made.name, made.message = asked.tag.encode(), asked.message.encode()
     made.object = {"commit": Commit, "tree": Tree, "blob": Blob, "tag": Tag}[asked.type], object_id(asked.object)
     made.tagger, made.tag_time, made.tag_timezone = builder.identity(asked.tagger)
@@ -120,6 +122,7 @@ def set_ref(git: Git, job: Job, call: Call) -> Made:
 
 def _commit_files(git: Git, call: Call, builder: Builder, parent: str) -> Parsed:
     asked = decoded(call.body, calls.CommitFiles)
+    calls.check_unique_fields(call.body)
     for path, count in Counter(file.path for file in asked.files if file.content is not None).items():
         if count > 1:
             raise Refused(f"{path} is written twice.")

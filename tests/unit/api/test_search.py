@@ -9,6 +9,7 @@ from tests.kit.terminal import terminal
 FILES = {
     "a.txt": "one\nNeedle\r\n--all\n",
     "src/b:c.py": "needle\x1b[0m\nn.edle" + "x" * 900,
+    "mixed": "stray äöüß".encode() + b"\xff",
     "bin": b"\0needle",
     b"\xff": b"caf\xe9",
 }
@@ -33,6 +34,7 @@ async def test_search_finds_lines_at_any_revision_and_names_bad_input(tmp_path, 
         }
         assert await places(q="Needle") == []
         assert await places(q="--all", rev=first) == ["a.txt:3"]
+        assert (await search(q="stray")).body["matches"][0]["text"] == "stray äöüß\ufffd"
         assert await places(q="caf") == ["\ufffd:1"]
         assert await places(q="^.e|x$", regex=True, rev=first, path="src/") == ["src/b:c.py:1", "src/b:c.py:2"]
         assert [len(each["text"]) for each in (await search(q="n.edle")).body["matches"]] == [500]

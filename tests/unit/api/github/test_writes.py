@@ -5,7 +5,9 @@ from dataclasses import replace
 from unittest.mock import AsyncMock
 
 from api.github.request import BODY_BYTES_MAX
+from node.command.audit import audit
 from node.maintenance import obsolete_packs, pack_scheduler
+from node.pages.diffs import EMPTY_TREE
 from node.ports.service import Consistency, TokenRequest
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
@@ -18,6 +20,7 @@ from tests.kit.site import OPERATOR, site
 
 NAME = RepositoryName.parse(WEB)
 ABSENT = "1" * 40
+JSON = {"content_type": "application/json"}
 
 
 async def version(here):
@@ -66,12 +69,15 @@ async def test_bad_input_is_named_and_moves_nothing(tmp_path):
             ("POST", NATIVE, files({"x": ""}, expected_head=None), 409, "stale"),
             ("POST", NATIVE, files({"x": ""}, expected=first), 422, "unknown field"),
             ("POST", NATIVE, files({"x": ""}, branch="absent"), 404, "give a base"),
+            ("POST", NATIVE, files({"x": ""}, branch=""), 422, "$.branch"),
+            ("POST", NATIVE, b'{"message": "", "files": [{"path": "x", "path": "y", "content": ""}]}', 422, "field twice"),
             ("POST", NATIVE, files({"x": None}), 422, "does not exist"),
             ("POST", NATIVE, files({"x\0": ""}), 422, "control character"),
             ("POST", NATIVE, files({".gitmodules": '[submodule "a"]\nurl = -u'}), 422, "gitmodulesUrl"),
         ]
         for method, path, body, status, said in cases:
-            assert said in (await api(method, path, body, status)).json["detail" if path == NATIVE else "message"]
+            answer = await api(method, path, body, status, **(JSON if isinstance(body, bytes) else {}))
+            assert said in answer.json["detail" if path == NATIVE else "message"]
         await api("POST", "git/blobs", b'{"content": ""}', 415, origin="https://example.org", content_type="text/plain")
         assert await version(here) == before
 
@@ -102,7 +108,10 @@ async def test_protection_tokens_quotas_and_pre_receive_apply(tmp_path):
             OPERATOR, TokenRequest(WEB, "ci", "write", 1, False, refs=("refs/heads/bot/*",))
         )
         api = Api(here, token=token.secret)
-        await api.create("blobs", content="any writer may store one")
+        blob = await api.create("blobs", content="any writer may store one")
+        (entry,) = await here.service.history(NAME, await version(here) - 1, 1)
+        (row,) = audit._of_request(entry.change, *entry.change.requests)
+        assert (row["who"], row["what"], row["change"]) == ("acme/web/ci", f"object {blob}", "stored without a ref")
         await api.create("refs", ref="refs/heads/bot/1", sha=tip)
         await api("PUT", "contents/x", file(branch="bot/1"), 201)
         before = await version(here)
@@ -155,6 +164,19 @@ async def test_a_key_makes_one_commit_on_any_node(tmp_path, monkeypatch):
         await one("POST", NATIVE, files({"y": ""}), 503, idempotency_key="perhaps-in-the-skipped-history")
 
 
+async def test_the_key_of_a_repository_token_outlasts_a_rename(tmp_path):
+    async with site(tmp_path, trash_days=7) as here:
+        await here.edit({"acme": {"kind": "user"}})
+        await here.create(WEB)
+        token = await here.service.create_token(OPERATOR, TokenRequest(WEB, "ci", "write", 1, False))
+        api, body = Api(here, token=token.secret), files({"a": "1"})
+        first = (await api("POST", NATIVE, body, idempotency_key="k")).json["commit"]
+        name = await here.service.access.resolve(NAME, OPERATOR)
+        await here.service.names.rename(name, RepositoryName.parse("acme/site"), by=OPERATOR)
+        for path in (NATIVE, "/repos/acme/site/commits"):
+            assert (await api("POST", path, body, idempotency_key="k")).json["commit"] == first
+
+
 async def test_objects_without_a_ref_outlast_a_sweep_until_they_expire(tmp_path, monkeypatch):
     for module, name in (applier, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S"), (obsolete_packs, "SYNC_POLL_S"):
         monkeypatch.setattr(module, name, 0.02)
@@ -184,3 +206,10 @@ async def test_objects_without_a_ref_outlast_a_sweep_until_they_expire(tmp_path,
         await api("GET", f"git/blobs/{unused}", status=404)
         await api("GET", f"git/blobs/{used}")
         git("fsck", "--strict", cwd=here.cluster[A].store.path(WEB))
+
+
+async def test_a_tag_of_the_empty_tree_stores_that_tree(tmp_path):
+    async with site(tmp_path, access="open") as here:
+        await here.create(WEB)
+        await Api(here).create("tags", tag="empty", message="m", type="tree", object=EMPTY_TREE)
+        await Api(here).create("refs", ref="refs/tags/tree", sha=EMPTY_TREE)  # refused unless a pack has it
