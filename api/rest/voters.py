@@ -7,6 +7,7 @@ from api.rest.answers import answer
 from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Name, only
 from api.rest.schemas.common import example
+from api.rest.tagged import TaggedRoute
 from node.ports.service import Service
 
 
@@ -38,7 +39,7 @@ class VoterRoutes:
 
     def __init__(self, service: Service) -> None:
         self._service = service
-        self.router = APIRouter(tags=["repositories"])
+        self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
         self.router.add_api_route(
             "/repos/{owner}/{repo}/voters",
             self.show,

@@ -58,6 +58,7 @@ GIT_COMMANDS = (
     "multi-pack-index",
     "fsck",
     "merge-base",
+    "log",
     "cat-file",
     "format-patch",
     "archive",

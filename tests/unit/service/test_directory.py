@@ -36,7 +36,7 @@ async def test_every_node_lists_every_repository_also_when_its_voters_are_down(m
         for voter in await voters_of(cluster, names[0]):
             await cluster[voter].crash()
         service = next(box.service for box in cluster.boxes.values() if box.up)
-        assert [(each.name, each.position.version) for each in await service.repositories("", 1)] == [("ada/R0", 0)]
+        assert [(each.name, each.position.version) for each in await service.repositories("", 1)] == [(str(names[0]), 0)]
         with pytest.raises(ReadUnavailable):
             await service.where(names[0])
 
