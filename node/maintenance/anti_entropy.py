@@ -20,12 +20,13 @@ import structlog
 
 from node.common.tasks import Tasks
 from node.membership.membership import Membership
-from node.ports.errors import NodeError, StorageError, TransportError
+from node.ports.errors import NodeError, StorageError
 from node.protocol.barrier import moved
 from node.protocol.hash_tree import PREFIXES_MAX, Difference
-from node.protocol.ids import NodeId, Position, RepoId
-from node.protocol.messages import History, Pong, Query, TreeHashes, TreePage
+from node.protocol.ids import NodeId, Position
+from node.protocol.messages import Pong, Query, TreeHashes, TreePage
 from node.protocol.set_aside import Cause
+from node.replica.catch_up import digest_at
 from node.replica.context import Context
 from node.replica.host import ReplicaHost
 from node.replica.registry import Registry
@@ -171,7 +172,7 @@ class AntiEntropy:
         held: Counter[str] = Counter({mine.digest: 1})
         voters = replica.register.voters
         for node in voters.nodes:
-            if node != self._me and (digest := await self._digest_at(node, replica.repository, mine.version)):
+            if node != self._me and (digest := await digest_at(self._peers, node, replica.repository, mine.version)):
                 held[digest] += 1
         if held[theirs.digest] == 0:
             return  # the two answers were from different moments
@@ -183,15 +184,3 @@ class AntiEntropy:
             self._membership.lose(reason)
         else:
             replica.alarm(reason, set_aside=False)
-
-    async def _digest_at(self, node: NodeId, repository: RepoId, version: int) -> str:
-        """The digest of that version on that node; empty if the node does not answer."""
-        with suppress(TransportError):
-            status = await self._peers.ask(node, Query(repository), timeout_s=ASK_TIMEOUT_S)
-            if not status.set_aside:
-                if status.committed.version == version:
-                    return status.committed.digest
-                page = await self._peers.ask(node, History(repository, version - 1, 1), timeout_s=ASK_TIMEOUT_S)
-                if page.entries:
-                    return page.entries[0].change.position.digest
-        return ""

@@ -156,11 +156,15 @@ class Catalog:
                 raise ReadUnavailable(f"the name {asked} has just passed to another repository; try again")
         if not self.lists.is_live(name.key):
             raise RepositoryAbsent(f"repository {asked} does not exist")
-        return self.version
+        return max(self.version, label)  # after an accepted loss, the label may name a version that no node has
 
     def advance(self, lists: Lists, version: int, changed: Collection[RefName]) -> None:
         """Takes a newer version. Its cost depends on ``changed`` alone."""
         keys = [key for key in map(key_of, changed) if key]
+        if lost := {key for key in keys if key not in lists.entries}:  # with a divergent history
+            keys, self._keys = [key for key in keys if key not in lost], [key for key in self._keys if key not in lost]
+            self.trash = {key: until_ms for key, until_ms in self.trash.items() if key not in lost}
+            self.pending -= lost
         new = [key for key in keys if key not in self.lists.entries]
         if len(new) > INSERTS_MAX:
             self._keys = sorted(self._keys + new)

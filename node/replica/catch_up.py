@@ -8,18 +8,19 @@ snapshot (``snapshots.py``).
 
 import asyncio
 from collections.abc import AsyncGenerator, Collection, Iterator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import Protocol
 
 import structlog
 
 from node.common.tasks import Tasks
+from node.peers.peers import Peers
 from node.ports.errors import Busy, NodeError, PackRefused, StorageError, TransportError
 from node.protocol.catch_up import HistoryRefused, Step, deciders, steps
 from node.protocol.change import Change
-from node.protocol.ids import NodeId, Position
-from node.protocol.messages import History, HistoryPage
+from node.protocol.ids import NodeId, Position, RepoId
+from node.protocol.messages import History, HistoryPage, Query
 from node.protocol.register import Register
 from node.protocol.set_aside import SetAside
 from node.replica.applier import Applier
@@ -45,6 +46,7 @@ APPLY_BEHIND_MAX = 256
 """Changes that are committed and not yet placed. Each is kept in memory, with the value after it."""
 
 APPLY_WAIT_S = 60.0
+DIGEST_TIMEOUT_S = 5.0
 
 DOWNLOADS_AT_ONCE = 4
 """Changes of one page whose packs are downloaded in parallel."""
@@ -163,9 +165,19 @@ class CatchingUp:
                     await staged_snapshot(self._context, self._packs, here, holders, self._known_committed)
                 )
         except HistoryRefused as error:
-            replica.alarm(str(error), set_aside=error.divergent)
+            outvoted = error.divergent and self._context.nodes.listed and await self._majority_agrees()
+            if outvoted:
+                self._target = self._here
+            replica.alarm(str(error), set_aside=error.divergent and not outvoted)
         except (CatchUpFailed, NoSnapshot, TransportError, StorageError, PackRefused, Busy) as error:
             log.info("catch-up moves to another peer", repository=replica.register.repository, error=str(error))
+
+    async def _majority_agrees(self) -> bool:
+        """Whether a majority has this node's history. A disk that returns after an accepted loss must not set them aside."""
+        here, peers = self._replica.register, self._context.peers
+        asked = peers.others.intersection(here.voters.nodes)
+        digests = await asyncio.gather(*(digest_at(peers, node, here.repository, here.position.version) for node in asked))
+        return digests.count(here.position.digest) + (self._context.config.me in here.voters.nodes) >= here.voters.majority
 
     async def _learn(self, holders: tuple[NodeId, ...]) -> None:
         history = staged_history(self._context, self._packs, self._replica.register, holders, self._known_committed)
@@ -173,6 +185,19 @@ class CatchingUp:
             async for part in parts:
                 self._applier.deleted_at_version = max(self._applier.deleted_at_version, part.deleted_at_version)
                 await self._writer.learn(part.steps)
+
+
+async def digest_at(peers: Peers, node: NodeId, repository: RepoId, version: int) -> str:
+    """The digest of that version on that node; empty if the node does not answer."""
+    with suppress(TransportError):
+        status = await peers.ask(node, Query(repository), timeout_s=DIGEST_TIMEOUT_S)
+        if not status.set_aside:
+            if status.committed.version == version:
+                return status.committed.digest
+            page = await peers.ask(node, History(repository, version - 1, 1), timeout_s=DIGEST_TIMEOUT_S)
+            if page.entries:
+                return page.entries[0].change.position.digest
+    return ""
 
 
 async def staged_history(

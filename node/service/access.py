@@ -79,7 +79,8 @@ class Access:
         self._tasks = Tasks()
         self._issuers = Issuers(context.config.issuers, context.clock, self._tasks)
         self._now = float("-inf"), datetime.fromtimestamp(0, UTC)
-        self._version = 0
+        self._taken = 0, 0
+        """The incarnation in which the records were read, and their version."""
         self._unread: frozenset[RefName] = frozenset()
         self._started_at = context.clock.now()
         self._known_at = float("-inf")
@@ -214,6 +215,12 @@ class Access:
 
     # ------------------------------------------------------------ the records
 
+    @property
+    def _version(self) -> int:
+        """Of the records. Rejoining may replace a divergent history, so versions from before it do not count."""
+        incarnation, version = self._taken
+        return version if incarnation == self._context.journal.identity.incarnation else 0
+
     async def run(self) -> None:
         """Follow the register until cancelled."""
         clock = self._context.clock
@@ -286,6 +293,7 @@ class Access:
 
     async def _take(self, register: Register) -> None:
         """Read the records that have changed."""
+        incarnation = self._context.journal.identity.incarnation
         async with self._taking:
             if register.position.version < self._version + (not self._unread):
                 return
@@ -310,8 +318,9 @@ class Access:
                     self._context.damage_signs.tell(register, f"records are missing: {min(self._unread)}")
             if register.position.version > self._version:
                 self._asked_at = float("-inf")  # a client that was just locked out is refused without a pause
-            self.refs, self._version = refs, register.position.version
-            self._catalog.advance(self.stored.lists, self._version, [tag for tag in changed if tag.startswith(LIST_PREFIXES)])
+            version = register.position.version
+            self.refs, self._taken = refs, (incarnation, version)
+            self._catalog.advance(self.stored.lists, version, [tag for tag in changed if tag.startswith(LIST_PREFIXES)])
 
     async def _updated(self, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:
         """An unreadable right can be denied, but a list with a gap would give a name away twice: that version is not taken."""

@@ -128,6 +128,11 @@ class ListWriter:
     def _wanted(self) -> bool:
         return bool(self._context.config.trash_days or self._context.config.replicas)
 
+    @property
+    def wants_trash(self) -> bool:
+        """Whether deletions must wait for the lists, because they would be permanent without them."""
+        return bool(self._context.config.trash_days) and self._context.journal.levels.current.active >= LEVEL
+
     async def prepare(self) -> None:
         """Before a creation or deletion: ``catalog.enabled`` is reliable afterwards. A new cluster that asks for the lists
         waits for them, so that its first repositories are placed and trashed like all others."""

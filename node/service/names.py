@@ -17,7 +17,7 @@ from node.access.naming import NameTaken, Tags
 from node.access.records import REGISTER, SYSTEM
 from node.access.rules import SELF, Credential, Decision, Right, Ruling, Who, right_of
 from node.access.snapshot import Snapshot
-from node.ports.errors import AccessRefused, Busy, NodeError, ReadRefused, RepositoryAbsent
+from node.ports.errors import AccessRefused, Busy, NodeError, ReadRefused, ReadUnavailable, RepositoryAbsent
 from node.ports.routing import require_local
 from node.ports.service import Consistency
 from node.protocol.change import ChangeKind
@@ -121,7 +121,7 @@ class NameService:
 
         try:
             await self._writer.prepare()
-            if not self._catalog.enabled:
+            if not self._catalog.enabled and (permanent or not self._writer.wants_trash):
                 with self._writer.unlisted():
                     return await self._edits.delete(name, by=by, key=key)
             await self._catalog.enable(actor)
@@ -208,8 +208,12 @@ class NameService:
     async def _check_exists(self, name: RepositoryName) -> None:
         """Also fails if its voters could not take a label: the change would stay unfinished."""
         await self._reads.look(name, Consistency.LINEARIZABLE)
-        if not (await self._context.locator.find(name.key, fresh=True)).exists:
+        if not (found := await self._context.locator.find(name.key, fresh=True)).exists:
             raise RepositoryAbsent(f"repository {asked_of(name)} does not exist")
+        down = sorted(self._context.peers.heartbeats.unanswering.intersection(found.voters.nodes))
+        live = max(len(found.voters.nodes) - len(down), found.voters.majority)  # a majority has just answered
+        if live < (quorum := self._context.quorum(name.key, found.voters)):
+            raise ReadUnavailable(f"quorum not reachable ({live}/{quorum}): {', '.join(down)} unreachable; nothing was sent")
 
     async def _decided(
         self, repository: RepoId, actor: str, edit: Callable[[Snapshot], Tags], admit: Callable[[], Awaitable[Who]]
