@@ -238,7 +238,7 @@ async def test_routes_and_roles_hold_through_a_node_without_a_copy(site):
     await check()
     assert (await call(site, "POST", f"/repos/{WEB}/rename", json={"to": "acme/shop"})).status == 200
     await check()
-    assert (await call(site, "DELETE", f"/repos/{WEB}")).status == 200
+    assert (await call(site, "DELETE", "/repos/acme/shop")).status == 200
     for path in (f"/repos/{WEB}", "/repos/acme/shop/voters", f"/{WEB}.git/info/refs?service=git-upload-pack"):
         assert (await call(site, "GET", path)).status == HIDDEN
 
