@@ -7,9 +7,10 @@ next one can be tried. Once a body has been sent, the outcome is the voter's ans
 import asyncio
 import ssl
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass
 from http import HTTPStatus
+from typing import Any
 
 import aiohttp
 from starlette.types import Scope
@@ -117,9 +118,18 @@ class Upstream:
             timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_S, sock_read=STALL_S),
             skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type", "User-Agent"),
             auto_decompress=False,
+            request_class=_Request,
             read_bufsize=PIECE_BYTES,
         )
         return self._session
+
+
+class _Request(aiohttp.ClientRequest):
+    """aiohttp leaks a task's exception if the connection closes before ``100 Continue``. The response reports that anyway."""
+
+    async def write_bytes(self, *args: Any, **kwargs: Any) -> None:
+        with suppress(ConnectionError):
+            await super().write_bytes(*args, **kwargs)
 
 
 class _Attempt:

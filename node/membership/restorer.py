@@ -98,6 +98,8 @@ class Restorer:
     async def _restore_batch(self, repositories: Sequence[RepoId]) -> None:
         context, slots = self._context, asyncio.Semaphore(RESTORES_MAX)
         try:
+            if not context.catalog.complete:  # it may still show the rolled-back disk
+                await context.catalog.refresh()
             first = {each: await context.catalog.first_voters(each) for each in repositories if each in self.left}
             listed = {each: voters for each, voters in first.items() if voters is not None}
             for unlisted in first.keys() - listed.keys():  # a name that is no id

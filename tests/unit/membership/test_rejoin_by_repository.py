@@ -138,3 +138,16 @@ async def test_an_added_node_has_nothing_to_restore_until_it_loses_its_disk():
         await restored(cluster[B])
         assert asked()
         assert await main_on(cluster[B], name) == 1
+
+
+@simulated
+async def test_a_founder_that_hears_the_others_late_becomes_a_member_without_rejoining():
+    cluster = Cluster(replicas=3)
+    cluster.network.rule = lambda _, to, __: None if to == C else 0.001
+    async with cluster:
+        await cluster.settle(3)
+        assert (await cluster.create(A)).kind is COMMITTED
+        assert cluster[C].runtime.membership.view().waits_for == "node-1, node-2"
+        cluster.network.rule = lambda *_: 0.001
+        await until(lambda: cluster[C].service.access.snapshot.lists.complete, every_s=0.1)
+        assert cluster[C].journal.identity.incarnation == 1
