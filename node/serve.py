@@ -269,7 +269,7 @@ async def _metrics(config: Config, runtime: Runtime, adapters: Source) -> AsyncI
         yield
         return
     with closing(Scrapes(config, (runtime.readings, adapters), runtime.nodes)) as scrapes:
-        async with MetricsPort(scrapes.text, runtime.status.takes).open(config.metrics_host, config.metrics_port):
+        async with MetricsPort(scrapes.text, runtime.status.passes_probe).open(config.metrics_host, config.metrics_port):
             yield
 
 

@@ -130,6 +130,8 @@ class HealthRoutes:
         state, access = self._service.state(), self._service.access
         if not state.ready or (role == "write" and not state.write_ready):
             kind, reason = "not-ready", "no write quorum is reachable" if state.ready else "the node is starting"
+        elif state.unrestored:
+            kind, reason = "not-ready", "the node is restoring its repositories"
         elif access.known or await access.ask():
             return answer(Ready(role=role))
         else:

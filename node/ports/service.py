@@ -109,6 +109,8 @@ class NodeState:
     repositories: int | None = None
     """Those that this node votes on. ``None``: not counted."""
     without_quorum: int = 0
+    unrestored: int = 0
+    """Repositories that it has yet to restore after rejoining."""
     lfs_missing: int | None = 0
     """L6: large files that are not on this node's disk yet. ``None``: it has not counted them."""
     lfs_store: str = ""

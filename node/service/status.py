@@ -58,8 +58,12 @@ class NodeStatus:
         return serves and (role == "read" or (self._in_reach >= self._quorum and not self._disk.short))
 
     def takes(self, role: str) -> bool:
-        """The same for a load balancer: a node that does not know who may do what refuses everybody."""
+        """The same for clients: a node that does not know who may do what refuses everybody."""
         return self.ready(role) and self._access.known
+
+    def passes_probe(self, role: str) -> bool:
+        """For /readyz. Whoever replaces disks in turn waits for it, so it also needs every repository to be restored."""
+        return self.takes(role) and not self._context.fence.restoring
 
     @property
     def _in_reach(self) -> int:
@@ -114,6 +118,7 @@ class NodeStatus:
             levels=context.journal.levels.current,
             repositories=progress.voting if progress.version else None,
             without_quorum=progress.without_quorum,
+            unrestored=context.fence.restoring,
             history_whole=self._backfill.whole,
             clock_skew_s=clock_skew_s(peers, context.clock),
             lfs_missing=self._reconciler.missing,

@@ -64,7 +64,8 @@ async def test_a_dead_peer_delays_only_the_repositories_that_it_shares():
         with pytest.raises(NotAMember):
             await cluster[C].replica(shared)
         state = cluster[C].service.state()
-        assert state.ready
+        assert (state.ready, state.unrestored) == (True, 1)
+        assert not cluster[C].runtime.status.passes_probe("read")
         assert not state.history_whole
         assert "1 repository to be restored (no usable answer from node-1)" in state.problem
 
