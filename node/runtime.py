@@ -135,7 +135,7 @@ class Runtime:
             transfers,
             DirtySet(config.join_packs),
             FileCopies(config, peers, store.files, transfers),
-            catalog := Catalog(lambda: nodes.founders),
+            catalog := Catalog(nodes),
             Locator(config, peers, nodes, catalog),
         )
         self._registry = registry = Registry(context)

@@ -21,7 +21,6 @@ from node.ports.errors import NodeError, TransportError
 from node.protocol.epochs import MemberState
 from node.protocol.ids import NodeId
 from node.protocol.messages import Pong
-from node.protocol.quorum import VoterSet
 from node.replica.context import Context
 
 ANSWER_S = 2.0
@@ -41,8 +40,6 @@ class NodeListKeeper:
         self._silent_since: dict[NodeId, float] = {}
         self._blob = b""
         self._changed = asyncio.Event()
-        context.catalog.founding = lambda: {NODES_KEY: encode_nodes(nodes.first_list(context.config.replicas))}
-        context.catalog.place = lambda key: VoterSet.of(nodes.place(key))
         context.catalog.listeners.append(lambda _: self._on_lists())
         nodes.subscribe(self._changed.set)
 

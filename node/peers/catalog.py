@@ -11,6 +11,7 @@ from typing import Protocol, TypeVar
 
 from node.access.lists import Listing, Lists, Resolved, key_of
 from node.access.records import REGISTER
+from node.peers.nodes import Nodes
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.protocol.ids import RefName, RepoId
 from node.protocol.names import RepositoryName
@@ -47,7 +48,7 @@ class Catalog:
     source: Source
     writer: Writer
 
-    def __init__(self, members: Callable[[], VoterSet]) -> None:
+    def __init__(self, nodes: Nodes) -> None:
         self.lists = Lists()
         self.version = 0
         """Of ``gitquorum/access``."""
@@ -60,17 +61,17 @@ class Catalog:
         """Repositories with an unfinished transition."""
         self.listeners: list[Callable[[Collection[RefName]], None]] = []
         """Called with the tags of the lists that have changed."""
-        self.founding: Callable[[], Mapping[str, bytes]] = dict
-        """The cluster records that are written when the lists are enabled."""
-        self.place: Callable[[RepoId], VoterSet] = lambda _: self.founders
-        """The first voters of a new repository, by its placement id."""
-        self._members = members
+        self._nodes = nodes
         self._keys: list[RepoId] = []
         """All ids and names, sorted."""
 
     @property
     def founders(self) -> VoterSet:
-        return self.lists.founders if self.enabled else self._members()
+        return self.lists.founders if self.enabled else self._nodes.founders
+
+    def place(self, placement_id: RepoId) -> VoterSet:
+        """The first voters of a new repository."""
+        return VoterSet.of(self._nodes.place(placement_id))
 
     def get(self, repository: RepoId) -> Listing | None:
         return self.lists.get(repository)

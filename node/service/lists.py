@@ -19,6 +19,7 @@ import structlog
 
 from node.access.lists import COMPLETE, ENABLED, TRASH_DAYS, Listing, Lists, cluster_tag
 from node.access.naming import Tags, listed
+from node.access.nodes import NODES_KEY, encode_nodes
 from node.access.packs import packed
 from node.access.records import REGISTER, SYSTEM
 from node.access.snapshot import Snapshot
@@ -185,7 +186,8 @@ class ListWriter:
             if silent := context.peers.silent:
                 raise ReadUnavailable(f"listing the repositories needs every member once; start {', '.join(sorted(silent))}")
             founders, days = msgspec.json.encode(self._catalog.founders.nodes), b"%d" % context.config.trash_days
-            return {**self._catalog.founding(), ENABLED: founders, TRASH_DAYS: days}
+            nodes = encode_nodes(self._context.nodes.first_list(self._context.config.replicas))
+            return {NODES_KEY: nodes, ENABLED: founders, TRASH_DAYS: days}
 
         await self.update(actor, begin)
 

@@ -256,9 +256,11 @@ async def test_a_voter_that_has_inferred_a_handover_keeps_its_late_certificate()
     async with Placed() as cluster:
         cluster.network.rule = lambda _, to, message: 0.1 if about(message, Commit) else 0.001
         await hand_over(cluster)
-        await cluster.push(cluster.first, 2, 1)
+        pushing = asyncio.create_task(cluster.push(cluster.first, 2, 1))
+        await cluster.settle(0.05)  # its claim has arrived, and the commit has not
         journal = cluster[cluster.second].journal
         assert (await journal.history(NAME.key, 2, 1))[0].certificate is None
+        await pushing
         await cluster.settle(0.2)
         await journal.flush()
         assert (await journal.history(NAME.key, 2, 1))[0].certificate
