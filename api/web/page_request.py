@@ -84,12 +84,11 @@ class PageRequest:
 
     @property
     def name(self) -> RepositoryName:
-        """Its present name, with its id as ``key``."""
-        return self.service.access.snapshot.lists.named(self.register)
+        return RepositoryName.parse(self.register.name)
 
     @property
     def links(self) -> Links:
-        return Links(str(self.name), root=self.root)
+        return Links(self.register.name, root=self.root)
 
     @property
     def root(self) -> str:

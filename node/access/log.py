@@ -7,7 +7,6 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from node.access.hooks import Hook
-from node.access.lists import LIST_PREFIXES
 from node.access.records import Group, Name, Record, RecordRefused, RepositoryRecord, decode, name_of
 from node.protocol.change import Change, RefUpdate
 from node.protocol.ids import ZERO_OID, NodeId, Oid
@@ -32,7 +31,7 @@ class RecordChange(NamedTuple):
 
 
 def updates_of(change: Change) -> Iterator[RefUpdate]:
-    return (update for request in change.requests for update in request.updates if not update.ref.startswith(LIST_PREFIXES))
+    return (update for request in change.requests for update in request.updates)
 
 
 def blobs_of(change: Change) -> set[Oid]:
@@ -46,7 +45,7 @@ def changes_of(change: Change, blobs: Mapping[Oid, bytes]) -> Iterator[RecordCha
             try:
                 name = name_of(update.ref)
             except NameRefused:
-                continue  # the tag of all SSH keys, or the lists
+                continue  # the tag of all SSH keys
             (before, one), (after, other) = (_read(name, oid, blobs) for oid in (update.old, update.new))
             yield RecordChange(
                 change.position.version, request.at_ms, request.actor, request.node, name, before, after, one or other

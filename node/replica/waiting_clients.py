@@ -8,7 +8,6 @@ import asyncio
 from dataclasses import replace
 
 from node.common.tasks import Tasks
-from node.protocol.events import Submitted
 from node.protocol.ids import TxnId
 from node.protocol.outcome import Base, Outcome, OutcomeKind
 from node.protocol.quorum import VoterSet
@@ -23,7 +22,7 @@ class WaitingClients:
         self._context = context
         self._tasks = tasks
         self._applier = applier
-        self._waiting: dict[TxnId, tuple[Submitted, asyncio.Future[Outcome]]] = {}
+        self._waiting: dict[TxnId, asyncio.Future[Outcome]] = {}
 
     def __contains__(self, txn: TxnId) -> bool:
         return txn in self._waiting
@@ -31,13 +30,9 @@ class WaitingClients:
     def __len__(self) -> int:
         return len(self._waiting)
 
-    def expect(self, submitted: Submitted) -> asyncio.Future[Outcome]:
-        answer = asyncio.get_running_loop().create_future()
-        self._waiting[submitted.request.txn] = submitted, answer
+    def expect(self, txn: TxnId) -> asyncio.Future[Outcome]:
+        self._waiting[txn] = answer = asyncio.get_running_loop().create_future()
         return answer
-
-    def submitted(self, txn: TxnId) -> Submitted | None:
-        return self._waiting[txn][0] if txn in self._waiting else None
 
     def forget(self, txn: TxnId) -> None:
         """Nothing was submitted."""
@@ -49,14 +44,14 @@ class WaitingClients:
         if outcome.position is not None and self._applier.applied < outcome.position.version:
             self._tasks.spawn(self._tell_later(txn, outcome, outcome.position.version))
         else:
-            self.answer(txn, outcome)
+            self._answer(txn, outcome)
 
     async def _tell_later(self, txn: TxnId, outcome: Outcome, version: int) -> None:
         await self._applier.wait(version, self._context.config.abort_timeout_s)
-        self.answer(txn, outcome)
+        self._answer(txn, outcome)
 
-    def answer(self, txn: TxnId, outcome: Outcome) -> None:
-        _, answer = self._waiting.pop(txn, (None, None))
+    def _answer(self, txn: TxnId, outcome: Outcome) -> None:
+        answer = self._waiting.pop(txn, None)
         if outcome.kind is OutcomeKind.UNKNOWN:
             outcome = self._with_base(txn, outcome)
         if answer is not None and not answer.done():
@@ -73,7 +68,7 @@ class WaitingClients:
                 self.tell(txn, self._unknown(txn, reason, voters))
 
     def close(self, reason: str, voters: VoterSet) -> None:
-        for txn, (_, answer) in self._waiting.items():
+        for txn, answer in self._waiting.items():
             outcome = self._with_base(txn, self._unknown(txn, reason, voters))
             self._context.transactions.end(txn, outcome)
             if not answer.done():

@@ -71,10 +71,7 @@ class Site:
 
     def _app(self, node: NodeId) -> Any:
         service, config = self.cluster[node].service, self.cluster.config(node)
-        workers = self.workers[node]
-        return create_app(
-            service, config, smart_http=SmartHttp(service, config), web=Web(service, config, workers), rest_workers=workers
-        )
+        return create_app(service, config, smart_http=SmartHttp(service, config), web=Web(service, config, self.workers[node]))
 
     def stranger(self, node: NodeId = A) -> Visitor:
         return Visitor(self.apps[node])

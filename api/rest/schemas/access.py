@@ -27,8 +27,6 @@ class WhoAmI(BaseModel):
     may: str = Field(description="The most that the token allows: read, write or admin.")
     cluster_admin: bool
     ends: date | None = Field(description="The last day on which the token works.")
-    expires_at: datetime | None = Field(default=None, description="The exact end of a lifetime in minutes.")
-    refs: list[str] = Field(default=[], description="The only refs that the token may write. Empty: any.")
 
 
 class AccessPage(BaseModel):
@@ -95,8 +93,6 @@ class TokenMade(BaseModel):
     name: str
     may: str
     ends: date | None
-    expires_at: datetime | None = Field(default=None, description="The exact end of a lifetime in minutes.")
-    refs: list[str] = Field(default=[], description="The only refs that the token may write. Empty: any.")
 
 
 class Role(BaseModel):

@@ -65,8 +65,7 @@ def record(url: str, name: str) -> Record:
     answer = get(url, f"/repos/{name}/access")  # perhaps nothing is set for it
     if not answer.ok:
         raise refuse(answer, name)
-    present = answer.body.get("repo_id", name).lower()
-    return {} if present == name else records(url).get(present, {})
+    return {}
 
 
 def portions(patch: Record, existing: Mapping[str, Record]) -> Iterator[Record]:

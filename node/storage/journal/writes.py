@@ -24,7 +24,6 @@ from node.protocol.set_aside import SetAside, harder
 from node.storage.journal import values, versions
 from node.storage.journal.codec import to_text
 from node.storage.journal.deferred import Notes
-from node.storage.journal.departures import SEQUENCE
 from node.storage.journal.rows import (
     RegisterRow,
     accepted_sum,
@@ -249,9 +248,9 @@ def _mark(db: sqlite3.Connection, repository: RepoId, synced: int) -> None:
         _drop_unused(db, named)
 
 
-_ADD_HISTORY = f"""
+_ADD_HISTORY = """
     INSERT INTO history (sequence, repository, version, digest, change, certificate, committed_at_ms, sum, certificate_sum)
-    VALUES (COALESCE(?, {SEQUENCE} + 1), ?, ?, ?, ?, ?, ?, ?, ?)"""
+    VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)"""
 _ADD_TXN = "INSERT OR IGNORE INTO history_txns VALUES (?, ?, ?)"
 _ADD_KEY = """
     INSERT INTO history_keys VALUES (?, ?, ?)

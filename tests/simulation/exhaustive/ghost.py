@@ -10,7 +10,6 @@ from dataclasses import dataclass, replace
 
 from node.protocol.ids import Digest, TxnId
 from node.protocol.outcome import OutcomeKind
-from node.protocol.quorum import VoterSet
 from tests.scenarios.laws import Broken
 from tests.scenarios.values import stem
 from tests.simulation.exhaustive.happenings import Aborted, Committed, Decided, Fact, Told
@@ -32,11 +31,6 @@ class Ghost:
     """Changes that were acknowledged to a client."""
     seen: int = 0
     """The highest version that was acknowledged."""
-    sets: tuple[tuple[int, VoterSet], ...] = ()
-    """The first voters and those of each decided handover, with the version from which they are in force."""
-
-    def in_force(self, version: int) -> VoterSet:
-        return next(voters for since, voters in reversed(self.sets) if since <= version)
 
     def after(self, facts: Iterable[Fact]) -> "Ghost":
         """Raises ``Broken`` if the facts contradict what was said before."""
@@ -73,8 +67,7 @@ class Ghost:
         decided = dict(self.decided)
         if decided.setdefault(version, digest) != digest or dict(self.history).get(version, digest) != digest:
             raise Broken(f"two changes were decided for version {version}")
-        sets = dict(self.sets) | ({version: fact.hands_over_to} if fact.hands_over_to else {})
-        return replace(self, decided=tuple(sorted(decided.items())), sets=tuple(sorted(sets.items())))
+        return replace(self, decided=tuple(sorted(decided.items())))
 
     def _aborted(self, fact: Aborted) -> "Ghost":
         digest = fact.position.digest

@@ -1,1 +1,0 @@
-"""Reads and builds Git objects for REST, and writes them as GitHub's JSON."""

@@ -1,1 +1,0 @@
-"""Programs that use GitHub's API on a real cluster."""
