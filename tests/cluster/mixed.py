@@ -84,7 +84,7 @@ def gitquorum(python, home, *arguments, code=0):
         command, capture_output=True, text=True, stdin=subprocess.DEVNULL, env=environment, timeout=PATIENCE_S, check=False
     )
     assert done.returncode == code, done
-    return done.stdout + done.stderr
+    return done.stdout if "--json" in arguments else done.stdout + done.stderr
 
 
 class RollingUpgrade:
