@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
+from urllib.error import HTTPError
 from urllib.parse import urlencode
 from urllib.request import ProxyHandler, build_opener
 
@@ -47,8 +48,12 @@ def faster(text: str, times: int) -> str:
 
 
 def fetch(url: str) -> bytes:
-    with build_opener(ProxyHandler({})).open(url, timeout=30) as answer:
-        return bytes(answer.read())
+    try:
+        with build_opener(ProxyHandler({})).open(url, timeout=30) as answer:
+            return bytes(answer.read())
+    except HTTPError as error:
+        error.close()  # it holds the response, and Python 3.14 warns if that stays open
+        raise
 
 
 class Prometheus:
