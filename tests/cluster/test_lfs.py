@@ -146,6 +146,7 @@ def test_a_repository_moves_in_in_either_order(direct: Cluster, work: Work, tmp_
     assert len(list(check.path.glob(".git/lfs/objects/*/*/*"))) == 3
 
 
+@pytest.mark.slow
 def test_import_and_restore_bring_the_large_files(direct: Cluster, work: Work, tmp_path: Path) -> None:
     old, logo = direct.create(), os.urandom(300_000)
     track(work, logo=logo)

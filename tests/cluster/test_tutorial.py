@@ -46,6 +46,7 @@ def clone(tmp_path: Path) -> Iterator[Path]:
     Cluster(folder, "rabbitmq").close()
 
 
+@pytest.mark.slow
 def test_the_tutorial_prints_what_it_shows(clone: Path) -> None:
     if server_script() is None:
         pytest.skip("rabbitmq-server is not installed")

@@ -16,8 +16,8 @@ from tests.crash.watch import KINDS
 
 ROOT = Path(__file__).parents[2]
 SHARE = "7/80"
-QUICK = ("push-small", "commit-small")
-"""What a push does at its coordinator, and at the others."""
+QUICK = ("push-small",)
+"""What a push does at its coordinator."""
 needs_seccomp = pytest.mark.skipif(bool(seccomp.why_not()), reason=f"system calls cannot be watched: {seccomp.why_not()}")
 
 

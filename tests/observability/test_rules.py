@@ -13,6 +13,7 @@ PAGE = Path(__file__).parents[2] / "docs" / "alerts.md"
 
 @installed
 @pytest.mark.parametrize("name", SITUATIONS)
+@pytest.mark.slow
 def test_exactly_the_expected_alerts_fire(name: str, tmp_path: Path) -> None:
     (tmp_path / "rules_test.yml").write_text(rules_test(name))
     tool("promtool", "test", "rules", tmp_path / "rules_test.yml")

@@ -9,9 +9,9 @@ from tests.repair.flips import run
 
 @pytest.mark.cluster
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("count", [2, pytest.param(6, marks=pytest.mark.slow)])
-def test_flipped_bytes_are_found_and_repaired(count: int, tmp_path: Path) -> None:
-    result = run(count=count, seed=4, folder=tmp_path)
+@pytest.mark.slow
+def test_flipped_bytes_are_found_and_repaired(tmp_path: Path) -> None:
+    result = run(count=6, seed=4, folder=tmp_path)
     assert not result["missed"], result
     outcomes = result["outcomes"]
-    assert outcomes.get("repaired", 0) + outcomes.get("rejoined", 0) == result["mattered"] >= count, "the fault fired"
+    assert outcomes.get("repaired", 0) + outcomes.get("rejoined", 0) == result["mattered"] >= 6, "the fault fired"

@@ -93,8 +93,9 @@ def test_an_expected_failure_has_no_traceback(
 def test_every_command_has_help(capsys: pytest.CaptureFixture[str]) -> None:
     names = list(command_names(command.app))
     assert {"up", "env", "broker kill", "repo import", "tx show", "user add", "token operator", "access export"} <= set(names)
+    built = typer.main.get_command(command.app)
     for name in names:
-        assert command.main([*name.split(), "--help"]) == Exit.OK
+        assert built.main([*name.split(), "--help"], standalone_mode=False) == Exit.OK
         assert "Usage:" in capsys.readouterr().out
 
 

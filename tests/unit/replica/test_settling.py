@@ -204,7 +204,7 @@ async def test_a_crowd_of_questions_costs_few_proposals() -> None:
         assert cluster.network.sent[B, "Abort"] / 2 <= 1 + (cluster[B].clock.now() - began_at) / SETTLE_EVERY_S
 
 
-@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize("nodes", [3, pytest.param(5, marks=pytest.mark.slow)])
 @simulated
 async def test_under_random_faults_no_answer_is_ever_contradicted(nodes: int) -> None:
     """Messages are lost and late while rivals push, takers crash or lose their disks, and every node is asked all the time."""

@@ -18,14 +18,22 @@ from tests.kit.asgi import ask
 from tests.kit.fake_service import FakeService, make_config
 
 
-@pytest.fixture
-def service() -> FakeService:
-    return FakeService()
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory):
+    """Building the routes takes longer than most of these tests."""
+    service = FakeService()
+    return service, create_app(service, make_config(tmp_path_factory.mktemp("node")))
 
 
 @pytest.fixture
-def app(service: FakeService, tmp_path: Path) -> Any:
-    return create_app(service, make_config(tmp_path))
+def service(shared) -> FakeService:
+    shared[0].__dict__ = vars(FakeService())
+    return shared[0]
+
+
+@pytest.fixture
+def app(service: FakeService, shared) -> Any:
+    return shared[1]
 
 
 async def create(app: Any, name: str = "alice/project", **headers: str) -> Any:
@@ -141,7 +149,8 @@ async def test_the_head_asked_for_is_the_head_made(app: Any) -> None:
     assert (await ask(app, "GET", "/repos/a/b")).json["head"] == "refs/heads/trunk"
 
 
-async def test_a_repository_is_shown_with_version_digest_and_size(app: Any, service: FakeService, tmp_path) -> None:
+async def test_a_repository_is_shown_with_version_digest_and_size(service: FakeService, tmp_path) -> None:
+    app = create_app(service, make_config(tmp_path))
     await create(app)
     answer = await ask(app, "GET", "/repos/alice/project")
     assert answer.json == {

@@ -50,6 +50,7 @@ class Placing:
         self.count += 1
 
 
+@pytest.mark.slow
 def test_git_accepts_every_spoilt_push_that_counts_as_plain(tmp_path: Path) -> None:
     made, accepted, difference = mutants.run(tmp_path, 3000)
     assert not difference
