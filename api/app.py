@@ -5,7 +5,7 @@ trailing slashes (they would change git URLs), and its telemetry (it is not used
 """
 
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -16,12 +16,18 @@ from starlette.routing import Match
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from api.authorization import Authorizer
+from api.forwarding.http import HttpForwarding
+from api.forwarding.upstream import PATH as FORWARD_PATH
+from api.forwarding.upstream import Upstream
+from api.github.app import GitHubApi
+from api.github.native import CommitRoutes
+from api.github.request import Backend
 from api.lfs.app import PATH as LFS_PATH
 from api.lfs.app import Lfs
 from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
 from api.replicate import PATH as REPLICATE_PATH
-from api.replicate import Replicate
+from api.replicate import Replicate, require_mutual_tls
 from api.request_log import RequestLog
 from api.rest import openapi
 from api.rest.access import AccessRoutes
@@ -29,6 +35,10 @@ from api.rest.bucket import BucketRoutes
 from api.rest.drills import DrillRoutes
 from api.rest.health import HealthRoutes
 from api.rest.hooks import HookRoutes
+from api.rest.names import NameRoutes
+from api.rest.nodes import NodeRoutes
+from api.rest.quotas import QuotaRoutes
+from api.rest.recovery import RecoveryRoutes
 from api.rest.rejoin import RejoinRoutes
 from api.rest.repair import RepairRoutes
 from api.rest.repositories import RepositoryRoutes
@@ -37,10 +47,16 @@ from api.rest.ssh import SshRoutes
 from api.rest.transactions import TransactionRoutes
 from api.rest.undo import UndoRoutes
 from api.rest.upgrade import UpgradeRoutes
+from api.rest.voters import VoterRoutes
+from api.search import SearchRoutes
 from api.server.middleware import RequestMiddleware, explained
+from api.ssh import commands
+from api.ssh.call import SshContext
+from api.ssh.forwarding import ForwardedCommands
 from api.sub_path import SubPath
 from api.web.app import Web
 from node.config import Config
+from node.pages.workers import Workers
 from node.peers.partition import Isolation
 from node.platform.machine import Sampler
 from node.ports.maintenance import IntegrityCheck, Rejoins
@@ -62,10 +78,13 @@ def create_app(
     direct: DirectEndpoint | None = None,
     smart_http: ASGIApp | None = None,
     web: Web | None = None,
+    rest_workers: Workers | None = None,
     integrity: IntegrityCheck | None = None,
     rejoins: Rejoins | None = None,
     isolation: Isolation | None = None,
     request_log: RequestLog | None = None,
+    upstream: Upstream | None = None,
+    ssh: SshContext | None = None,
 ) -> FastAPI:
     """Everything that the node's one port serves; ``isolation`` if drills are allowed."""
     sampler, request_log = Sampler(config), request_log or RequestLog()
@@ -77,18 +96,35 @@ def create_app(
             yield
         finally:
             await sampler.stop()
+            if upstream is not None:
+                await upstream.close()
 
     lfs = None if smart_http is None else Lfs(service, config)
-    app = _Application(lifespan, request_log, web, smart_http, None if direct is None else Replicate(direct, config), lfs)
+    forwarding = HttpForwarding(upstream, config) if upstream else None
+    routed: Callable[[ASGIApp], ASGIApp] = forwarding.around if forwarding else lambda part: part
+    replicate = None if direct is None else Replicate(direct, config)
+    app = _Application(lifespan, request_log, routed, web, smart_http, replicate, lfs)
+    if forwarding is not None:
+        app.forwarded = RequestMiddleware(_forwarded(app, config, forwarding, ssh), request_log, "peer")
+    repositories, rate_limiter = RepositoryRoutes(service, config), RateLimiter(config)
+    backend = Backend(service, config, rest_workers, repositories.readable)
+    app.github = GitHubApi(backend, rate_limiter, request_log, web, routed)
     routers = [
         HealthRoutes(service, sampler).router,
+        NodeRoutes(service, config).router,
         SshRoutes(service, config).router,
-        RepositoryRoutes(service, config).router,
+        NameRoutes(service, config).router,
+        repositories.router,
+        CommitRoutes(backend).router,
         UndoRoutes(service, config).router,
+        RecoveryRoutes(service, config).router,
+        VoterRoutes(service).router,
         TransactionRoutes(service).router,
         AccessRoutes(service, config).router,
+        QuotaRoutes(service).router,
+        SearchRoutes(service, web.workers if web else None).router,
         HookRoutes(service, config).router,
-        SnapshotRoutes(service, config).router,
+        SnapshotRoutes(service).router,
         BucketRoutes(service).router,
         UpgradeRoutes(service, config).router,
     ]
@@ -98,14 +134,27 @@ def create_app(
         routers.append(RejoinRoutes(rejoins, config).router)
     if isolation is not None:
         routers.append(DrillRoutes(isolation, config).router)
-    authorizer = [Depends(Authorizer(lambda: service.access, RateLimiter(config)))]
+    authorizer = [Depends(Authorizer(lambda: service.access, rate_limiter))]
     for router in routers:
         app.include_router(router, dependencies=authorizer)
     app.state.config = config
     app.sub_path = SubPath.of(config, service) if config else None
     app.state.routers = routers  # FastAPI keeps them wrapped, without their methods, which a 405 has to name
+    app.add_middleware(routed)
     app.add_middleware(RequestMiddleware, request_log, rest=config)
     return app
+
+
+def _forwarded(app: ASGIApp, config: Config, forwarding: HttpForwarding, ssh: SshContext | None) -> ASGIApp:
+    """Serves the requests that other nodes forward to this one."""
+
+    async def serve(scope: Scope, receive: Receive, send: Send) -> None:
+        require_mutual_tls(scope, config)
+        if ssh and ssh.upstream and scope["path"] == f"{FORWARD_PATH}ssh":
+            return await ForwardedCommands(ssh, ssh.upstream, commands.execute)(scope, receive, send)
+        await app(*forwarding.unwrap(scope, receive, send))
+
+    return serve
 
 
 class _Application(FastAPI):
@@ -113,19 +162,22 @@ class _Application(FastAPI):
     beside it: FastAPI's work per request costs more than everything that is done for a peer's question."""
 
     sub_path: SubPath | None = None
+    forwarded: ASGIApp | None = None
+    github: GitHubApi
 
     def __init__(
         self,
         lifespan: Any,
         request_log: RequestLog,
+        routed: Callable[[ASGIApp], ASGIApp],
         web: Web | None,
         smart_http: ASGIApp | None,
         replicate: ASGIApp | None,
         lfs: Lfs | None,
     ) -> None:
-        self._web = None if web is None else (web.takes, RequestMiddleware(web, request_log, "page"))
-        self._smart_http = None if smart_http is None else RequestMiddleware(smart_http, request_log, "refs")
-        self._lfs = None if lfs is None else RequestMiddleware(lfs, request_log, "lfs")
+        self._web = None if web is None else (web.takes, RequestMiddleware(routed(web), request_log, "page"))
+        self._smart_http = None if smart_http is None else RequestMiddleware(routed(smart_http), request_log, "refs")
+        self._lfs = None if lfs is None else RequestMiddleware(routed(lfs), request_log, "lfs")
         self._replicate = None if replicate is None else RequestMiddleware(replicate, request_log, "peer")
         super().__init__(
             title="gitquorum",
@@ -145,7 +197,9 @@ class _Application(FastAPI):
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http":
-            if self.sub_path is not None:
+            if self.forwarded is not None and scope["path"].startswith(FORWARD_PATH):
+                return await self.forwarded(scope, receive, send)
+            if self.sub_path is not None and "forwarded" not in scope:
                 send = self.sub_path.adapt(scope, send)
             if self._smart_http is not None and _SMART_PATH.fullmatch(scope["path"]):
                 if self._lfs is not None and "/info/lfs/" in scope["path"] and LFS_PATH.fullmatch(scope["path"]):
@@ -153,6 +207,8 @@ class _Application(FastAPI):
                 return await self._smart_http(scope, receive, send)
             if self._replicate is not None and scope["path"].startswith(REPLICATE_PATH):
                 return await self._replicate(scope, receive, send)
+            if self.github.takes(scope):
+                return await self.github(scope, receive, send)
             if self._web is not None and self._web[0](scope):
                 return await self._web[1](scope, receive, send)
         await super().__call__(scope, receive, send)

@@ -18,10 +18,11 @@ from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
 from api.request_log import log_entry_of
 from node.access import rules
-from node.access.records import Name
-from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Decision, Right, Ruling, Who, right_of
+from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Decision, Right, Ruling, Target, Who, right_of
 from node.ports.errors import AccessRefused
+from node.ports.routing import require_local
 from node.ports.service import AccessControl
+from node.protocol.ids import RepoId
 from node.protocol.names import RepositoryName
 
 
@@ -47,6 +48,7 @@ class Needs(NamedTuple):
 EVERYBODY = Needs(Right.NONE, On.NOTHING)
 ANYBODY = Needs(Right.FETCH, On.SELF)
 ADMIN = Needs(Right.ADMIN, On.CLUSTER)
+OPERATOR = Needs(Right.OPERATOR, On.CLUSTER)
 
 _ONE = "/repos/{owner}/{repo}"
 
@@ -64,21 +66,33 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", f"{_ONE}/history"): Needs(Right.READ, On.REPOSITORY),
     ("GET", f"{_ONE}/reflog"): Needs(Right.READ, On.REPOSITORY),
     ("POST", f"{_ONE}/restore-ref"): Needs(Right.WRITE, On.REPOSITORY),
+    ("GET", f"{_ONE}/voters"): Needs(Right.READ, On.REPOSITORY),
+    ("POST", f"{_ONE}/commits"): Needs(Right.WRITE, On.REPOSITORY),
     ("GET", f"{_ONE}/replicas"): Needs(Right.READ, On.REPOSITORY),
+    ("GET", f"{_ONE}/search"): Needs(Right.READ, On.REPOSITORY),
+    ("GET", f"{_ONE}/quota"): Needs(Right.READ, On.REPOSITORY),
     ("GET", f"{_ONE}/access"): Needs(Right.ADMIN, On.REPOSITORY),
     ("GET", f"{_ONE}/sweep"): Needs(Right.READ, On.REPOSITORY),
     ("POST", f"{_ONE}/sweep"): Needs(Right.ADMIN, On.REPOSITORY),
     ("PATCH", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
     ("DELETE", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
+    ("POST", f"{_ONE}/rename"): Needs(Right.ADMIN, On.REPOSITORY),  # and on both owners
+    ("GET", "/-/trash"): ANYBODY,  # what they may undelete
+    ("PATCH", "/-/trash"): ADMIN,
+    ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,  # the list names its last owner
+    ("DELETE", "/-/trash/{owner}/{repo}"): ANYBODY,
     ("GET", "/transactions/{transaction_id}"): ANYBODY,  # its record names the repository
     ("GET", "/access"): ANYBODY,  # the records that they may edit
     ("GET", "/access/log"): ANYBODY,  # changes of these
     ("PATCH", "/access"): ANYBODY,  # the body names the records
     ("POST", "/tokens"): ANYBODY,  # the body names the holder
+    ("GET", "/-/quotas/{owner}"): ANYBODY,  # that they may read
     ("GET", "/hooks"): ANYBODY,  # their own
     ("POST", "/hooks"): ANYBODY,  # the body names the repositories
     ("DELETE", "/hooks/{hook}"): ANYBODY,  # its record names the maker
     ("POST", "/hooks/{hook}/test"): ANYBODY,
+    ("GET", "/-/copies"): ADMIN,
+    ("GET", "/-/copies/{owner}/{repo}"): ADMIN,
     ("GET", "/snapshots"): ADMIN,
     ("GET", "/snapshots/{member}"): ADMIN,
     ("GET", "/snapshots/{owner}/{repo}"): ADMIN,
@@ -97,11 +111,22 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/drill/isolation"): ADMIN,
     ("PUT", "/drill/isolation"): ADMIN,
     ("DELETE", "/drill/isolation"): ADMIN,
-    ("POST", "/rejoin"): Needs(Right.OPERATOR, On.CLUSTER),
+    ("POST", "/-/recover"): OPERATOR,
+    ("POST", "/rejoin"): OPERATOR,
+    ("GET", "/-/nodes"): ADMIN,
+    ("POST", "/-/nodes"): OPERATOR,
+    ("PATCH", "/-/nodes"): OPERATOR,
+    ("PATCH", "/-/nodes/{node}"): OPERATOR,
+    ("DELETE", "/-/nodes/{node}"): OPERATOR,
+    ("POST", "/-/invitations"): OPERATOR,
+    ("POST", "/-/join"): EVERYBODY,  # the body is signed with an invitation
 }
 
 GIT = {"git-upload-pack": Right.FETCH, "git-receive-pack": Right.WRITE}
 """By service, for the advertisement and for what follows it."""
+
+NOT_FORWARDED = frozenset({f"{_ONE}/voters"})
+"""Routes of a repository that need no copy of it."""
 
 PROBES = frozenset({"/livez", "/readyz", "/health", "/whoami"})
 """Asked all the time, by every command too, and about no repository."""
@@ -112,23 +137,32 @@ log = structlog.get_logger(__name__)
 class Authorizer:
     """A dependency of every REST route: lets a request in, and leaves ``by`` and ``who`` in its state."""
 
-    def __init__(self, access: Callable[[], AccessControl], rate_limiter: RateLimiter) -> None:
+    def __init__(
+        self, access: Callable[[], AccessControl], rate_limiter: RateLimiter, routes: Mapping[tuple[str, str], Needs] = ROUTES
+    ) -> None:
+        self._routes = routes
         self._access = access
         self._rate_limiter = rate_limiter
 
     async def __call__(self, request: Request) -> None:
         access, path = self._access(), request.scope["route"].path
-        needs = ROUTES.get((request.method, path))
+        needs = self._routes.get((request.method, path))
         if needs is None:
             raise problem("forbidden", "This node has no rule for this path, so nobody may use it.")
         from_browser = "origin" in request.headers or "sec-fetch-site" in request.headers
         by = await access.credential(secret_of(authorizations(request), basic=not from_browser))
         request.state.by = by
         if needs is not EVERYBODY:
-            name = _named(needs.on, request)
+            name: Target = CLUSTER if needs.on is On.CLUSTER else SELF
+            if needs.on is On.REPOSITORY:
+                name = request.state.name = await access.resolve(named(request), by)
+            elif path.startswith(("/scrub/", "/repair/")) and access.snapshot.lists.enabled:
+                lists, typed = access.snapshot.lists, named(request)
+                is_id = lists.get(typed.key) and not lists.holder(typed.key)  # alarms name ids, but a present name comes first
+                request.state.name = typed if is_id else lists.resolve(typed)
             who = request.state.who = await admitted(access, by, needs.right, name, request.scope, self._rate_limiter)
             self._rate_limiter.count(client_of(access, who, request.scope))
-            repository = _named(On.REPOSITORY, request) if "repo" in request.path_params else ""
+            repository = named(request).key if "repo" in request.path_params else ""
             note(access, who, f"{request.method} {path}", repository, request.scope, reads=request.method == "GET")
         elif path not in PROBES:
             self._rate_limiter.count(client_of(access, ANONYMOUS, request.scope))
@@ -137,15 +171,17 @@ class Authorizer:
 
 
 async def admitted(
-    access: AccessControl, by: Credential, right: Right, on: Name, scope: Scope, rate_limiter: RateLimiter
+    access: AccessControl, by: Credential, right: Right, on: Target, scope: Scope, rate_limiter: RateLimiter
 ) -> Who:
     """Identifies the caller. A refused request is counted by address, because a wrong token has no name.
 
     Raises:
         AccessRefused, Problem.
+        Elsewhere: the caller has the right, and another node stores the repository.
     """
     log_entry = log_entry_of(scope)
-    log_entry.repository = on if "/" in on else ""
+    key = on if isinstance(on, str) else on.key
+    log_entry.repository = key if "/" in key else ""
     try:
         who = await access.require(by, right, on)
     except AccessRefused as refused:
@@ -153,6 +189,8 @@ async def admitted(
         rate_limiter.count(client_of(access, ANONYMOUS, scope))
         raise
     log_entry.account = who.name
+    if log_entry.repository and getattr(scope.get("route"), "path", "") not in NOT_FORWARDED:
+        await require_local(RepoId(log_entry.repository))
     return who
 
 
@@ -204,10 +242,10 @@ def by(request: Request) -> Credential:
     return shown
 
 
-def _named(on: On, request: Request) -> Name:
-    if on is On.REPOSITORY:
-        return RepositoryName.parse("{owner}/{repo}".format_map(request.path_params)).key
-    return CLUSTER if on is On.CLUSTER else SELF
+def named(request: Request) -> RepositoryName:
+    """The repository in the path: resolved if the route needs a right on it. The other routes take ids."""
+    resolved: RepositoryName | None = getattr(request.state, "name", None)
+    return resolved or RepositoryName.parse("{owner}/{repo}".format_map(request.path_params))
 
 
 def client_of(access: AccessControl, who: Who, scope: Scope) -> str:

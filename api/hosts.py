@@ -16,9 +16,10 @@ from node.config import Config
 
 
 def check_host(scope: Scope, config: Config) -> None:
-    """Raises ``Problem`` (421). A client of HTTP/1.0 may send no ``Host``; browsers always do."""
+    """Raises ``Problem`` (421). A client of HTTP/1.0 may send no ``Host``; browsers always do. A forwarded request
+    was checked by the node that its client called."""
     given = dict(scope["headers"]).get(b"host")
-    if given is not None and not _is_known(given, config.hosts):
+    if given is not None and not _is_known(given, config.hosts) and "forwarded" not in scope:
         said = given.decode("latin-1")[:100]
         raise problem(
             "wrong-host",

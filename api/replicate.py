@@ -42,6 +42,7 @@ class Replicate:
             raise problem("no-such-path")
         if scope["method"] != "POST":
             raise problem("method-not-allowed", headers={"Allow": "POST"})
+        require_mutual_tls(scope, self._config)
         answer = await self._replicate(kind, Request(scope, receive))
         await answer(scope, receive, send)
 
@@ -71,3 +72,9 @@ class Replicate:
             return await read_body(request, bytes_max=ENVELOPE_BYTES_MAX, timeout_s=timeout_s, arrived=arrived)
         finally:
             self._reading_bytes -= size
+
+
+def require_mutual_tls(scope: Scope, config: Config) -> None:
+    """For requests that claim to come from another node. Raises a problem."""
+    if config.mutual_tls == "strict" and "mutual_tls" not in scope.get("extensions", ()):
+        raise problem("forbidden", "This node accepts other nodes only over mutual TLS: set mutual_tls on every node.")

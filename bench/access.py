@@ -13,7 +13,7 @@ import tempfile
 import time
 import tracemalloc
 from collections.abc import Mapping
-from datetime import date
+from datetime import UTC, date, datetime
 from pathlib import Path
 from statistics import quantiles
 
@@ -27,7 +27,7 @@ from node.protocol.ids import RefName, RepoId
 ACCOUNTS = REPOSITORIES = 1_000
 TOKENS_EACH, GROUPS, MEMBERS, GRANTS = 10, 50, 40, 5
 DECISIONS = 200_000
-TODAY = date(2027, 6, 1)
+NOW = datetime(2027, 6, 1, tzinfo=UTC)
 AT_MOST = {
     "load_s": 1.0,
     "memory_mb": 40.0,
@@ -111,7 +111,7 @@ def decisions_us(access: Snapshot, secrets: list[str], chance: random.Random) ->
     for _ in range(DECISIONS):
         secret, repository = chance.choice(secrets), chance.choice(repositories)
         began = time.perf_counter_ns()
-        decision = decide(access, Credential.of(secret), TODAY, Right.READ, repository)
+        decision = decide(access, Credential.of(secret), NOW, Right.READ, repository)
         times.append((time.perf_counter_ns() - began) / 1000)
         allowed += decision.answer is Ruling.ALLOWED
     assert allowed

@@ -11,7 +11,8 @@ OURS = ("api", "broker", "node")
 
 ROWS = {
     "HTTP, git's protocol": """
-        api api.git api.lfs api.rest api.rest.schemas api.server api.ssh api.web uvicorn starlette http urllib""",
+        api api.forwarding api.git api.github api.lfs api.rest api.rest.schemas api.server api.ssh api.web
+        uvicorn starlette http urllib""",
     "is my ref table the newest?": "node.replica.reads api.freshness",
     "may this client?": "node.access",
     "git judges": """
@@ -22,7 +23,7 @@ ROWS = {
     "journal": "node.storage.journal",
     "the push through the node": """
         node node.pages node.ssh node.ports node.service node.replica node.peers node.membership node.maintenance node.hooks
-        node.common node.crypto node.platform node.text node.pages.markup node.service.lfs""",
+        node.common node.crypto node.platform node.text node.pages.markup node.pages.github node.service.lfs""",
     "metrics and logs": "node.common.counts node.common.logs node.replica.report node.telemetry api.request_log structlog",
     "objects and refs in the folder": """
         node.storage node.storage.git node.storage.lfs pathlib posixpath genericpath os shutil tempfile""",

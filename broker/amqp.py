@@ -8,7 +8,7 @@ answer (``peers/outbox.py``), so no state lives in a queue alone.
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 from broker.codec import OUTDATED, Codec, EnvelopeRefused
 from broker.connection import LinkLost
@@ -28,7 +28,7 @@ class AmqpTransport:
     name = "rabbitmq"
 
     def __init__(
-        self, codec: Codec, *, url: str, members: Sequence[NodeId], inspect_length: int, queue_type: QueueType = "classic"
+        self, codec: Codec, *, url: str, members: Container[NodeId], inspect_length: int, queue_type: QueueType = "classic"
     ) -> None:
         """``url``: this node's own broker user and vhost, on one broker or, with commas, on several of one cluster.
 
@@ -37,7 +37,7 @@ class AmqpTransport:
         self.counters: Counter[str] = Counter()
         """Lost or refused messages: returned, dead lettered, outdated, wrong user."""
         self._codec = codec
-        self._members = frozenset(members)
+        self._members = members
         self._mailbox: Mailbox | None = None
         self._turned = asyncio.Event()
         self._publisher = Publisher(url, codec.me, self._on_return, self._turned)

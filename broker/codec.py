@@ -22,7 +22,7 @@ import logging
 import time
 from base64 import b64decode, b64encode
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
 from re import compile as pattern
@@ -128,7 +128,7 @@ class Codec:
         signer: Signer,
         origins: Origins,
         *,
-        members: Collection[NodeId] | None = None,
+        members: Container[NodeId] | None = None,
         levels: LevelState | None = None,
         wall_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
     ) -> None:
@@ -140,7 +140,7 @@ class Codec:
         self.refused: Counter[str] = Counter()
         self._signer = signer
         self._levels = levels or LevelState()
-        self._members = None if members is None else frozenset(members)
+        self._members = members
         self._wall_ms = wall_ms
         self._last: tuple[Message | None, bytes] = (None, b"")
         """The last body: a prepare goes to several peers. The next heartbeat replaces it."""

@@ -10,8 +10,10 @@ connection. Every message is safe to repeat. So if the peer was just closing the
 
 import asyncio
 import logging
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Awaitable, Collection, Mapping, Sequence
+from functools import cache, partial
+from ssl import SSLContext
 from typing import cast
 
 import aiohttp
@@ -19,6 +21,7 @@ import aiohttp
 from broker.codec import Codec, EnvelopeRefused, Opened, Sealed
 from broker.http_exchange import CONNECT_TIMEOUT_S, IDLE_S, REFUSAL_BYTES_MAX, Dropped, HttpPeer, MalformedAnswer, Unreachable
 from broker.kinds import BY_MESSAGE, BY_WORD, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
+from node.crypto.peer_tls import PeerTls
 from node.crypto.tls import peer_context
 from node.peers.retry_budget import RetryBudget
 from node.ports.errors import NoAnswer, PeerUnreachable, TransportError
@@ -44,21 +47,24 @@ STOP_S = 0.5
 
 _log = logging.getLogger(__name__)
 
-_BULK = frozenset(("stage", "history"))
+_BULK = frozenset(("stage", "history", "make-copy", "delegate"))
 
 
 class HttpPeers:
     """``ports.Peers``: questions to peers by direct HTTP."""
 
-    def __init__(self, codec: Codec, urls: Mapping[NodeId, str], budget: RetryBudget | None = None) -> None:
+    def __init__(
+        self, codec: Codec, urls: Mapping[NodeId, str], budget: RetryBudget | None = None, mutual: PeerTls | None = None
+    ) -> None:
         """``urls`` by member; this node's own is ignored. Connects when first used. ``budget`` limits its own retries."""
         self._budget = budget
         self.codec = codec
-        self._urls = {node: url.rstrip("/") for node, url in urls.items() if node != codec.me}
-        self._tls = peer_context() if any(url.startswith("https:") for url in self._urls.values()) else None
-        self._quick = {node: HttpPeer(url, CONNECTIONS_PER_PEER, self._tls) for node, url in self._urls.items()}
-        self._bulk = {node: HttpPeer(url, BULK_CONNECTIONS_PER_PEER, self._tls) for node, url in self._urls.items()}
-        self._files = {node: HttpPeer(url, FILE_CONNECTIONS_PER_PEER, self._tls) for node, url in self._urls.items()}
+        self._mutual, self._by_authorities = mutual, cache(peer_context)
+        self._urls: dict[NodeId, str] = {}
+        self._quick: dict[NodeId, HttpPeer] = {}
+        self._bulk: dict[NodeId, HttpPeer] = {}
+        self._files: dict[NodeId, HttpPeer] = {}
+        self.set_urls(urls)
         self._sessions: dict[str, aiohttp.ClientSession] = {}
         """By the kind of download."""
         self._outstanding = 0
@@ -70,6 +76,23 @@ class HttpPeers:
     @property
     def peers(self) -> tuple[NodeId, ...]:
         return tuple(self._urls)
+
+    def tls(self, peer: NodeId) -> SSLContext:
+        """For the next connection to that peer, if its URL is ``https://``."""
+        return self._mutual.client(peer) if self._mutual else self._by_authorities()
+
+    def set_urls(self, urls: Mapping[NodeId, str]) -> None:
+        """Replaces the peers, and closes the connections to those that have left or moved."""
+        before, self._urls = self._urls, {node: url.rstrip("/") for node, url in urls.items() if node != self.codec.me}
+        for pools, size in (
+            (self._quick, CONNECTIONS_PER_PEER),
+            (self._bulk, BULK_CONNECTIONS_PER_PEER),
+            (self._files, FILE_CONNECTIONS_PER_PEER),
+        ):
+            for node, _ in before.items() - self._urls.items():
+                pools.pop(node).close()
+            for node, url in self._urls.items() - before.items():
+                pools[node] = HttpPeer(url, size, partial(self.tls, node))
 
     async def ask(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
         sealed = self._seal(to, message)
@@ -151,7 +174,9 @@ class HttpPeers:
             raise NoAnswer(f"{sealed.receiver} closed the connection, then: {error}") from error
 
     async def _post_once(self, sealed: Sealed, word: str, answer_bytes_max: int) -> bytes:
-        pool = (self._bulk if word in _BULK else self._files if word == "stage-file" else self._quick)[sealed.receiver]
+        pool = (self._bulk if word in _BULK else self._files if word == "stage-file" else self._quick).get(sealed.receiver)
+        if pool is None:
+            raise PeerUnreachable(f"{sealed.receiver} is no peer")
         try:
             status, data = await pool.post(f"/replicate/{word}", sealed.data, answer_bytes_max=answer_bytes_max)
         except Unreachable as error:
@@ -178,10 +203,9 @@ class HttpPeers:
         if word not in self._sessions:  # aiohttp must be built inside the loop that it works on
             limit = BULK_CONNECTIONS_PER_PEER if word == "download" else FILE_CONNECTIONS_PER_PEER
             connector = aiohttp.TCPConnector(
-                limit=limit * max(1, len(self._urls)),
+                limit=0,  # the number of peers may grow
                 limit_per_host=limit,
                 keepalive_timeout=IDLE_S,
-                ssl=self._tls or True,
             )
             self._sessions[word] = aiohttp.ClientSession(
                 connector=connector, cookie_jar=aiohttp.DummyCookieJar(), trust_env=False
@@ -189,7 +213,10 @@ class HttpPeers:
         url = f"{self._urls[sealed.receiver]}/replicate/{word}"
         timeout = aiohttp.ClientTimeout(total=None, connect=TURN_S, sock_connect=CONNECT_TIMEOUT_S, sock_read=stall_s)
         headers = {"Content-Type": "application/json"}
-        return self._sessions[word].post(url, data=sealed.data, headers=headers, timeout=timeout, allow_redirects=False)
+        tls = self.tls(sealed.receiver) if url.startswith("https:") else True
+        return self._sessions[word].post(
+            url, data=sealed.data, headers=headers, timeout=timeout, allow_redirects=False, ssl=tls
+        )
 
 
 class DirectTransport:
@@ -209,7 +236,7 @@ class DirectTransport:
         self._mailbox: Mailbox | None = None
         self._turned = asyncio.Event()
         self._sending: set[asyncio.Task[None]] = set()
-        self._held: dict[NodeId, deque[asyncio.Future[bytes]]] = {node: deque() for node in peers.peers}
+        self._held: dict[NodeId, deque[asyncio.Future[bytes]]] = defaultdict(deque)
         """The bodies of responses that wait for messages to that peer, oldest first."""
 
     def __repr__(self) -> str:
@@ -250,7 +277,7 @@ class DirectTransport:
     def post(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
         if not self.up:
             raise PeerUnreachable("stopped")
-        if to not in self._held:
+        if to not in self._peers.peers:
             raise PeerUnreachable(f"{to} is no peer")
         if len(self._sending) >= OUTSTANDING_MAX:
             raise PeerUnreachable("transport overloaded")
@@ -283,8 +310,8 @@ class DirectTransport:
         if self._mailbox is None:
             raise PeerUnreachable("this node is stopping")
         self._mailbox.deliver(opened.sender, opened.messages)
-        held = self._held.get(opened.sender)
-        if held is None or not any(BY_MESSAGE[type(tagged.message)].answers for tagged in opened.messages):
+        held = self._held[opened.sender]
+        if not any(BY_MESSAGE[type(tagged.message)].answers for tagged in opened.messages):
             return b""
         if len(held) == HELD_MAX:
             held.popleft().set_result(b"")

@@ -12,7 +12,7 @@ import asyncio
 import logging
 import ssl
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 from urllib.parse import quote, urlsplit
 
@@ -54,12 +54,12 @@ class MalformedAnswer(Exception):
 class HttpPeer:
     """The connections to one peer."""
 
-    def __init__(self, url: str, connections_max: int, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(self, url: str, connections_max: int, tls: Callable[[], ssl.SSLContext] = peer_context) -> None:
         """``url`` is already validated by ``node.config``; ``tls`` is for ``https://``. Connects with the first exchange."""
         parts = urlsplit(url)
         self._host = parts.hostname or ""
         self._port = parts.port or (443 if parts.scheme == "https" else 80)
-        self._tls = (tls or peer_context()) if parts.scheme == "https" else None
+        self._tls = tls if parts.scheme == "https" else None
         self._path = quote(parts.path.rstrip("/"), safe="/%:@!$&'()*+,;=~")
         port = f":{parts.port}" if parts.port is not None else ""
         self._authority = parts.netloc if parts.netloc.isascii() else self._host.encode("idna").decode() + port
@@ -92,11 +92,14 @@ class HttpPeer:
             self._keep(connection)
             return answer
 
-    async def stop(self) -> None:
+    def close(self) -> None:
         """Cuts all connections. Running exchanges end in ``Dropped``."""
         self._stopped = True
         for connection in list(self._open):
             connection.cut()
+
+    async def stop(self) -> None:
+        self.close()
         await asyncio.sleep(0)  # the loop closes the sockets in its next turn
 
     # ------------------------------------------------------------ connections
@@ -132,7 +135,7 @@ class HttpPeer:
                     lambda: _Connection(self._open),
                     self._host,
                     self._port,
-                    ssl=self._tls,
+                    ssl=self._tls() if self._tls else None,
                     happy_eyeballs_delay=_HAPPY_EYEBALLS_S,
                 )
         except TimeoutError as error:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from node.protocol import messages as m
+from node.protocol.locations import Latest, LatestPage, Locate, Locations
 
 _KIB, _MIB = 1024, 1024 * 1024
 
@@ -64,8 +65,12 @@ TRANSPORT_REQUESTS = (
 )
 DIRECT_REPLIES = (
     Kind(m.Staged, "staged", 64 * _KIB),
-    Kind(m.Pong, "pong", 16 * _KIB),
+    Kind(m.Pong, "pong", 96 * _KIB),
     Kind(m.Status, "status", 16 * _KIB, from_newest_epoch=True),
+    Kind(Locations, "locations", 4 * _MIB),
+    Kind(LatestPage, "latest-page", 1 * _MIB),
+    Kind(m.CopyState, "copy-state", 16 * _KIB, from_newest_epoch=True),
+    Kind(m.Delegated, "delegated", PAGE_BYTES_MAX),
     Kind(m.HistoryPage, "history-page", PAGE_BYTES_MAX),
     Kind(m.SnapshotPage, "snapshot-page", PAGE_BYTES_MAX),
     Kind(m.SummaryPage, "summary-page", 4 * _MIB),
@@ -79,8 +84,13 @@ DIRECT_REPLIES = (
 DIRECT_REQUESTS = (
     Kind(m.Stage, "stage", 1 * _MIB, ("staged",)),
     Kind(m.StageFile, "stage-file", 16 * _KIB, ("staged",)),
-    Kind(m.Ping, "ping", 16 * _KIB, ("pong",)),
+    Kind(m.Ping, "ping", 96 * _KIB, ("pong",)),
     Kind(m.Query, "query", 16 * _KIB, ("status",)),
+    Kind(Locate, "locate", 256 * _KIB, ("locations",)),
+    Kind(Latest, "latest", 16 * _KIB, ("latest-page",)),
+    Kind(m.MakeCopy, "make-copy", 4 * _MIB, ("copy-state",)),
+    Kind(m.CheckCopy, "check-copy", 4 * _MIB, ("copy-state",)),
+    Kind(m.Delegate, "delegate", OBJECTS_BYTES_MAX, ("delegated",)),
     Kind(m.History, "history", 16 * _KIB, ("history-page",)),
     Kind(m.SnapshotWanted, "snapshot", 16 * _KIB, ("snapshot-page",)),
     Kind(m.Summaries, "summaries", 16 * _KIB, ("summary-page",)),

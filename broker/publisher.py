@@ -119,6 +119,6 @@ def _version(message: Message) -> int | None:
     if isinstance(message, Prepare):
         return message.change.base.version + 1
     for name in VERSIONED:
-        if (position := getattr(message, name, None)) is not None:
+        if position := getattr(message, name, None):  # neither None nor UNSET
             return int(position.version)
     return None

@@ -257,6 +257,13 @@ def definitions(
     }
 
 
+def definitions_of_new(node: str, password: str, members: Sequence[NodeId]) -> dict[str, Any]:
+    """What a running broker must import for one more node: its user, and higher limits. The node declares its own queues."""
+    alone = definitions([NodeId(node)], {node: password}, 0)
+    alone["parameters"][0]["value"] = dict(vhost_limits(members))
+    return {part: alone[part] for part in ("users", "permissions", "topic_permissions", "parameters")}
+
+
 def _word(node: NodeId) -> str:
     """A node id as one word of a routing key: dots separate words, and ids may contain dots but no percent sign."""
     return node.replace(".", "%2E")

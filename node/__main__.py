@@ -5,6 +5,7 @@ for a web framework to load.
 """
 
 import gc
+import os
 import shutil
 import sys
 from datetime import UTC, datetime
@@ -16,7 +17,24 @@ import typer
 from node import __version__
 from node.command import client
 from node.command.credential_store import CredentialStore
-from node.command.line import access, backup, broker, group, hook, key, lfs, login, repo, ssh, token, tx, upgrade, user
+from node.command.line import (
+    access,
+    backup,
+    broker,
+    group,
+    hook,
+    key,
+    lfs,
+    login,
+    node,
+    quota,
+    repo,
+    ssh,
+    token,
+    tx,
+    upgrade,
+    user,
+)
 from node.command.line.options import (
     At,
     Json,
@@ -33,6 +51,7 @@ from node.command.line.options import (
 from node.command.line.sections import SectionedGroup
 from node.command.local.home import FOLDER, Home, NoCluster
 from node.command.output import CommandError, Exit, Output
+from node.command.remote import trust
 from node.text.files import InvalidFile
 from node.text.printable import printable_lines
 
@@ -46,7 +65,7 @@ app = typer.Typer(
     pretty_exceptions_enable=False,
     rich_markup_mode="rich",
 )
-for each in (repo, user, group, token, key, ssh, lfs, access, hook, tx, broker, backup, upgrade):
+for each in (repo, user, group, token, key, ssh, lfs, access, hook, quota, tx, broker, backup, upgrade, node):
     app.add_typer(each.app, name=each.__name__.rpartition(".")[2])
 for command in (backup.restore, login.login, login.whoami, login.logout):
     app.command()(command)
@@ -81,6 +100,11 @@ def settings(
         home.check_found()
     context.obj = Settings(home, CredentialStore(home), named)
     context.with_resource(client.acting_with(context.obj.wallet))
+    if os.path.isfile(home.folder / "ca.pem"):
+        from node.command.local import authority
+
+        if authority.in_use(home.folder):
+            context.with_resource(trust.trusting_own(home.folder / authority.CA, home.has_node))
 
 
 @app.command()
@@ -105,6 +129,10 @@ def init(
         typer.Option(
             help="For a cluster on several machines: the https:// URL of one. Repeat it for each. Makes a folder for each."
         ),
+    ] = None,
+    helm: Annotated[
+        str | None,
+        typer.Option(metavar="NAMESPACE/RELEASE", help="Write keys and values for the Helm chart. --url is then for clients."),
     ] = None,
     observability: Annotated[
         bool,
@@ -139,6 +167,13 @@ def init(
     receiver = receiver_of(alert_to, smtp, smtp_password)
     if receiver and not observability:
         raise CommandError("--alert-to needs --observability", Exit.USAGE)
+    if helm is not None:
+        if compose or force or observability or broker_cluster:
+            raise CommandError("--helm takes only --nodes, --url and --cluster", Exit.USAGE)
+        from node.command.local.helm import init_helm
+
+        output.result(init_helm(Path.cwd(), helm, nodes, url or [], cluster, output))
+        return
     if compose:
         if force:
             raise CommandError("--compose never overwrites anything: omit --force", Exit.USAGE)
@@ -177,6 +212,14 @@ def init(
     )
 
 
+@app.command("renew-certificate")
+def renew_certificate(context: typer.Context, as_json: Json = False) -> None:
+    """Issue a new TLS certificate for this node from the cluster's own CA. Needs no restart."""
+    from node.command.local.authority import renew
+
+    renew(home_of(context), Output(as_json))
+
+
 @app.command()
 def serve(
     config: Annotated[Path, typer.Option("--config", help="Configuration file of the node (TOML).")],
@@ -197,7 +240,7 @@ def serve(
 @app.command()
 def up(
     context: typer.Context,
-    nodes: Annotated[int | None, typer.Option(help="Number of nodes of a new cluster. Default: 3.")] = None,
+    nodes: Annotated[int | None, typer.Option(help="Number of nodes. An existing cluster grows to it. Default: 3.")] = None,
     base_port: Annotated[int | None, typer.Option(help="Port of node-1 of a new cluster. Default: 3001.")] = None,
     broker: Annotated[
         str | None,
@@ -454,7 +497,7 @@ def audit(
 
     if as_csv and as_json:
         raise CommandError("--csv and --json cannot be used together", Exit.USAGE)
-    times = {
+    times: dict[str, Any] = {
         name: at.replace(tzinfo=at.tzinfo or UTC).timestamp() * 1000
         for name, at in (("since_ms", since), ("until_ms", until))
         if at is not None

@@ -127,7 +127,21 @@ class Config(BaseSettings):
         description="Name of the cluster. It is part of every signature.",
     )
     members: tuple[Member, ...] = Field(
-        description="All members, including this node. The set of IDs cannot change once the cluster holds data."
+        description="The members that this node knows at its first start, including itself. Add and remove nodes with "
+        "gitquorum node (docs/scaling.md)."
+    )
+    existing_cluster: bool = Field(
+        default=False,
+        description="This node never founds a cluster. With an empty disk, it waits for the list of nodes from one of members.",
+    )
+    replicas: int | None = Field(
+        default=None,
+        ge=1,
+        le=64,
+        description="Initial number of copies of each repository. Unset: all nodes. Change it with gitquorum node replicas.",
+    )
+    replace_after_s: float = Field(
+        default=900.0, ge=0, description="A node that is silent for this long has its copies made again elsewhere. 0: never."
     )
     data_dir: Path = Field(description="Folder for repositories and journal. Only one process may use it.")
     private_key: Path = Field(description="File with this node's Ed25519 private key (PEM). Only its owner may have access.")
@@ -147,6 +161,11 @@ class Config(BaseSettings):
         "is reloaded without a restart.",
     )
     tls_key: Path | None = Field(default=None, description="File with the private key of tls_certificate (PEM, not encrypted).")
+    mutual_tls: Literal["off", "permissive", "strict"] = Field(
+        default="off",
+        description="Mutual TLS between nodes, pinned to their keys. permissive: this node connects that way. strict: it also "
+        "refuses nodes that do not. init --url sets strict.",
+    )
 
     ssh_port: int | None = Field(
         default=None, ge=1, le=65_535, description="Port for git over SSH (docs/ssh.md). Unset, or with open access: none."
@@ -332,6 +351,12 @@ class Config(BaseSettings):
         default=21_600.0, description="Interval between scrubs. A scrub checks everything that the node stores."
     )
     scrub_bytes_per_s: float = Field(default=8 * 1024**2, ge=1024, description="Maximum rate at which a scrub reads packs.")
+    move_bytes_per_s: float = Field(
+        default=64 * 1024**2, ge=1024**2, description="Rate at which a node receives moved repositories. Halved during writes."
+    )
+    move_disk_share_max: float = Field(
+        default=0.85, gt=0, le=1, description="A node whose disk is fuller takes no repositories merely for balance."
+    )
     history_days: float = Field(
         default=30.0, gt=0, le=36_500, description="Age from which the journal compresses history. Nothing is deleted."
     )
@@ -346,6 +371,12 @@ class Config(BaseSettings):
         default=50_000,
         ge=0,
         description="Object count at which a repository gets a reachability bitmap, which speeds up clones. 0: no new bitmaps.",
+    )
+    trash_days: int = Field(
+        default=0,
+        ge=0,
+        le=3650,
+        description="Initial number of days that deleted repositories are kept. Change it with gitquorum repo trash --days.",
     )
     sweep_days: float = Field(
         default=14.0, gt=0, le=36_500, description="Garbage collection keeps objects that were reachable within this many days."
@@ -496,6 +527,10 @@ class Config(BaseSettings):
             raise ValueError("transport is amqp, but amqp_url is not set")
         if (self.tls_certificate is None) != (self.tls_key is None):
             raise ValueError("tls_certificate and tls_key need each other: set both or neither")
+        if self.mutual_tls != "off" and not (self.tls_key and all(each.url.startswith("https:") for each in self.members)):
+            raise ValueError(
+                'mutual_tls needs tls_certificate and https:// URLs; if a proxy or mesh terminates TLS, set it to "off"'
+            )
         elsewhere = list(self._reached_from_elsewhere())
         if self.access == "open" and elsewhere and not self.open_to_network:
             raise ValueError(

@@ -22,25 +22,31 @@ from node.maintenance.lfs_reconciler import LfsReconciler
 from node.maintenance.pack_replacement import PackReplacement
 from node.maintenance.pack_scheduler import PackScheduler
 from node.maintenance.read_repair import ReadRepair
+from node.maintenance.rebalancer import Rebalancer
 from node.maintenance.repair import Repair
 from node.maintenance.replica_check import ReplicaChecker
 from node.maintenance.scrub import Scrub
 from node.maintenance.usage import Usage
 from node.membership.membership import Membership
+from node.membership.node_list import NodeListKeeper
+from node.peers.catalog import Catalog
 from node.peers.epochs import SeenEpochs
 from node.peers.fencing import Fence
+from node.peers.locator import Locator
 from node.peers.majority import Majority
+from node.peers.nodes import Nodes
 from node.peers.peers import Peers
 from node.peers.retry_budget import RetryBudget
 from node.ports.hooks import HookEdges
 from node.ports.journal import Journal
 from node.ports.large_files import Bucket
+from node.ports.nodes import Probe
 from node.ports.objects import ObjectStore
 from node.ports.system import Clock, Entropy, Signer
 from node.ports.transport import Direct, Transport
 from node.protocol.epochs import MemberState
 from node.protocol.ids import NodeId
-from node.protocol.messages import Pong
+from node.protocol.messages import Ping, Pong
 from node.replica.alarms import Alarms
 from node.replica.context import Context
 from node.replica.damage_signs import DamageSigns
@@ -52,9 +58,11 @@ from node.replica.registry import Registry
 from node.replica.relay import Relays
 from node.replica.report import Report
 from node.replica.transactions import Transactions
+from node.replica.transfers import Transfers
 from node.service.access import Access
 from node.service.clients import ClientService
 from node.service.disk import Disk
+from node.service.nodes import NodeService
 from node.service.overview import NodeOverview
 from node.service.peers import PeerService
 from node.service.status import NodeStatus
@@ -90,6 +98,8 @@ class Runtime:
         certificate: ServerCertificate | None = None,
         host_keys: HostKeys | None = None,
         bucket: Bucket | None = None,
+        nodes: Nodes | None = None,
+        probe: Probe | None = None,
     ) -> None:
         """``epochs`` says who speaks, and adapters read it for every envelope. ``budget`` is given if an adapter retries
         requests by itself, and must share it. ``certificate`` is only watched here, and ``host_keys`` compared."""
@@ -100,8 +110,12 @@ class Runtime:
         self.parted = asyncio.Event()
         """The journal is gone, and nothing serves it any more: ``serve.py`` starts over with another one."""
         self._disk = disk = Disk(config, journal, store)
-        peers = Peers(config, clock, direct, transport, journal, epochs, budget or RetryBudget(clock), supervisor, fallback)
+        self.nodes = nodes = nodes or Nodes(config)
+        peers = Peers(
+            config, nodes, clock, direct, transport, journal, epochs, budget or RetryBudget(clock), supervisor, fallback
+        )
         report = Report(debug=config.log_level == "debug")
+        transfers = Transfers(config.move_bytes_per_s, clock)
         self._context = context = Context(
             config,
             clock,
@@ -109,6 +123,7 @@ class Runtime:
             signer,
             journal,
             store,
+            nodes,
             peers,
             Majority(config.me, peers, clock),
             Fence(),
@@ -117,8 +132,11 @@ class Runtime:
             Faults(config.fault_points),
             DamageSigns(),
             report,
+            transfers,
             DirtySet(config.join_packs),
-            FileCopies(config, peers, store.files),
+            FileCopies(config, peers, store.files, transfers),
+            catalog := Catalog(nodes),
+            Locator(config, peers, nodes, catalog),
         )
         self._registry = registry = Registry(context)
         self.membership = Membership(context, registry, self._tasks)
@@ -151,6 +169,8 @@ class Runtime:
         records, distributor, relays = Records(context), Distributor(context), Relays(context)
         usage = Usage(context, self._tasks)
         self._overview = overview = NodeOverview(context, registry, records, disk, usage)
+        self._node_list = NodeListKeeper(context)
+        probe = probe or (lambda node, _: peers.ask(node, Ping(), timeout_s=config.suspect_after_s))
         self.service = ClientService(
             context,
             registry,
@@ -165,9 +185,12 @@ class Runtime:
             relays,
             bucket,
             self.membership.upgrade,
+            NodeService(context, self._node_list, disk, probe),
         )
         replacing = PackReplacement(context, registry, distributor)
         self._packing = packing = PackScheduler(context, registry, replacing, self.service.writes.limiter, self._tasks)
+        self.rebalancer = Rebalancer(context, registry)
+        transfers.clients_wait = lambda: context.transactions.clients_wait
         self.serving = PeerService(
             context,
             disk,
@@ -216,14 +239,17 @@ class Runtime:
         spawn(supervisor("the check of the transport", peers.watch_transport))
         spawn(supervisor("the keeping of what was seen of peers", peers.epochs.run))
         spawn(supervisor("the check of access rights", self._access.run))
+        spawn(supervisor("the list of repositories", self.service.names.transitions.run))
         spawn(supervisor("the check of the disk", self._watch_disk))
         spawn(supervisor("the check of the journal's place", self._watch_place))
         spawn(supervisor("the check of signs of damage", self.read_repair.run))
         spawn(supervisor("the cluster level", self.membership.upgrade.run))
+        spawn(supervisor("the list of nodes", self._node_list.run))
         spawn(supervisor("the scrub", self.integrity.run))
         spawn(supervisor("the repairs", self.integrity.run_repairs))
         spawn(supervisor("the download of skipped history", self._backfill.run))
         spawn(supervisor("the compression of old history", self._old_history.run))
+        spawn(supervisor("the rebalancer", self.rebalancer.run))
         spawn(supervisor("the maintenance of packs", self._packing.run))
         spawn(supervisor("the check of large files", self._reconciler.look))
         spawn(supervisor("the download of large files", self._reconciler.fetch))
@@ -294,6 +320,7 @@ class Runtime:
 
     def _on_pong(self, peer: NodeId, pong: Pong) -> None:
         self.membership.met(peer, pong)
+        self._node_list.pongs[peer] = pong
         self.hooks.exchange.versions[peer] = pong.version
         self._overview.free_bytes[peer] = pong.free_bytes
         if self._host_keys is not None:

@@ -13,15 +13,18 @@ import faulthandler
 import resource
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, suppress
 from functools import partial
 from pathlib import Path
+from typing import cast
 
 import structlog
 from pydantic import ValidationError
 
 from api.app import create_app
+from api.forwarding.upstream import Upstream
 from api.git.smart_http import SmartHttp
+from api.github.request import rest_workers
 from api.replicate import PATH as REPLICATE_PATH
 from api.request_log import RequestLog
 from api.server.connection import Connections
@@ -34,14 +37,17 @@ from broker.amqp import AmqpTransport
 from broker.codec import Codec
 from broker.direct import DirectTransport, HttpPeers
 from broker.direct_server import DirectServer
+from node.access.nodes import NodeRecord
 from node.common.logs import configure
 from node.config import Config, plain
 from node.crypto.host_keys import HostKeys
-from node.crypto.keys import KeyRefused, Keyring, read_hook_key, read_private
+from node.crypto.keys import KeyRefused, Keyring, public_text, read_hook_key, read_private
+from node.crypto.peer_tls import PeerTls
 from node.crypto.tls import CertificateRefused, ServerCertificate
 from node.hooks.receivers import HttpReceivers
 from node.pages.workers import Workers
 from node.peers.epochs import SeenEpochs
+from node.peers.nodes import Nodes
 from node.peers.partition import GatedEndpoint, GatedPeers, GatedTransport, Isolation
 from node.peers.retry_budget import RetryBudget
 from node.platform.system import VERSION, SystemClock, SystemEntropy
@@ -50,6 +56,7 @@ from node.ports.hooks import HookEdges
 from node.ports.large_files import Bucket
 from node.ports.transport import Direct, DirectEndpoint, Transport
 from node.protocol.ids import NodeId
+from node.protocol.messages import Ping, Pong
 from node.runtime import Runtime
 from node.storage.environment import check_environment
 from node.storage.git.process import GitLimits
@@ -58,6 +65,7 @@ from node.storage.hook_marks import SqliteMarks
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.migration_settings import STAYS_OPEN, migrate_settings
 from node.storage.journal.reopen import Open, another
+from node.storage.node_list import keeps_copy, load_nodes, save_nodes
 from node.telemetry.port import MetricsPort
 from node.telemetry.readings import each, of_limiter
 from node.telemetry.scrapes import Scrapes, Source
@@ -69,6 +77,8 @@ log = structlog.get_logger()
 SWITCH_INTERVAL_S = 0.0001
 """A busy event loop must not take the interpreter lock from the journal's thread each time SQLite releases it. With Python's
 default of 5 ms, a push beside a saturated loop took 41 s; with this value, 7 ms."""
+
+PROBE_S = 10.0
 
 M_ARENA_MAX = -8
 """From malloc.h."""
@@ -114,12 +124,17 @@ def take_descriptors() -> None:
 
 
 async def _serve(config: Config) -> None:
+    if (known := await asyncio.to_thread(load_nodes, config.data_dir, config.private_key)) and config.me in known.having(
+        "removed"
+    ):
+        raise NodeError(f"{config.me} was removed from its cluster; to use this machine again, add it as a new node")
     signer, certificate = _keyring(config), ServerCertificate.of(config)
     hook_key = read_hook_key(config.hook_key) if config.hook_targets else b""
     host_keys = HostKeys(config.ssh_host_keys) if config.ssh_url else None
 
     def open_(lost: str) -> SqliteJournal:
-        return SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster, members=config.voters, lost=lost)
+        members = None if config.existing_cluster or load_nodes(config.data_dir, config.private_key) else config.voters
+        return SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster, members=members, lost=lost)
 
     following: SqliteJournal | None = await asyncio.to_thread(open_, "")
     again = False
@@ -147,13 +162,18 @@ async def _live(
     """Run the node as long as this journal lasts. Returns the next one, or ``None`` if the process was told to stop."""
     store = await asyncio.to_thread(DiskObjects, config.data_dir, _limits(config))
     epochs = SeenEpochs(journal.epochs)
-    codec = Codec(config.signed_cluster, config.me, signer, epochs, members=config.voters.nodes, levels=journal.levels)
+    nodes = await _nodes(config)
+    signer.set_keys(nodes.public_keys, nodes.retired_keys)
+    nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
+    codec = Codec(config.signed_cluster, config.me, signer, epochs, members=nodes, levels=journal.levels)
     clock = SystemClock()
     budget = RetryBudget(clock)
-    http_peers = HttpPeers(codec, config.urls, budget)
+    mutual = PeerTls(signer.private, signer.public_keys) if certificate else None
+    http_peers = HttpPeers(codec, nodes.urls, budget, None if config.mutual_tls == "off" else mutual)
+    nodes.subscribe(lambda: http_peers.set_urls(nodes.urls))
     peers: Direct = http_peers
     over_http = DirectTransport(codec, http_peers)
-    transport, fallback = _transports(config, codec, over_http)
+    transport, fallback = _transports(config, nodes, codec, over_http)
     isolation = Isolation() if config.drills or config.drill_token else None
     if isolation is not None:
         transport, peers = GatedTransport(transport, isolation), GatedPeers(peers, isolation)
@@ -174,28 +194,34 @@ async def _live(
         certificate=certificate,
         host_keys=host_keys,
         bucket=_bucket(config),
+        nodes=nodes,
+        probe=partial(_probe, config, signer, epochs),
     )
     direct: DirectEndpoint = DirectServer(codec, runtime.serving, transport=over_http)
     if isolation is not None:
         direct = GatedEndpoint(direct, isolation)
-    workers = Workers(store.git_environment)
+    workers, for_rest = Workers(store.git_environment), rest_workers(store.git_environment)
     smart_http = SmartHttp(runtime.service, config)
     request_log = RequestLog(debug=config.log_level == "debug", link=runtime.traces.link if config.otlp_url else None)
     connections = Connections(Limits.of(config), request_log)
+    upstream = Upstream(runtime.service.routing, http_peers.tls)
+    ssh_context = SshContext(runtime.service, config, request_log, smart_http.budget, smart_http.rate_limiter, upstream)
     app = create_app(
         runtime.service,
         config,
         direct=direct,
         smart_http=smart_http,
         web=Web(runtime.service, config, workers) if config.pages else None,
+        rest_workers=for_rest,
         isolation=isolation,
         integrity=runtime.integrity,
         rejoins=runtime.membership,
         request_log=request_log,
+        upstream=upstream,
+        ssh=ssh_context,
     )
-    ssh_context = SshContext(runtime.service, config, request_log, smart_http.budget, smart_http.rate_limiter)
     ssh = SshListener(ssh_context, host_keys, partial(runtime.status.takes, "read"), partial(setattr, runtime.status, "ssh"))
-    adapters = partial(_readings, config, request_log, connections, ssh, codec, journal, store, workers)
+    adapters = partial(_readings, config, request_log, connections, ssh, codec, journal, store, workers, for_rest)
     cut = asyncio.Event()
 
     async def follow() -> SqliteJournal:
@@ -209,13 +235,16 @@ async def _live(
             ssh.drain(0 if cut.is_set() else connections.limits.drain_s)
 
         async with ssh.open():
-            return await serve_http(app, config, connections=connections, certificate=certificate, on_draining=drain, cut=cut)
+            return await serve_http(
+                app, config, connections=connections, certificate=certificate, peers=mutual, on_draining=drain, cut=cut
+            )
 
     task, told = asyncio.create_task(follow(), name="follow"), True
     try:
         told = await _run(runtime, front, _metrics(config, runtime, adapters))
     finally:
         await workers.close()
+        await for_rest.close()
         if not cut.is_set():
             task.cancel()
         (following,) = await asyncio.gather(task, return_exceptions=True)
@@ -239,8 +268,8 @@ async def _metrics(config: Config, runtime: Runtime, adapters: Source) -> AsyncI
     if config.metrics_port is None:
         yield
         return
-    with closing(Scrapes(config, (runtime.readings, adapters))) as scrapes:
-        async with MetricsPort(scrapes.text, runtime.status.takes).open(config.metrics_host, config.metrics_port):
+    with closing(Scrapes(config, (runtime.readings, adapters), runtime.nodes)) as scrapes:
+        async with MetricsPort(scrapes.text, runtime.status.passes_probe).open(config.metrics_host, config.metrics_port):
             yield
 
 
@@ -253,6 +282,7 @@ def _readings(
     journal: SqliteJournal,
     store: DiskObjects,
     workers: Workers,
+    for_rest: Workers,
 ) -> Iterator[Reading]:
     """What the adapters have counted."""
     yield from each("requests_total", request_log.told)
@@ -261,6 +291,7 @@ def _readings(
     yield from of_limiter("connections", connections.load)
     yield from of_limiter("ssh", ssh.load)
     yield from of_limiter("pages", workers.limiter.load)
+    yield from of_limiter("contents", for_rest.limiter.load)
     yield from of_limiter("packs", store.load)
     yield from each("messages_refused_total", codec.refused)
     yield from each("git_seconds", store.git_seconds)
@@ -274,6 +305,27 @@ def _keyring(config: Config) -> Keyring:
     return Keyring(config.me, read_private(config.private_key), public, retired)
 
 
+async def _nodes(config: Config) -> Nodes:
+    places = config.data_dir, config.private_key
+    nodes = Nodes(config, await asyncio.to_thread(load_nodes, *places), partial(save_nodes, *places))
+    nodes.outlasts_data = keeps_copy(config.private_key)
+    if nodes.current.grown:
+        with suppress(OSError):  # a node with a full disk must still start
+            await save_nodes(*places, nodes.current)  # one of the two copies may be missing
+    return nodes
+
+
+async def _probe(config: Config, own: Keyring, epochs: SeenEpochs, node: NodeId, record: NodeRecord) -> Pong:
+    """``ports.Probe``. It has its own keys and connection, so a wrong address disturbs nothing."""
+    signer = Keyring(config.me, own.private, {config.me: [public_text(own.private)], node: record.public_keys})
+    mutual = None if config.mutual_tls == "off" else PeerTls(signer.private, signer.public_keys)
+    peers = HttpPeers(Codec(config.signed_cluster, config.me, signer, epochs), {node: record.url}, mutual=mutual)
+    try:
+        return cast(Pong, await peers.ask(node, Ping(), timeout_s=PROBE_S))
+    finally:
+        await peers.stop()
+
+
 def _bucket(config: Config) -> Bucket | None:
     if config.lfs_store is None:
         return None
@@ -282,14 +334,14 @@ def _bucket(config: Config) -> Bucket | None:
     return S3Bucket(config)
 
 
-def _transports(config: Config, codec: Codec, over_http: Transport) -> tuple[Transport, Transport | None]:
+def _transports(config: Config, nodes: Nodes, codec: Codec, over_http: Transport) -> tuple[Transport, Transport | None]:
     """The configured transport, and its fallback."""
     if config.transport == "amqp":
         assert config.amqp_url is not None, "checked by Config"
         broker = AmqpTransport(
             codec,
             url=config.amqp_url,
-            members=config.voters.nodes,
+            members=nodes,
             inspect_length=config.inspect_length,
             queue_type=config.queue_type,
         )

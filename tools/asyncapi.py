@@ -20,7 +20,7 @@ from broker.publisher import EXPIRATION_MS, NAMED_MAX, VERSIONED
 from broker.topology import DEAD_QUEUE, EXCHANGE, INSPECT_QUEUE, VHOST, Queue, Topology, inbox, replies, whole
 from node.protocol.epochs import JournalEpoch
 from node.protocol.ids import NodeId
-from node.protocol.messages import Prepare
+from node.protocol.messages import Claim, Prepare
 
 EXAMPLE = NodeId("node-1")
 INSPECT_LENGTH = 1000
@@ -218,7 +218,8 @@ def _single(kind: Kind) -> dict[str, Any]:
     messages = {"items": _tagged(kind), "minItems": 1, "maxItems": 1}
     summary = cleandoc(getdoc(kind.message) or "")
     about = _about(kind)
-    headers = _headers(about, list(about))
+    optional = ("version",) if kind.message is Claim else ()  # it names one only after a handover
+    headers = _headers(about, [name for name in about if name not in optional])
     return _message(kind.word, kind.name, summary, messages=messages, headers=headers, bytes_max=kind.bytes_max)
 
 

@@ -88,29 +88,31 @@ class SmartHttp:
             _check_method(exchange, "GET", "HEAD")
             service = _service(scope["query_string"])
             shows = service != "git-upload-pack" or _protocol_version(exchange) != 2
-            await self._admit(exchange, scope, name, service, shows=shows)
+            name, _ = await self._admit(exchange, scope, name, service, shows=shows)
             await self._advertise(exchange, name, service)
         elif what in GIT:
             exchange.log_entry.route = "push" if what == "git-receive-pack" else "clone"
             _check_method(exchange, "POST")
             _check_media_type(exchange, what)
-            await self._serve(exchange, scope, name, what, await self._admit(exchange, scope, name, what))
+            name, by = await self._admit(exchange, scope, name, what)
+            await self._serve(exchange, scope, name, what, by)
         else:
             raise git_problem("dumb-http")
 
     async def _admit(
         self, exchange: GitExchange, scope: Scope, name: RepositoryName, service: str, *, shows: bool = True
-    ) -> Credential:
+    ) -> tuple[RepositoryName, Credential]:
         """Who asks. Raises ``AccessRefused``. ``shows``: the answer has refs or objects, so the log has a line for it. The
         first question of version 2 shows neither."""
         access, by = self._service.access, await self._credential(scope)
-        who = await admitted(access, by, GIT[service], name.key, scope, self.rate_limiter)
+        name = await access.resolve(name, by)
+        who = await admitted(access, by, GIT[service], name, scope, self.rate_limiter)
         exchange.client = client_of(access, who, scope)
-        exchange.warning = warning(who, access.today)
+        exchange.warning = warning(who, access.now)
         self.rate_limiter.count(exchange.client)
         if shows:
             note(access, who, service, name.key, scope, reads=service == "git-upload-pack")
-        return by
+        return name, by
 
     async def _credential(self, scope: Scope) -> Credential:
         given = [value.decode("latin-1") for header, value in scope["headers"] if header == b"authorization"]
@@ -135,7 +137,7 @@ class SmartHttp:
 
             async def read() -> Register:
                 """Access is decided again: the client chooses when its request ends, and may have lost the right by then."""
-                await self._service.access.require(await self._credential(scope), GIT[what], name.key)
+                await self._service.access.require(await self._credential(scope), GIT[what], name)
                 return await reads.read(self._service, exchange, name, fresh)
 
             await upload_pack(exchange, self._service, self._config, self.budget, version, read)

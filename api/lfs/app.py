@@ -65,6 +65,7 @@ class Lfs:
                 if exchange.method not in handlers:
                     raise problem("method-not-allowed", headers={"Allow": ", ".join(handlers)})
                 by = await self._service.access.credential(secret_of(shown(scope), basic=True), tickets=True)
+                name = await self._service.access.resolve(name, by)
                 call = Call(self._service, self._config, self._rate_limiter, scope, exchange, name, by)
                 return await handlers[exchange.method](call, *found.groups())
         raise problem("no-such-path", "Git LFS has no such path")

@@ -40,7 +40,11 @@ async def batch(call: Call) -> None:
         raise problem("invalid-request", "the only transfer here is basic")
     register, files = await call.register(), [LargeFile(Digest(each.oid), each.size) for each in asked.objects]
     link = action(call.service.access, call.by, call.name, asked.operation, _url(call), *shown(call.scope))
-    refusals = await _uploads(call, register, files) if asked.operation == "upload" else _downloads(register, files)
+    refusals = (
+        await _uploads(call, register, files)
+        if asked.operation == "upload"
+        else _downloads(call.service.access.snapshot.lists.shown(register), register, files)
+    )
     answers = []
     for file in files:
         answer: dict[str, Any] = {"oid": file.sha256, "size": file.size_bytes}
@@ -59,8 +63,8 @@ async def _uploads(call: Call, register: Register, files: list[LargeFile]) -> di
     return {file: (what.kind.status, what.detail) if what else None for file, what in problems.items()}
 
 
-def _downloads(register: Register, files: list[LargeFile]) -> dict[LargeFile, tuple[int, str] | None]:
-    absent = 404, f"{register.name} does not have this large file: whoever has it can run git lfs push --all origin"
+def _downloads(name: str, register: Register, files: list[LargeFile]) -> dict[LargeFile, tuple[int, str] | None]:
+    absent = 404, f"{name} does not have this large file: whoever has it can run git lfs push --all origin"
     return {file: None if file.sha256 in register.files else absent for file in files}
 
 

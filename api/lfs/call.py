@@ -40,7 +40,7 @@ class Call:
     async def admit(self, right: Right, what: str = "") -> Who:
         """Before a body is read, or the repository is looked up. ``what`` is for the log of reads."""
         access = self.service.access
-        who = await admitted(access, self.by, right, self.name.key, self.scope, self.rate_limiter)
+        who = await admitted(access, self.by, right, self.name, self.scope, self.rate_limiter)
         self.exchange.client = client_of(access, who, self.scope)
         self.rate_limiter.count(self.exchange.client)
         if what:

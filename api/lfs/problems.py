@@ -5,10 +5,10 @@ from dataclasses import replace
 
 from api.git import problems as git
 from api.problems import Problem, ProblemType, problem
-from node.ports.errors import BucketUnavailable, DiskFull, FileRefused, FileTooLarge, StorageError
+from node.ports.errors import BucketUnavailable, DiskFull, FileRefused, FileTooLarge, QuotaExceeded, StorageError
 from node.protocol.names import BadIdentifier
 
-FAILURES = (*git.FAILURES, FileRefused, BadIdentifier)
+FAILURES = (*git.FAILURES, FileRefused, QuotaExceeded, BadIdentifier)
 
 LFS_KINDS = {
     kind.slug: kind
@@ -34,6 +34,8 @@ def problem_of(error: Exception) -> Problem:
     match error:
         case FileTooLarge():
             return problem("body-too-large", str(error))
+        case QuotaExceeded():
+            return problem("quota-exceeded", str(error))
         case FileRefused():
             return lfs_problem("not-taken", str(error))
         case BadIdentifier():

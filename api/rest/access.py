@@ -32,8 +32,10 @@ from api.rest.tagged import TaggedRoute
 from node.access.log import RecordChange, concerns, makers_of
 from node.access.records import REGISTER, Record, as_json, check_name, encode, for_logs
 from node.access.records import Name as RecordName
-from node.access.rules import CLUSTER, Right, Who, right_of, roles_of
+from node.access.ref_patterns import LIMIT_PATTERNS_MAX
+from node.access.rules import CLUSTER, Right, Who, right_of, right_to_record, roles_of
 from node.access.snapshot import Snapshot
+from node.access.tokens import MINUTES_MAX
 from node.config import Config
 from node.ports.service import Consistency, Service, TokenRequest
 from node.protocol.names import RepositoryName, check_owner
@@ -57,6 +59,10 @@ class _TokenBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     may: Literal["read", "write", "all"] | msgspec.UnsetType = msgspec.UNSET
     days: Annotated[int, msgspec.Meta(ge=1, le=36_500)] | msgspec.UnsetType | None = msgspec.UNSET
     rotate: bool = False
+    minutes: Annotated[int, msgspec.Meta(ge=1, le=MINUTES_MAX)] | msgspec.UnsetType = msgspec.UNSET
+    refs: Annotated[tuple[str, ...], msgspec.Meta(min_length=1, max_length=LIMIT_PATTERNS_MAX)] | msgspec.UnsetType = (
+        msgspec.UNSET
+    )
 
 
 TOKEN_BODY = {
@@ -74,6 +80,19 @@ TOKEN_BODY = {
         "days": {
             "anyOf": [{"type": "integer", "minimum": 1, "maximum": 36_500}, {"type": "null"}],
             "description": "How long it works; null: it does not end. An account's works for a year if this is not given.",
+        },
+        "minutes": {
+            "type": "integer",
+            "minimum": 1,
+            "maximum": MINUTES_MAX,
+            "description": "How long it works; not with days.",
+        },
+        "refs": {
+            "type": "array",
+            "items": {"type": "string"},
+            "minItems": 1,
+            "maxItems": LIMIT_PATTERNS_MAX,
+            "description": "The only refs that it may write, such as refs/heads/bot/*. Default: any; with rotate, as before.",
         },
         "rotate": {"type": "boolean", "description": "Replace the token of that name. The old one works for another day."},
     },
@@ -177,6 +196,8 @@ class AccessRoutes:
             may=str(who.may),
             cluster_admin=right_of(access.snapshot, who, CLUSTER) >= Right.ADMIN,
             ends=who.ends,
+            expires_at=who.expires_at,
+            refs=list(who.refs),
         )
         return answer(shown)
 
@@ -204,7 +225,9 @@ class AccessRoutes:
         all_ = is_admin(access, request)
         changes = [each for each in page.changes if about is None or concerns(each, about)]
         if not all_:
-            changes = [each for each in changes if right_of(access.snapshot, request.state.who, each.name) >= Right.ADMIN]
+            changes = [
+                each for each in changes if right_to_record(access.snapshot, request.state.who, each.name) >= Right.ADMIN
+            ]
             changes = [each for each in changes if makers_of(each) <= {request.state.who.holder}]  # names of hooks are reused
             created = {name: await self._created_ms(name) for name in {each.name for each in changes}}
             changes = [each for each in changes if each.at_ms >= created[each.name]]
@@ -217,7 +240,15 @@ class AccessRoutes:
         """Since when the record refers to the current bearer of its name. An earlier repository may have had another owner."""
         if "/" not in name:
             return 0
-        first = await self._service.history(RepositoryName.parse(name), 0, 1)
+        lists = self._service.access.snapshot.lists
+        if listing := lists.get(lists.id_of(name)):
+            if not lists.holder(name):
+                return inf
+            if listing.last:
+                return listing.last.at_ms
+        elif lists.complete:
+            return inf
+        first = await self._service.history(lists.resolve(RepositoryName.parse(name)), 0, 1)
         return first[0].change.requests[0].at_ms if first else inf
 
     async def of_repository(self, request: Request, name: Name) -> Response:
@@ -226,9 +257,9 @@ class AccessRoutes:
         access = self._service.access
         await access.ask()
         roles = [
-            Role(who=who, may=str(right), because=why) for who, right, why in roles_of(access.snapshot, name.key, access.today)
+            Role(who=who, may=str(right), because=why) for who, right, why in roles_of(access.snapshot, name.key, access.now)
         ]
-        return answer(RepositoryAccess(repo_id=register.name, access=roles))
+        return answer(RepositoryAccess(repo_id=access.snapshot.lists.shown(register), access=roles))
 
     async def change(self, request: Request) -> Response:
         """Change accounts, groups, tokens and rights; answered when a quorum of nodes has it on disk."""
@@ -242,11 +273,25 @@ class AccessRoutes:
         wish = decode_json(await self._body(request), _TokenBody)
         days = (None if "/" in wish.holder else DAYS) if isinstance(wish.days, msgspec.UnsetType) else wish.days
         may = None if isinstance(wish.may, msgspec.UnsetType) else wish.may
-        made = await self._service.create_token(by(request), TokenRequest(wish.holder, wish.name, may, days, wish.rotate))
+        minutes = None if isinstance(wish.minutes, msgspec.UnsetType) else wish.minutes
+        refs = None if isinstance(wish.refs, msgspec.UnsetType) else wish.refs
+        if minutes and wish.days is not msgspec.UNSET:
+            raise problem("bad-record", "Give either days or minutes.")
+        asked = TokenRequest(wish.holder, wish.name, may, days, wish.rotate, minutes, refs, wish.days is msgspec.UNSET)
+        made = await self._service.create_token(by(request), asked)
         note(request, made.outcome)
         if refused := not_committed(made.outcome):
             return refused
-        return answer(TokenMade(token=made.secret, name=made.name, may=made.token.may, ends=made.token.ends), 201)
+        token = made.token
+        shown = TokenMade(
+            token=made.secret,
+            name=made.name,
+            may=token.may,
+            ends=token.ends,
+            expires_at=token.expires_at,
+            refs=list(token.refs),
+        )
+        return answer(shown, 201)
 
     async def _body(self, request: Request) -> bytes:
         check_media_type(request)
@@ -256,7 +301,7 @@ class AccessRoutes:
 def _editable(access: Snapshot, who: Who, after: str, count: int) -> list[str]:
     """The next records that the caller may edit. In a thread: there may be 100,000."""
     names = (name for name in sorted(access.records) if name > after)
-    return list(islice((name for name in names if right_of(access, who, check_name(name)) >= Right.ADMIN), count))
+    return list(islice((name for name in names if right_to_record(access, who, check_name(name)) >= Right.ADMIN), count))
 
 
 def _fitting(records: Mapping[str, Record], names: Sequence[str]) -> Sequence[str]:

@@ -113,6 +113,8 @@ class HealthRoutes:
             ssh=state.ssh,
             history_whole=state.history_whole,
             clock_skew_s=state.clock_skew_s,
+            repositories=state.repositories,
+            without_quorum=state.without_quorum,
             lfs_missing=state.lfs_missing,
             lfs_store=state.lfs_store,
             lfs_store_problem=state.lfs_store_problem,
@@ -128,6 +130,8 @@ class HealthRoutes:
         state, access = self._service.state(), self._service.access
         if not state.ready or (role == "write" and not state.write_ready):
             kind, reason = "not-ready", "no write quorum is reachable" if state.ready else "the node is starting"
+        elif state.unrestored:
+            kind, reason = "not-ready", "the node is restoring its repositories"
         elif access.known or await access.ask():
             return answer(Ready(role=role))
         else:

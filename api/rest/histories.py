@@ -4,7 +4,7 @@ from base64 import b64encode
 from collections.abc import Sequence
 
 from api.rest.schemas.common import at
-from api.rest.schemas.history import CertificateState, Entry, HistoryAnswer, SignatureBy, Submission, Update
+from api.rest.schemas.history import CertificateState, Entry, HandoverState, HistoryAnswer, SignatureBy, Submission, Update
 from node.protocol.certificate import Certificate, SignedVote
 from node.protocol.change import Request
 from node.protocol.messages import HistoryEntry
@@ -44,6 +44,7 @@ def entry_of(entry: HistoryEntry) -> Entry:
         committed_at=at(entry.committed_at_ms),
         requests=[_submission(request) for request in change.requests],
         certificate=None if entry.certificate is None else _certificate(entry.certificate),
+        handover=HandoverState.model_validate(change.handover, from_attributes=True) if change.handover else None,
     )
 
 

@@ -1,6 +1,6 @@
 """``/hooks``: webhooks over REST. No answer has the path of a hook's URL, which may be a secret."""
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 from fastapi import APIRouter, Depends, Path, Request, Response
@@ -32,6 +32,7 @@ class _HookBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     name: str
     url: str
     repos: Annotated[tuple[str, ...], msgspec.Meta(min_length=1, max_length=PATTERNS_MAX)]
+    format: Literal["gitquorum", "github", "slack"] = "gitquorum"
 
 
 HOOK_BODY = {
@@ -49,6 +50,7 @@ HOOK_BODY = {
             "maxItems": PATTERNS_MAX,
             "description": "acme/web, acme/* or *, in lower case. The caller needs admin on each.",
         },
+        "format": {"enum": ["gitquorum", "github", "slack"], "description": "Of its events. Default: gitquorum."},
     },
     "example": {"name": "ci", "url": "https://ci.example.org/git-events", "repos": ["alice/*"]},
 }
@@ -100,7 +102,8 @@ class HookRoutes:
         check_media_type(request)
         body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
         wish = decode_json(body, _HookBody)
-        made = await self._service.hooks.add(by(request), wish.name, wish.url, wish.repos)
+        format_ = None if wish.format == "gitquorum" else wish.format
+        made = await self._service.hooks.add(by(request), wish.name, wish.url, wish.repos, format_)
         if refused := not_committed(made.outcome):
             return refused
         return answer(HookMade(name=wish.name, target=made.hook.target, repos=list(made.hook.repos), secret=made.secret), 201)
@@ -110,7 +113,7 @@ class HookRoutes:
         return changed_answer(await self._service.hooks.remove(by(request), hook))
 
     async def test(self, request: Request, hook: HookPath) -> Response:
-        """Send an event of the type hook.test from this node, and wait up to 10 s for the receiver."""
+        """Send a test event from this node, and wait up to 10 s for the receiver."""
         reception = await self._service.hooks.test(by(request), hook)
         return answer(HookTested(name=hook, ok=reception.ok, status=reception.status or None, detail=reception.said))
 
@@ -121,6 +124,7 @@ def _shown(state: HookState) -> HookShown:
         name=state.name,
         target=hook.target,
         repos=list(hook.repos),
+        format=hook.format or "gitquorum",
         by=hook.by,
         since=at(hook.since),
         waiting=state.waiting,

@@ -51,5 +51,6 @@ def check_outcome(key: str | None, content: Content, outcome: Outcome) -> None:
     asked = [request for request in outcome.change.requests if request.key == key]
     if not asked:
         return
-    if Content(outcome.change.kind, outcome.change.repository, asked[0].head) != content:
+    kind = ChangeKind.DELETE if outcome.change.kind is ChangeKind.LABEL else outcome.change.kind  # into the trash
+    if Content(kind, content.repository, asked[0].head) != content:
         raise problem("key-reused")

@@ -21,10 +21,10 @@ from api.rest.schemas.problems import ProblemDocument
 COMMON_PROBLEMS: tuple[str, ...] = ("bad-framing", "not-acceptable", "request-timeout", "target-too-long", "invalid-request")
 COMMON_PROBLEMS += ("wrong-host", "headers-too-large", "internal-error", "busy")
 COMMON_PROBLEMS += ("bad-header", "unauthenticated", "forbidden", "access-unknown", "too-many-requests")
-READ_PROBLEMS = ("read-unavailable", "storage-failed", *COMMON_PROBLEMS)
+READ_PROBLEMS = ("read-unavailable", "no-answer", "storage-failed", *COMMON_PROBLEMS)
 FRESHNESS_PROBLEMS = ("version-not-reached", *READ_PROBLEMS)
 """For reads that accept the two headers of ``freshness``."""
-WRITE_PROBLEMS = ("quorum-not-reached", "storage-failed", *COMMON_PROBLEMS)
+WRITE_PROBLEMS = ("quorum-not-reached", "no-answer", "storage-failed", *COMMON_PROBLEMS)
 BODY_PROBLEMS = ("malformed-json", "body-too-large", "unsupported-media-type", "key-reused")
 
 HEADERS: Mapping[str, tuple[str, str]] = {

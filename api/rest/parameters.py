@@ -10,6 +10,7 @@ from typing import Annotated, Any
 
 from fastapi import Depends, Header, Path, Query, Request
 
+from api.authorization import named
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, VERSION_MAX, Freshness, freshness_of
 from api.problems import problem
 from node.ports.service import Consistency
@@ -32,11 +33,12 @@ def _name_schema(what: str, pattern: str = NAME_PATTERN) -> dict[str, Any]:
 
 
 async def repository_name(
+    request: Request,
     owner: Annotated[str, Path(examples=["alice"], **_name_schema("Owner of the repository."))],
     repo: Annotated[str, Path(examples=["project"], **_name_schema("Name of the repository, in any case.", REPO_PATTERN))],
 ) -> RepositoryName:
     """Both parts of the path; ``NameRefused`` becomes 422."""
-    return RepositoryName.parse(f"{owner}/{repo}")
+    return named(request)
 
 
 Name = Annotated[RepositoryName, Depends(repository_name)]

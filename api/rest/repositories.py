@@ -6,8 +6,10 @@ with ``Service.read``, so all of them have the requested consistency. The list i
 
 import asyncio
 import heapq
+from dataclasses import replace
+from typing import Annotated, Literal
 
-from fastapi import APIRouter, Depends, Request, Response
+from fastapi import APIRouter, Depends, Query, Request, Response
 
 from api.authorization import by, client_of, is_admin, visitor
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, Freshness, position_headers
@@ -32,6 +34,7 @@ from api.rest.parameters import (
     read_cursor,
     write_cursor,
 )
+from api.rest.schemas.common import at
 from api.rest.schemas.history import HistoryAnswer
 from api.rest.schemas.outcomes import Created, Deleted, Edited, Marked, Parent, Unsettled
 from api.rest.schemas.repositories import (
@@ -49,12 +52,14 @@ from api.rest.schemas.repositories import (
     SweepState,
 )
 from api.rest.tagged import TaggedRoute
+from node.access.lists import asked_of
+from node.access.records import REGISTER
 from node.access.rules import Right, Who, right_of
 from node.config import Config
 from node.ports.lfs import Forked
 from node.ports.service import Consistency, Service
 from node.protocol.change import ChangeKind
-from node.protocol.ids import RefName
+from node.protocol.ids import RefName, RepoId
 from node.protocol.names import RESTORE_KEY_PREFIX, RepositoryName, check_repo_id, check_writable_ref
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
@@ -66,6 +71,7 @@ LISTS_MAX = 4
 REFS_INLINE_MAX = 5_000
 """More refs than this are sorted in a thread."""
 
+Permanent = Annotated[Literal["true", "false"], Query(description="Bypass the trash.")]
 
 EDIT_BODY = {
     "title": "EditRepository",
@@ -115,7 +121,15 @@ class RepositoryRoutes:
             openapi_extra=create_body(),
             responses=documented(
                 {201: Created, 202: Unsettled},
-                ("bad-name", "repository-exists", "repository-absent", "read-unavailable", *BODY_PROBLEMS, *WRITE_PROBLEMS),
+                (
+                    "bad-name",
+                    "repository-exists",
+                    "repository-absent",
+                    "quota-exceeded",
+                    "read-unavailable",
+                    *BODY_PROBLEMS,
+                    *WRITE_PROBLEMS,
+                ),
                 headers={202: ("Location",), 201: (VERSION_HEADER, DIGEST_HEADER)},
             ),
         )
@@ -132,7 +146,7 @@ class RepositoryRoutes:
             self.delete,
             methods=["DELETE"],
             operation_id="deleteRepository",
-            dependencies=nothing,
+            dependencies=[Depends(only("permanent"))],
             responses=documented(
                 {200: Deleted, 202: Unsettled},
                 ("bad-name", "repository-absent", "key-reused", *WRITE_PROBLEMS),
@@ -209,7 +223,10 @@ class RepositoryRoutes:
         match outcome.kind:
             case OutcomeKind.COMMITTED:
                 return answer(
-                    Created(**committed(name, outcome, self._config.me), parent=_parent(forked) if forked else None),
+                    Created(
+                        **committed(name, outcome, self._config.me),
+                        parent=_parent(forked, self._shown(forked.parent)) if forked else None,
+                    ),
                     201,
                     _version(outcome),
                 )
@@ -224,17 +241,21 @@ class RepositoryRoutes:
                     repo_id=str(name),
                 )
 
-    async def delete(self, request: Request, name: Name, idempotency_key: KeyHeader = None) -> Response:
-        """Delete a repository: its refs are gone when this is answered, its history stays."""
+    async def delete(
+        self, request: Request, name: Name, idempotency_key: KeyHeader = None, permanent: Permanent = "false"
+    ) -> Response:
+        """Delete a repository: into the trash if the cluster has one. Otherwise its refs are gone, and its history stays."""
         key = key_of(request)
-        content = Content(ChangeKind.DELETE, name.key)
+        content = Content(ChangeKind.DELETE, asked_of(name).key)
         self._keys.check(_of(request, key), content)
-        outcome = await self._service.delete(name, by=by(request), key=key)
+        outcome = await self._service.delete(name, by=by(request), key=key, permanent=permanent == "true")
         note(request, outcome)
         check_outcome(key, content, outcome)
         match outcome.kind:
             case OutcomeKind.COMMITTED:
-                return answer(Deleted(**committed(name, outcome, self._config.me)), 200, _version(outcome))
+                listing = self._service.access.snapshot.lists.get(name.key)
+                until = at(listing.until_ms) if listing and listing.state == "trash" else None
+                return answer(Deleted(**committed(name, outcome, self._config.me), expires_at=until), 200, _version(outcome))
             case OutcomeKind.UNKNOWN:
                 return unsettled(name, outcome)
             case OutcomeKind.ABORTED:
@@ -281,37 +302,49 @@ class RepositoryRoutes:
 
     # ------------------------------------------------------------ reads
 
+    def _shown(self, register: Register) -> str:
+        return self._service.access.snapshot.lists.shown(register)
+
     async def _read(self, request: Request, name: RepositoryName, fresh: Freshness) -> Register:
         client = client_of(self._service.access, request.state.who, request.scope)
         return await self._service.read(name, fresh.consistency, fresh.at_least, client=client)
 
     async def index(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
-        """Existing repositories, as this node knows them (always local)."""
+        """Existing repositories, each as one of its voters knows it (always local). Version 0: no voter answers."""
         after = read_cursor(cursor)
         if after:
             _check_cursor_key(after)
         who = await visitor(self._service.access, by(request))
-        async with self._listing:
-            found = await self._readable(who, after, limit + 1)
+        found = await self.readable(who, after, limit + 1)
         shown = [_listed(register) for register in found[:limit]]
-        following = write_cursor(found[limit - 1].repository) if len(found) > limit else None
+        following = write_cursor(found[limit - 1].name.lower()) if len(found) > limit else None
         headers = read_headers(None, Consistency.LOCAL)
         if following is not None:
             headers |= link_next(request, cursor=following, limit=limit)
         return answer(RepositoryPage(repositories=shown, next=following), headers=headers)
 
+    async def readable(self, who: Who, after: str, count: int) -> list[Register]:
+        async with self._listing:
+            return await self._readable(who, after, count)
+
     async def _readable(self, who: Who, after: str, count: int) -> list[Register]:
         """The next repositories that the caller may read. The others are skipped here: a page that ended at one of them would
         give its name away."""
+
+        def readable(repository: RepoId) -> bool:
+            access = self._service.access
+            if repository == REGISTER.key and access.open and access.snapshot.lists.enabled:
+                return False  # clients of an open cluster expect only what they have created
+            return right_of(access.snapshot, who, repository) >= Right.FETCH
+
         found: list[Register] = []
         size = count
         while len(found) < count:
-            page = await self._service.repositories(after, size)
-            access = self._service.access.snapshot
-            found += (register for register in page if right_of(access, who, register.repository) >= Right.FETCH)
+            page = await self._service.repositories(after, size, readable)
+            found += (register for register in page if readable(register.repository))
             if len(page) < size:
                 break
-            after, size = page[-1].repository, PAGE_MAX
+            after, size = page[-1].name.lower(), PAGE_MAX
         return found[:count]
 
     async def show(self, request: Request, name: Name, fresh: Fresh) -> Response:
@@ -320,7 +353,7 @@ class RepositoryRoutes:
         size = await self._service.size_bytes(name)
         path = self._config.data_dir / f"{register.name}.git"
         shown = Repository(
-            repo_id=register.name,
+            repo_id=self._shown(register),
             head=register.head,
             version=register.position.version,
             digest=register.position.digest,
@@ -358,7 +391,7 @@ class RepositoryRoutes:
             headers |= link_next(request, cursor=following, limit=limit)
         states = [RefState(name=ref, oid=register.refs[ref].oid, peeled=register.refs[ref].peeled) for ref in names[:limit]]
         shown = RefPage(
-            repo_id=register.name, version=register.position.version, head=register.head, refs=states, next=following
+            repo_id=self._shown(register), version=register.position.version, head=register.head, refs=states, next=following
         )
         return answer(shown, headers=headers)
 
@@ -376,7 +409,7 @@ class RepositoryRoutes:
             for replica in await self._service.replicas(name)
         ]
         position = register.position
-        shown = Replicas(repo_id=register.name, version=position.version, digest=position.digest, replicas=states)
+        shown = Replicas(repo_id=self._shown(register), version=position.version, digest=position.digest, replicas=states)
         return answer(shown, headers=read_headers(register, fresh.consistency))
 
     async def swept(self, request: Request, name: Name, fresh: Fresh) -> Response:
@@ -384,7 +417,7 @@ class RepositoryRoutes:
         register = await self._read(request, name, fresh)
         packs = register.needs(0).packs
         shown = SweepState(
-            repo_id=register.name,
+            repo_id=self._shown(register),
             marked=register.marked,
             running=bool(register.marked_packs),
             packs=len(packs),
@@ -408,7 +441,7 @@ class RepositoryRoutes:
             for entry in await self._service.history(name, since, limit, earlier=is_admin(self._service.access, request))
             if entry.change.position.version <= register.position.version
         ]
-        shown = await asyncio.to_thread(history_page, register, entries)
+        shown = await asyncio.to_thread(history_page, replace(register, name=self._shown(register)), entries)
         headers = read_headers(register, fresh.consistency)
         if shown.next is not None:
             headers |= link_next(request, since=shown.next, limit=limit)
@@ -427,11 +460,11 @@ def _branch(text: str) -> RefName:
     return head
 
 
-def _parent(forked: Forked) -> Parent:
+def _parent(forked: Forked, name: str) -> Parent:
     parent = forked.parent
     branches, tags = (sum(ref.startswith(kind) for ref in parent.refs) for kind in ("refs/heads/", "refs/tags/"))
     return Parent(
-        repo_id=parent.name,
+        repo_id=name,
         version=parent.position.version,
         branches=branches,
         tags=tags,

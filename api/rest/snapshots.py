@@ -1,6 +1,7 @@
 """``/snapshots``: all that a cluster stores, with its proofs; for ``gitquorum backup`` and ``gitquorum restore``.
 
 Not part of the public API, so not in its document: the answers are the protocol's own values. Only a cluster admin may ask.
+Repositories are given by id. ``/-/copies`` maps ids to names, and shows this node's own copies to ``gitquorum dataloss``.
 """
 
 import asyncio
@@ -12,10 +13,9 @@ from fastapi import APIRouter, Depends, Response
 from api.problems import problem
 from api.rest.parameters import HistoryLimit, Name, Since, only
 from api.streams import ByteStream
-from node.config import Config
 from node.ports.large_files import as_far_as_it_goes
+from node.ports.routing import require_local
 from node.ports.service import Service
-from node.ports.snapshots import Signers
 from node.protocol.ids import Digest, NodeId
 from node.protocol.snapshot import Snapshot
 
@@ -26,12 +26,13 @@ LINES = "application/x-ndjson"
 class SnapshotRoutes:
     """The routes; ``router`` is what the application includes."""
 
-    def __init__(self, service: Service, config: Config) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
-        self._config = config
         self.router = APIRouter(include_in_schema=False)
         one = "/snapshots/{owner}/{repo}"
         for path, endpoint, parameters in (
+            ("/-/copies", self.copies, ("after", "name", "fresh")),
+            ("/-/copies/{owner}/{repo}", self.stored_refs, ()),
             ("/snapshots", self.signers, ()),
             ("/snapshots/{member}", self.known, ("since",)),
             (one, self.snapshot, ("unless",)),
@@ -43,19 +44,28 @@ class SnapshotRoutes:
 
     async def signers(self) -> Response:
         """The members with their public keys, and the highest cluster level of what this node may serve."""
-        keys = {NodeId(member.id): (*member.public_keys, *member.retired_keys) for member in self._config.members}
-        return _json(
-            {**msgspec.to_builtins(Signers(self._config.cluster, keys)), "level": self._service.state().levels.sending}
-        )
+        return _json({**msgspec.to_builtins(self._service.snapshots.signers), "level": self._service.state().levels.sending})
+
+    async def copies(self, after: str = "", name: str = "", fresh: bool = False) -> Response:
+        """A page of the list of repositories, with what this node stores of each."""
+        if (page := await self._service.snapshots.copies(after, name=name, fresh=fresh)) is None:
+            raise problem("no-such-path", "This cluster has no list of repositories: every node stores all of them.")
+        return _json(page)
+
+    async def stored_refs(self, name: Name) -> Response:
+        """The refs of this node's own copy."""
+        refs = (await self._service.snapshots.stored(name.key)).refs
+        return await asyncio.to_thread(lambda: _json({ref: value.oid for ref, value in refs.items()}))
 
     async def known(self, member: str, since: Since = 0) -> Response:
-        """A page of the repositories that one member knows. This node may have missed a creation; a majority has not."""
-        if member not in self._config.voters.nodes:
+        """A page of all ids. Without a list of repositories, only of those that this member knows."""
+        if member not in self._service.snapshots.signers.keys:
             raise problem("no-such-path")
         return _json(await self._service.snapshots.known(NodeId(member), since))
 
     async def snapshot(self, name: Name, unless: str = "") -> Response:
         """The present value, one page a line; 204 if ``unless`` is the digest of its position. Capitals do not count."""
+        await require_local(name.key)
         snapshots = self._service.snapshots
         register = await snapshots.present(name.key)
         if register.position.digest == unless:
@@ -64,11 +74,13 @@ class SnapshotRoutes:
 
     async def changes(self, name: Name, since: Since = 0, limit: HistoryLimit = 16) -> Response:
         """Whole changes in this node's history, one a line."""
+        await require_local(name.key)
         entries = await self._service.history(name, since, limit, earlier=True)
         return _stream(_lines(entry.change for entry in entries), LINES)
 
     async def pack(self, name: Name, pack: str) -> Response:
         """A pack, and then its index."""
+        await require_local(name.key)
         chunks = await self._service.snapshots.pack(name.key, pack)
         if chunks is None:
             raise problem("no-such-path", "The repository has no such pack any more: take a newer snapshot.")
@@ -76,6 +88,7 @@ class SnapshotRoutes:
 
     async def file(self, name: Name, sha256: str) -> Response:
         """A large file. It ends early if it cannot be had: the reader knows the size."""
+        await require_local(name.key)
         listed = (await self._service.snapshots.present(name.key)).files.get(Digest(sha256))
         if listed is None:
             raise problem("no-such-path", "The repository has no such file any more: take a newer snapshot.")

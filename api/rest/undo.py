@@ -70,7 +70,10 @@ class UndoRoutes:
         if following is not None:
             headers |= link_next(request, ref=ref, until=following, limit=limit)
         changes = await asyncio.to_thread(lambda: [_shown(entry) for entry in entries])
-        return answer(Reflog(repo_id=register.name, entries=changes, next=following), headers=headers)
+        return answer(
+            Reflog(repo_id=self._service.access.snapshot.lists.shown(register), entries=changes, next=following),
+            headers=headers,
+        )
 
     async def restore(self, request: Request, name: Name) -> Response:
         """Give a ref a former value. This is a push: protection, pre_receive and webhooks apply."""

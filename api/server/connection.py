@@ -241,6 +241,8 @@ class Connection(HttpToolsProtocol):
     def on_headers_complete(self) -> None:
         if flaw := framing_flaw(self.parser.get_method(), self.parser.get_http_version(), self.headers):
             raise self._refusing("bad-framing", flaw)
+        if self._encrypted:
+            self.scope["extensions"] = {"mutual_tls": {}} if self.transport.get_extra_info("mutual_tls") else {}
         # The answer's task starts at the next turn of the loop; by then the phase may be ANSWER already.
         super().on_headers_complete()
         self._enter(ConnectionPhase.BODY)

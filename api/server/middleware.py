@@ -7,6 +7,7 @@ What is below HTTP semantics (framing, slow clients, crowds) was validated befor
 
 import asyncio
 import re
+from collections.abc import Callable
 from http import HTTPStatus
 from time import monotonic
 from urllib.parse import unquote_to_bytes
@@ -22,17 +23,20 @@ from api.hosts import check_host
 from api.problems import Problem, problem, request_id_of
 from api.request_log import RequestLog, RequestLogEntry, log_entry_of
 from node.access.edit import HookAbsent, HookExists, TokenExists
+from node.access.naming import NameTaken
 from node.access.records import RecordRefused
 from node.config import Config
 from node.ports.errors import (
     AccessRefused,
     Busy,
     FetchBroke,
+    QuotaExceeded,
     ReadUnavailable,
     RepositoryAbsent,
     StorageError,
     VersionNotReached,
 )
+from node.ports.levels import UpgradeRefused
 from node.protocol.names import NameRefused
 
 log = structlog.get_logger(__name__)
@@ -45,12 +49,21 @@ class RequestMiddleware:
     """Wraps one application. With ``rest``, the node's configuration, it is one that answers in JSON only: who accepts none is
     refused, and who calls the node by a strange name."""
 
-    def __init__(self, app: ASGIApp, request_log: RequestLog, route: str = "rest", *, rest: Config | None = None) -> None:
+    def __init__(
+        self,
+        app: ASGIApp,
+        request_log: RequestLog,
+        route: str = "rest",
+        *,
+        rest: Config | None = None,
+        explain: Callable[[Exception, Scope], Response] | None = None,
+    ) -> None:
         """``route``: what its requests count as, unless the application knows better."""
         self._app = app
         self._request_log = request_log
         self._route = route
         self._rest = rest
+        self._explain = explain or explained
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
@@ -77,7 +90,7 @@ class RequestMiddleware:
             if log_entry.status:
                 log_entry.tell("failed", "the answer broke off")
                 raise  # half an answer is out: uvicorn logs, and cuts the connection
-            await explained(error, scope)(scope, receive, answer)
+            await self._explain(error, scope)(scope, receive, answer)
         finally:
             self._request_log.end(log_entry, scope)
 
@@ -123,6 +136,10 @@ def as_problem(error: Exception) -> Problem:
             return error
         case AccessRefused():
             return refusal(error.decision)
+        case NameTaken() | UpgradeRefused():
+            return problem(
+                "repository-exists" if isinstance(error, NameTaken) else "upgrade-blocked", f"{_sentence(str(error))}."
+            )
         case TokenExists():
             return problem("token-exists", f"{_sentence(str(error))}.")
         case HookExists() | HookAbsent():
@@ -136,6 +153,8 @@ def as_problem(error: Exception) -> Problem:
         case ReadUnavailable():
             slug = "version-not-reached" if isinstance(error, VersionNotReached) else "read-unavailable"
             return problem(slug, f"{_sentence(str(error))}.", headers=position_headers(error.position))
+        case QuotaExceeded():
+            return problem("quota-exceeded", f"{_sentence(str(error))}.")
         case Busy():
             return problem("busy", f"{_sentence(str(error))}.")
         case StorageError() | FetchBroke():

@@ -22,6 +22,7 @@ from api.server.connection import Connection, Connections
 from api.server.limits import Limits
 from api.server.tls import TlsLayer
 from node.config import Config
+from node.crypto.peer_tls import PeerTls
 from node.crypto.tls import ServerCertificate
 
 BACKLOG = 1024
@@ -38,6 +39,7 @@ async def serve(
     *,
     connections: Connections | None = None,
     certificate: ServerCertificate | None = None,
+    peers: PeerTls | None = None,
     sockets: Sequence[socket.socket] | None = None,
     on_started: Callable[[], None] = lambda: None,
     on_draining: Callable[[], None] = lambda: None,
@@ -52,7 +54,7 @@ async def serve(
     """
     connections = connections or Connections(Limits.of(config))
     listening = list(sockets) if sockets is not None else [listen(config.host, config.port)]
-    server = FrontServer(app, connections, certificate, on_started, on_draining)
+    server = FrontServer(app, connections, certificate, peers, on_started, on_draining)
     watchers = [
         asyncio.create_task(ends(event), name="serve-stop")
         for event, ends in ((stop, server.stop_when), (cut, server.cut_when))
@@ -83,12 +85,14 @@ class FrontServer(uvicorn.Server):
         app: Any,
         connections: Connections,
         certificate: ServerCertificate | None,
+        peers: PeerTls | None,
         on_started: Callable[[], None],
         on_draining: Callable[[], None],
     ) -> None:
         self._on_draining = on_draining
         self._connections, limits = connections, connections.limits
         self._certificate = certificate
+        self._peers = peers
         self._on_started = on_started
         self._exits = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
@@ -111,7 +115,7 @@ class FrontServer(uvicorn.Server):
 
     def _accept(self, **uvicorns: Any) -> asyncio.Protocol:
         connection = Connection(**uvicorns, connections=self._connections)
-        return connection if self._certificate is None else TlsLayer(self._certificate.context, connection)
+        return connection if self._certificate is None else TlsLayer(self._certificate.context, connection, self._peers)
 
     async def stop_when(self, event: asyncio.Event) -> None:
         await event.wait()

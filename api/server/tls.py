@@ -13,7 +13,9 @@ from typing import Any
 import structlog
 
 from api.problems import raw_answer
+from node.crypto.peer_tls import ALPN, PeerTls
 
+HANDSHAKE_RECORD = 22
 RECORD_BYTES_MAX = 16 * 1024
 """More than that is never in one TLS record."""
 UNREAD_BYTES_MAX = 1024**2
@@ -25,8 +27,12 @@ log = structlog.get_logger(__name__)
 class TlsLayer(asyncio.Protocol, asyncio.Transport):
     """One connection's."""
 
-    def __init__(self, context: ssl.SSLContext, connection: asyncio.Protocol) -> None:
+    def __init__(self, context: ssl.SSLContext, connection: asyncio.Protocol, peers: PeerTls | None = None) -> None:
         super().__init__()
+        self._peers = peers
+        """Until the client's first message is complete."""
+        self._hello = bytearray()
+        self._mutual = False
         self._context = context
         self._connection = connection
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -53,6 +59,8 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
 
     def data_received(self, data: bytes) -> None:
         self._incoming.write(data)
+        if self._peers is not None and not self._choose_context(self._peers, data):
+            return
         try:
             received, ended = self._decrypted() if self._greeted or self._greet() else (b"", False)
         except ssl.SSLError as error:
@@ -80,6 +88,20 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         self._connection.resume_writing()
 
     # ------------------------------------------------------------ TLS
+
+    def _choose_context(self, peers: PeerTls, data: bytes) -> bool:
+        """Requires a node's certificate if the first record offers the nodes' protocol. False until that record is complete.
+
+        ``ssl`` cannot start to require certificates in mid-handshake. A client that is misjudged here gains nothing by it.
+        """
+        self._hello += data
+        if self._hello[0] == HANDSHAKE_RECORD and len(self._hello) < 5 + int.from_bytes(self._hello[3:5]):
+            return False
+        if ALPN.encode() in self._hello:
+            self._tls, self._mutual = peers.server().wrap_bio(self._incoming, self._outgoing, server_side=True), True
+        self._peers = None
+        self._hello.clear()
+        return True
 
     def _greet(self) -> bool:
         """Go on with the handshake. Returns whether it is over."""
@@ -167,4 +189,6 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         return self._inner.get_write_buffer_size()
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
+        if name == "mutual_tls":
+            return self._mutual
         return self._context if name == "sslcontext" else self._inner.get_extra_info(name, default)

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from time import monotonic
 
 from api.authorization import admitted, client_of, note
+from api.forwarding.upstream import Upstream
 from api.freshness import Freshness, freshness_of
 from api.git import reads
 from api.git.body import ClientGone
@@ -20,6 +21,7 @@ from api.ssh.channel import Channel
 from node.access.rules import Credential, Right, warning
 from node.config import Config
 from node.ports.errors import FetchRefused
+from node.ports.routing import Elsewhere
 from node.ports.service import Service
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
@@ -38,6 +40,7 @@ class SshContext:
     request_log: RequestLog
     budget: Budget
     rate_limiter: RateLimiter
+    upstream: Upstream | None = None
     requests: int = 0
     """Under way. A client that is only thinking has none."""
 
@@ -72,9 +75,9 @@ class Call:
         access, scope = ssh_context.service.access, self.channel.scope(log_entry)
         ssh_context.requests += 1
         try:
-            who = await admitted(access, self.by, self.right, self.name.key, scope, ssh_context.rate_limiter)
+            who = await admitted(access, self.by, self.right, self.name, scope, ssh_context.rate_limiter)
             exchange = self.channel.exchange(scope, pack=pack)
-            exchange.client, exchange.warning = client_of(access, who, scope), warning(who, access.today)
+            exchange.client, exchange.warning = client_of(access, who, scope), warning(who, access.now)
             ssh_context.rate_limiter.count(exchange.client)
             if shows:
                 note(access, who, f"ssh {self.program}", self.name.key, scope, reads=self.right is not Right.WRITE)
@@ -92,6 +95,9 @@ class Call:
         except asyncio.CancelledError:
             log_entry.tell("left", "the connection was closed")
             raise
+        except Elsewhere:
+            log_entry.route = "peer"  # the voter counts it
+            raise
         except Failed:
             raise
         except Exception as error:
@@ -107,7 +113,7 @@ class Call:
         return await reads.read(self.ssh_context.service, exchange, self.name, self.fresh)
 
     async def check(self) -> None:
-        await self.ssh_context.service.access.require(self.by, self.right, self.name.key)
+        await self.ssh_context.service.access.require(self.by, self.right, self.name)
 
 
 def not_found(reason: str) -> str:

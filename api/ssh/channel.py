@@ -34,6 +34,8 @@ class Channel:
         data.setblocking(False)
         exits.setblocking(False)
         self.address = address
+        self.client_url = config.client_url
+        """Of the node that the client connected to."""
         self._data = data
         self._exits = exits
         self._config = config
@@ -50,6 +52,7 @@ class Channel:
     async def delivered(self) -> None:
         """After ``exit``: megabytes may still be on their way to a slow client."""
         self.when_gone = None
+        self._stop_polling()
         self._data.close()
         with suppress(TimeoutError):
             async with asyncio.timeout(DELIVERY_S):
@@ -63,6 +66,7 @@ class Channel:
 
     def close(self, _: object = None) -> None:
         self._loop.remove_reader(self._exits)
+        self._stop_polling()
         self._data.close()
         self._exits.close()
 
@@ -74,6 +78,25 @@ class Channel:
             async with asyncio.timeout(silent_s):
                 self._unread = await self._read()
         return bool(self._unread)
+
+    async def poll(self, bytes_max: int, until_at: float) -> bytes | None:
+        """Raw input; empty at its end, ``None`` if none comes in time. A cancelled ``sock_recv`` could lose bytes."""
+        readable = asyncio.Event()
+        self._loop.add_reader(self._data, readable.set)
+        try:
+            async with asyncio.timeout_at(until_at):
+                await readable.wait()
+            return self._data.recv(bytes_max)
+        except (TimeoutError, BlockingIOError):
+            return None
+        except ConnectionError:
+            return b""
+        finally:
+            self._stop_polling()
+
+    def _stop_polling(self) -> None:
+        if self._data.fileno() >= 0:
+            self._loop.remove_reader(self._data)
 
     def ends(self) -> bool:
         """Whether a flush packet is next: so a client says that it wants nothing more."""

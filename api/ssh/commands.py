@@ -1,6 +1,7 @@
 """What a client may ask for. S4: its command has to match one pattern; no shell and no other program ever sees it."""
 
 import re
+from contextlib import nullcontext
 
 import msgspec
 
@@ -10,9 +11,11 @@ from api.ssh.archive import archive
 from api.ssh.call import Call, Failed, SshContext, not_found
 from api.ssh.channel import Channel
 from api.ssh.fetch import fetch_v0, fetch_v2
+from api.ssh.forwarding import forward
 from api.ssh.push import push
 from node.access.rules import SELF, Credential, Right
 from node.ports.errors import AccessRefused
+from node.ports.routing import Elsewhere, RoutedRequest
 from node.protocol.names import BadRepositoryName, RepositoryName
 from node.ssh.ipc import Command
 
@@ -25,19 +28,29 @@ _LFS = re.compile(r"""git-lfs-authenticate (['"]?)/?([^'" ]*?)(?:\.git)?/?\1 (do
 
 async def run(ssh_context: SshContext, command: Command, by: Credential, channel: Channel) -> None:
     try:
-        if found := _GIT.fullmatch(command.line):
-            await _git(ssh_context, channel, by, f"git-{found[1]}", _name(found[3]), command.protocol)
-            channel.exit(0)
-        elif found := _LFS.fullmatch(command.line):
-            await _ticket(Call(ssh_context, channel, by, "git-lfs-authenticate", RIGHTS[found[3]], _name(found[2])), found[3])
-            channel.exit(0)
-        elif not command.line:
-            channel.exit(0, await _greeting(ssh_context, by))
-        else:
-            channel.exit(NOT_AVAILABLE, "ERROR: this command is not available: git can only clone, fetch, push and archive")
+        try:
+            with RoutedRequest(ssh_context.upstream.routing) if ssh_context.upstream else nullcontext():
+                await execute(ssh_context, command, by, channel)
+        except Elsewhere as elsewhere:
+            await forward(ssh_context, elsewhere.repository, command, by, channel)
     except Failed as failed:
         channel.exit(1, f"ERROR: {failed}")
     await channel.delivered()
+
+
+async def execute(ssh_context: SshContext, command: Command, by: Credential, channel: Channel) -> None:
+    """Raises ``Failed``, or ``Elsewhere`` before any input or output."""
+    if found := _GIT.fullmatch(command.line):
+        await _git(ssh_context, channel, by, f"git-{found[1]}", await _name(ssh_context, by, found[3]), command.protocol)
+        channel.exit(0)
+    elif found := _LFS.fullmatch(command.line):
+        name = await _name(ssh_context, by, found[2])
+        await _ticket(Call(ssh_context, channel, by, "git-lfs-authenticate", RIGHTS[found[3]], name), found[3])
+        channel.exit(0)
+    elif not command.line:
+        channel.exit(0, await _greeting(ssh_context, by))
+    else:
+        channel.exit(NOT_AVAILABLE, "ERROR: this command is not available: git can only clone, fetch, push and archive")
 
 
 async def _git(
@@ -57,13 +70,13 @@ async def _ticket(call: Call, direction: str) -> None:
     ssh_context = call.ssh_context
     async with call.request("lfs", shows=False) as exchange:
         await reads.find(ssh_context.service, exchange, call.name)
-        link = action(ssh_context.service.access, call.by, call.name, direction, ssh_context.config.client_url)
+        link = action(ssh_context.service.access, call.by, call.name, direction, call.channel.client_url)
         await call.channel.write([msgspec.json.encode(link)])
 
 
-def _name(path: str) -> RepositoryName:
+async def _name(ssh_context: SshContext, by: Credential, path: str) -> RepositoryName:
     try:
-        return RepositoryName.parse(path)
+        return await ssh_context.service.access.resolve(RepositoryName.parse(path), by)
     except BadRepositoryName as error:
         raise Failed(not_found(str(error))) from error
 

@@ -55,7 +55,7 @@ class SshConnection:
         try:
             async with asyncio.timeout(ipc.SIGN_IN_S):
                 by = await self._sign_in()
-            who = identify(self._access.snapshot, by, self._access.today)
+            who = identify(self._access.snapshot, by, self._access.now)
             # By owner, because an account can make any number of deploy keys.
             if not admit(self, "" if who.problem else who.holder.partition("/")[0]):
                 raise _Ended(_CROWDED)

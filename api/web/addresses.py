@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from starlette.types import ASGIApp
 
 from api.authorization import ANYBODY, EVERYBODY, Needs, On
-from api.web import account, cluster, contents, downloads, new, pushes, repositories, settings, sign_in, undo
+from api.web import account, cluster, contents, downloads, new, pushes, repositories, settings, sign_in, trash, undo
 from api.web.page_request import Page, PageRequest
 from node.access.rules import Right
 
@@ -47,6 +47,8 @@ ADDRESSES = (
     _site("/-/sign-out", EVERYBODY, sign_in.end, "POST"),
     _site("/-/new", ANYBODY, new.ask),
     _site("/-/new", ANYBODY, new.create, "POST"),
+    _site("/-/trash", ANYBODY, trash.show),
+    _site("/-/trash", ANYBODY, trash.undelete, "POST"),
     _site("/-/account", ANYBODY, account.show),
     _site("/-/account", ANYBODY, account.change, "POST"),
     _site("/-/cluster", EVERYBODY, cluster.show),

@@ -21,6 +21,7 @@ from api.web.frame import framed
 from api.web.page_request import NotFound, Page, PageRequest, templates
 from node.config import Config
 from node.pages.workers import Workers
+from node.ports.routing import Elsewhere
 from node.ports.service import Service
 
 _WITHOUT_DOT_GIT = re.compile(r"(/\w[\w.-]*/[\w.-]+?)(?:\.git/?|/info/refs)", re.ASCII)
@@ -32,7 +33,7 @@ class Web:
     def __init__(self, service: Service, config: Config, workers: Workers) -> None:
         self._service = service
         self._config = config
-        self._workers = workers
+        self.workers = workers
         self._rate_limiter = RateLimiter(config)
         self._watchers = authorization.Watchers(64)
         self._ready: asyncio.Task[None] | None = None
@@ -56,10 +57,10 @@ class Web:
         check_host(scope, self._config)
         self._ready = self._ready or asyncio.create_task(asyncio.to_thread(_load))
         await asyncio.shield(self._ready)
-        req = PageRequest(Request(scope, receive), self._service, self._config, self._workers)
+        req = PageRequest(Request(scope, receive), self._service, self._config, self.workers)
         try:
             answer = await self._answer(req)
-        except ClientDisconnect:
+        except (ClientDisconnect, Elsewhere):
             raise
         except Exception as error:
             answer = error_pages.page(req, error)
@@ -89,7 +90,7 @@ class Web:
                 raise problem("unauthenticated", "Send a token, as the password or in Authorization: Bearer.") from None
             raise
         assert address is not None
-        if req.found is not None and req.request.method != "POST" and req.found.name != req.parts["repository"]:
+        if req.found is not None and req.request.method != "POST" and str(req.name) != req.parts["repository"]:
             rest = quote(path.removeprefix(f"/{req.parts['repository']}"), safe="/:")
             return RedirectResponse(f"{req.links()}{rest}?{query}".removesuffix("?"), 302)
         answer = await address.answer(req)

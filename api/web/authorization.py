@@ -19,6 +19,7 @@ from api.web.sign_in import COOKIE
 from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Right, Ruling
 from node.common.bounded_dict import BoundedDict
 from node.ports.errors import AccessRefused, ReadUnavailable
+from node.ports.routing import require_local
 from node.ports.service import Consistency
 from node.protocol.names import BadRepositoryName, RepositoryName
 
@@ -86,11 +87,12 @@ async def _open(req: PageRequest, right: Right) -> None:
     """Whoever may not see the repository learns nothing else: it is looked up only afterwards."""
     access = req.service.access
     try:
-        name = RepositoryName.parse(req.parts["repository"])
+        name = await access.resolve(RepositoryName.parse(req.parts["repository"]), req.by)
     except BadRepositoryName:
         raise NotFound from None
     log_entry_of(req.request.scope).repository = name.key
     await may_still_see(req, name)
+    await require_local(name.key)
     try:
         async with asyncio.timeout(MAJORITY_S):
             register = await req.service.read(name, Consistency.LINEARIZABLE, client=req.client)

@@ -87,7 +87,7 @@ async def make(req: PageRequest, kind: str, rev: Rev, path: str = "", **options:
     """Raises ``Busy``, ``ReadRefused``, ``FetchBroke``."""
     contents, register = req.service.contents, req.register
     folder = await contents.folder(register)
-    job = Job(kind, str(folder.path), register.name, folder.copy, rev.word, rev.oid, path, root=req.root, **options)
+    job = Job(kind, str(folder.path), str(req.name), folder.copy, rev.word, rev.oid, path, root=req.root, **options)
     made = await _unless_gone(req, job)
     await contents.check(register)
     if made.unreadable:

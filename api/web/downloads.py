@@ -50,12 +50,12 @@ async def raw(req: PageRequest) -> Page | ASGIApp:
         f"text/plain; charset={made.charset.lower()}" if made.charset and not large else ""
     )
     wanted = large.file if large else Export("blob", made.oid)
-    return await _download(req, wanted, media_type or "application/octet-stream", "" if media_type else file.name)
+    return await download(req, wanted, media_type or "application/octet-stream", "" if media_type else file.name)
 
 
 async def patch(req: PageRequest) -> Page | ASGIApp:
     made = await make(req, "patch", rev_of(req.register, req.parts["rev"]))
-    return await _download(req, Export("patch", made.oid), TEXT) if made.oid else _absent(made)
+    return await download(req, Export("patch", made.oid), TEXT) if made.oid else _absent(made)
 
 
 async def archive(req: PageRequest) -> Page | ASGIApp:
@@ -65,7 +65,7 @@ async def archive(req: PageRequest) -> Page | ASGIApp:
         return _absent(made)
     stem = f"{req.name.name}-{short_name(rev.word).replace('/', '-')}"
     export = Export("zip" if form == "zip" else "tar.gz", made.oid, f"{stem}/")
-    return await _download(req, export, ARCHIVES[form], f"{stem}.{form}")
+    return await download(req, export, ARCHIVES[form], f"{stem}.{form}")
 
 
 def _attachment(name: str) -> str:
@@ -79,7 +79,7 @@ def _absent(made: Made) -> Page:
     return Page(made.title, made.html, made.status)
 
 
-async def _download(req: PageRequest, wanted: Export | LargeFile, media_type: str, save_as: str = "") -> ASGIApp:
+async def download(req: PageRequest, wanted: Export | LargeFile, media_type: str, save_as: str = "") -> ASGIApp:
     """An id names its content, so it is the ``ETag``."""
     name = wanted.oid if isinstance(wanted, Export) else wanted.sha256
     headers = {**GUARDS, "content-security-policy": POLICY, "etag": f'W/"{name}"'}

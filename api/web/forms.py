@@ -17,7 +17,8 @@ from api.server.middleware import noted
 from api.web.page_request import Page, PageRequest
 from node.access.records import RecordRefused, RepositoryRecord
 from node.access.rules import Ruling
-from node.ports.errors import AccessRefused, Busy, ReadUnavailable
+from node.ports.errors import AccessRefused, Busy, QuotaExceeded, ReadUnavailable
+from node.ports.levels import UpgradeRefused
 from node.protocol.ids import RefName
 from node.protocol.names import NameRefused, check_writable_ref
 from node.protocol.outcome import Outcome, OutcomeKind
@@ -61,7 +62,7 @@ def refusals(req: PageRequest, at: str = "") -> Iterator[None]:
     """Raises ``NotDone`` for what the person can repair or try again. ``at`` is the field that a wrong value comes from."""
     try:
         yield
-    except (RecordRefused, NameRefused, AccessRefused, Busy, ReadUnavailable, Problem) as error:
+    except (RecordRefused, NameRefused, AccessRefused, Busy, QuotaExceeded, ReadUnavailable, UpgradeRefused, Problem) as error:
         if isinstance(error, AccessRefused) and error.decision.answer is not Ruling.FORBIDDEN:
             raise
         what = noted(error, req.request.scope)
@@ -92,7 +93,7 @@ def check_token(req: PageRequest, fields: Fields) -> None:
         raise NotDone(f"Not done: that is not {wanted}.", 403, "token")
 
 
-def question(req: PageRequest, fields: Fields, title: str, said: str, *, opens: bool = False) -> Page | None:
+def question(req: PageRequest, fields: Fields, title: str, said: str, *, opens: bool = False, back: str = "") -> Page | None:
     """The page that asks, or ``None`` once it is answered. It sends the same fields again, with ``sure``."""
     if req.service.access.open or ("sure" in fields and not opens):
         return None
@@ -105,8 +106,11 @@ def question(req: PageRequest, fields: Fields, title: str, said: str, *, opens: 
         else:
             return None
     kept = {name: value for name, value in fields.items() if name not in ("account", "token", "sure")}
-    tab = "settings" if req.found else "account"
-    return req.page("question.html", title, status=typed.status, tab=tab, said=said, opens=opens, kept=kept, typed=typed)
+    tab = "settings" if req.found else "" if back else "account"
+    back = back or (req.links("settings") if req.found else f"{req.root}/-/account")
+    return req.page(
+        "question.html", title, status=typed.status, tab=tab, said=said, opens=opens, kept=kept, back=back, typed=typed
+    )
 
 
 def onward(address: str) -> Response:

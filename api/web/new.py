@@ -91,6 +91,6 @@ async def _describe(req: PageRequest, name: RepositoryName, about: str) -> None:
     """A form that is sent again much later replaces no description."""
     access = req.service.access
     await req.service.look(name, Consistency.LINEARIZABLE, client=req.client)
-    if about and not access.open and not access.snapshot.repository(name.key).about:
+    if about and not access.open and not access.snapshot.named(name.key).about:
         forms.check(req, await req.service.edit_access(req.by, {name.key: {"about": about}}))
         await access.ask()  # the next page shows it

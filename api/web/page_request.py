@@ -84,11 +84,12 @@ class PageRequest:
 
     @property
     def name(self) -> RepositoryName:
-        return RepositoryName.parse(self.register.name)
+        """Its present name, with its id as ``key``."""
+        return self.service.access.snapshot.lists.named(self.register)
 
     @property
     def links(self) -> Links:
-        return Links(self.register.name, root=self.root)
+        return Links(str(self.name), root=self.root)
 
     @property
     def root(self) -> str:

@@ -39,9 +39,9 @@ async def of_repository(req: PageRequest) -> Page:
         if len(pushes) < ROWS_MAX:
             change, older = entry.change, entry.change.base.version
             if change.kind is not ChangeKind.UPLOAD:
-                pushes += (Push.of(register.name, change, request) for request in reversed(change.requests))
+                pushes += (Push.of(str(req.name), change, request) for request in reversed(change.requests))
             elif not pushes or pushes[-1].kind is not ChangeKind.UPLOAD:  # one line for all that a push has uploaded
-                pushes.append(Push.of(register.name, change, change.requests[-1]))
+                pushes.append(Push.of(str(req.name), change, change.requests[-1]))
     copies = await req.service.replicas(req.name)
     values: dict[str, Any] = {
         "pushes": pushes,
@@ -126,6 +126,9 @@ async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool)
 
 async def _links(req: PageRequest, name: RepositoryName) -> Links | None:
     """A record has the name in lower case. ``None``: there is nothing to link to now."""
+    lists = req.service.access.snapshot.lists
+    if lists.complete:
+        return Links(lists.name_of(name.key), root=req.root) if lists.is_live(name.key) else None
     try:
         return Links((await req.service.read(name, Consistency.LOCAL)).name, root=req.root)
     except (RepositoryAbsent, ReadUnavailable):

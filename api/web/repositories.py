@@ -1,6 +1,7 @@
 """The repositories that the viewer may read, the last changed first."""
 
 from collections.abc import Callable
+from contextlib import aclosing
 
 from starlette.responses import RedirectResponse, Response
 
@@ -13,7 +14,6 @@ from node.protocol.names import looks_like_txn
 
 SHOWN = 50
 PAGES_MAX = 1000
-READ_AT_ONCE = 500
 
 
 async def index(req: PageRequest) -> Page | Response:
@@ -50,10 +50,10 @@ async def _readable(req: PageRequest, fits: Callable[[str], bool], count: int) -
 
     The right is asked first: the time that ``fits`` takes would tell what their names contain."""
     found: list[Changed] = []
-    before, size = None, SHOWN + 3
-    while len(found) < count and (rows := await req.service.contents.latest(before, size)):
-        found += (each for each in rows if req.may(Right.FETCH, each.repository) and fits(each.repository))
-        if len(rows) < size:
-            break
-        before, size = rows[-1].sequence, READ_AT_ONCE
+    async with aclosing(req.service.contents.latest()) as rows:
+        async for row in rows:
+            if req.may(Right.FETCH, row.repository) and fits(row.name.lower()):
+                found.append(row)
+            if len(found) == count:
+                break
     return found

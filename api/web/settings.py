@@ -16,9 +16,10 @@ from api.web.page_request import Page, PageRequest
 from node.access.edit import HookAbsent
 from node.access.hooks import hook_name, patterns_of
 from node.access.protect import ALWAYS, full_pattern
-from node.access.records import Protection, RepositoryRecord
+from node.access.records import SYSTEM, Protection, RepositoryRecord
 from node.access.rules import CLUSTER, Right, Ruling, roles_of
 from node.ports.errors import AccessRefused
+from node.protocol.names import RepositoryName
 
 HEADS = "refs/heads/"
 
@@ -28,8 +29,8 @@ async def show(req: PageRequest, typed: Typed | None = None) -> Page:
     access, key, typed = req.service.access, req.name.key, typed or Typed()
     hooks = await req.service.hooks.states(req.by)  # this asks a majority for the newest records
     await access.require(req.by, Right.ADMIN, key)
-    snapshot, today, refs = access.snapshot, access.today, req.register.refs
-    roles = await asyncio.to_thread(lambda: list(islice(roles_of(snapshot, key, today), ROWS_MAX + 1)))
+    snapshot, now, refs = access.snapshot, access.now, req.register.refs
+    roles = await asyncio.to_thread(lambda: list(islice(roles_of(snapshot, key, now), ROWS_MAX + 1)))
     branches = sorted(islice((ref.removeprefix(HEADS) for ref in refs if ref.startswith(HEADS)), ROWS_MAX + 1))
     return req.page(
         "settings.html",
@@ -43,8 +44,9 @@ async def show(req: PageRequest, typed: Typed | None = None) -> Page:
         always=ALWAYS,
         rules={**ALWAYS, **snapshot.repository(key).protect},
         roles=roles,
-        hooks=[each for each in hooks if set(each.hook.repos) & set(patterns_of(key))][:ROWS_MAX],
+        hooks=[each for each in hooks if set(each.hook.repos) & set(patterns_of(_record(req)))][:ROWS_MAX],
         all_hooks=req.may(Right.ADMIN, CLUSTER),
+        trash_days=_trash_days(req),
         ROWS_MAX=ROWS_MAX,
     )
 
@@ -54,12 +56,14 @@ async def change(req: PageRequest) -> Page | Response:
     if (what := fields.get("do", "")) not in _CHANGES:
         raise problem("invalid-request", "The form cannot be read. Load its page again.")
     try:
-        if req.service.access.open and what != "branch":
+        if req.service.access.open and what not in ("branch", "rename", "delete"):
             raise NotDone("Not done: an open cluster does not have this setting.")
         with forms.refusals(req):
             asked = await _CHANGES[what](req, fields)
     except NotDone as why:
         return await show(req, Typed(fields, why))
+    if what == "delete" and not asked:
+        return forms.onward(f"{req.root}/-/trash")
     return asked or forms.onward(f"{req.links('settings')}?done={what}#{what}")
 
 
@@ -77,6 +81,34 @@ async def _set_head(req: PageRequest, fields: Fields) -> Page | None:
         return asked
     forms.check(req, await req.service.set_head(req.name, head, by=req.by))
     return None
+
+
+async def _rename(req: PageRequest, fields: Fields) -> Page | None:
+    old, new = req.name, RepositoryName.new(fields.get("name", "").strip())
+    if str(old) == str(new):
+        return None
+    said = "The old name keeps working until it is used again."
+    if new.owner_id != old.owner_id:
+        said += f" The repository then belongs to {new.owner}, and loses its grants, tokens, deploy keys and CI jobs."
+    if asked := forms.question(req, fields, f"Rename {old} to {new}", said, opens=True):
+        return asked
+    forms.check(req, await req.service.names.rename(old, new, by=req.by))
+    return None
+
+
+async def _delete(req: PageRequest, fields: Fields) -> Page | None:
+    """Only into the trash: no form destroys a repository."""
+    if not _trash_days(req):
+        raise NotDone("Not done: there is no trash for this repository.")
+    said = f"Clones and pushes stop working. An admin of {req.name.owner} can undelete it."
+    if asked := forms.question(req, fields, f"Move {req.name} to the trash", said, opens=True):
+        return asked
+    forms.check(req, await req.service.delete(req.name, by=req.by, key=None))
+    return None
+
+
+def _trash_days(req: PageRequest) -> int:
+    return 0 if req.name.owner_id == SYSTEM else req.service.access.snapshot.lists.trash_days
 
 
 async def _protect(req: PageRequest, fields: Fields) -> Page | None:
@@ -119,16 +151,23 @@ async def _end_hook(req: PageRequest, fields: Fields) -> Page | None:
 
 
 async def _change_keys(req: PageRequest, fields: Fields) -> Page | None:
-    return await keys.CHANGES[fields["do"]](req, req.name.key, fields)
+    return await keys.CHANGES[fields["do"]](req, _record(req), fields)
 
 
 async def _patch(req: PageRequest, patch: Mapping[str, object]) -> None:
-    forms.check(req, await req.service.edit_access(req.by, {req.name.key: patch}))
+    forms.check(req, await req.service.edit_access(req.by, {_record(req): patch}))
+
+
+def _record(req: PageRequest) -> str:
+    """Settings go by name, not by id."""
+    return str(req.name).lower()
 
 
 _CHANGES = {
     "about": _describe,
     "branch": _set_head,
+    "rename": _rename,
+    "delete": _delete,
     "protect": _protect,
     "unprotect": _unprotect,
     "hook": _end_hook,

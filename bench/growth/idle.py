@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 import psutil
 
 from bench.growth.curve import Curve, Figure, Point, on_disk, say
-from bench.growth.idlers import Idlers, name_of
+from bench.growth.idlers import Idlers, list_idlers, name_of, seed
 from bench.lab import Lab, wait
 from node.command.local import processes
 from node.command.local.up import why_not_ready
@@ -26,11 +26,13 @@ QUIET_S, QUIET_SHARE = 6.0, 0.1
 def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
     configs = [Config.from_file(node.config) for node in cluster.nodes]
     idlers, made = Idlers(configs[0].voters), 0
+    seed(cluster)
     for size in sizes:
         processes.stop(cluster.nodes, TIMEOUT_S)
         for config in configs:
             say(f"  {config.me} gets {size - made:,} repositories")
             asyncio.run(idlers.add(config.data_dir, config.me, config.cluster, range(made, size), folders=config is configs[0]))
+            asyncio.run(list_idlers(config, range(made, size)))
         made = size
         for node in cluster.nodes:
             processes.start(node)

@@ -12,10 +12,15 @@ from hashlib import sha256
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from bench.lab import Lab
+from node.access.lists import entry_tag
+from node.access.records import REGISTER
+from node.command.client import request
 from node.command.drill.push import ZERO, commit
+from node.config import Config
 from node.protocol.acceptor import AcceptOp, CommitOp, PromiseOp
 from node.protocol.certificate import Certificate, SignedVote
-from node.protocol.change import Change, ChangeKind, PackRef, RefUpdate, Request
+from node.protocol.change import UPDATES_PER_REQUEST_MAX, Change, ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.ids import ORIGIN, ZERO_OID, Ballot, Digest, NodeId, Oid, RepoId, TxnId
 from node.protocol.messages import InlinePack
 from node.protocol.quorum import VoterSet
@@ -27,11 +32,35 @@ from node.storage.journal.journal import SqliteJournal
 
 AT_ONCE = 500
 OWNERS = 50
+SEED = "bench/seed"
 AT_MS = 1_800_000_000_000
 
 
 def name_of(number: int) -> str:
     return f"team-{number % OWNERS}/project-{number:07}"
+
+
+def seed(cluster: Lab) -> None:
+    """Prepares a running cluster for ``list_idlers``: all nodes must have the same list."""
+    cluster.create(SEED)
+    assert all(request(node.url, "GET", "/-/trash").ok for node in cluster.nodes)
+
+
+async def list_idlers(config: Config, numbers: range) -> None:
+    """Adds them to the list of repositories. They share the blob of ``SEED``, as real entries with its voters do."""
+    journal = SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster)
+    try:
+        register = (await journal.load(REGISTER.key, config.voters)).register
+        blob, position = register.refs[entry_tag(SEED)].oid, register.position
+        for first in range(0, len(numbers), UPDATES_PER_REQUEST_MAX):
+            batch = numbers[first : first + UPDATES_PER_REQUEST_MAX]
+            updates = tuple(RefUpdate(entry_tag(name_of(number)), ZERO_OID, blob) for number in batch)
+            asked = Request(TxnId(f"20270115-e{batch[0]:019}"), "bench", config.voters.nodes[0], AT_MS, updates)
+            change = Change(REGISTER.key, position, ChangeKind.UPDATE, (asked,))
+            await journal.write(CommitOp(REGISTER.key, change), at_ms=AT_MS)
+            position = change.position
+    finally:
+        await journal.close()
 
 
 class Idlers:

@@ -15,7 +15,7 @@ from contextlib import closing
 
 from bench.growth.curve import PUSH_TIMEOUT_S, on_disk, say
 from bench.growth.idle import TIMEOUT_S, process_of, ready_s
-from bench.growth.idlers import Idlers, name_of
+from bench.growth.idlers import Idlers, list_idlers, name_of, seed
 from bench.lab import Lab, lab, machine, spread, tell
 from node.command.client import request
 from node.command.drill.push import ZERO, Fate, Pushed, commit
@@ -56,10 +56,12 @@ def main() -> int:
 def _fill(cluster: Lab, count: int) -> None:
     config = Config.from_file(cluster.node(1).config)
     idlers, began = Idlers(config.voters), time.monotonic()
+    seed(cluster)
     processes.stop(cluster.nodes, TIMEOUT_S)
     for first in range(0, count, PORTION):
         numbers = range(first, min(first + PORTION, count))
         asyncio.run(idlers.add(config.data_dir, config.me, config.cluster, numbers))
+        asyncio.run(list_idlers(config, numbers))
         say(f"{numbers.stop:,} repositories after {time.monotonic() - began:.0f} s")
 
 

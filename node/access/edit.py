@@ -15,7 +15,7 @@ from typing import TypeVar
 
 import msgspec
 
-from node.access.hooks import PREFIX, Hook, HookName
+from node.access.hooks import PREFIX, Format, Hook, HookName
 from node.access.records import (
     RESERVED,
     Group,
@@ -32,6 +32,7 @@ from node.access.records import (
     fingerprints_of,
     keys_of,
     mentioned,
+    quota_of,
     subjects_of,
     tag_of,
     tokens_of,
@@ -109,10 +110,12 @@ def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
     return changed
 
 
-def new_hook(access: Snapshot, name: HookName, url: str, repos: Sequence[str], by: str, now_ms: int) -> Hook:
+def new_hook(
+    access: Snapshot, name: HookName, url: str, repos: Sequence[str], by: str, now_ms: int, format_: Format | None = None
+) -> Hook:
     """The caller has asked ``rules.decide`` for ``ADMIN`` on all that ``repos`` names. Raises ``RecordRefused``."""
     try:
-        hook = Hook(url, tuple(dict.fromkeys(repos)), by, now_ms)
+        hook = Hook(url, tuple(dict.fromkeys(repos)), by, now_ms, format_)
     except ValueError as error:
         raise RecordRefused(str(error)) from error
     if name in access.hooks or tag_of(name) in access.unreadable:
@@ -133,7 +136,7 @@ def stamped(access: Snapshot, changed: Changed, by: str, *, cluster_admin: bool 
 
     for name, after in list(changed.items()):
         if isinstance(after, RepositoryRecord):
-            after = msgspec.structs.replace(after, jobs=stamp(access.repository(name).jobs, after.jobs))
+            after = msgspec.structs.replace(after, jobs=stamp(access.named(name).jobs, after.jobs))
         if isinstance(after, User | RepositoryRecord):
             changed[name] = msgspec.structs.replace(after, keys=stamp(keys_of(access.records.get(name)), after.keys))
             if changed[name] == access.records.get(name):
@@ -169,11 +172,13 @@ def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> 
 
 def takes_cluster_admin(access: Snapshot, changed: Changed) -> bool:
     """Whether ``ADMIN`` on the changed names is not enough: accounts and groups come, go or get power, an account gets a login,
-    a token's secret was not made by this node, or a hook is written, which could name any maker."""
+    a quota changes, a token's secret was not made by this node, or a hook is written, which could name any maker."""
     return any(_takes_cluster_admin(access.records.get(name), after) for name, after in changed.items())
 
 
 def _takes_cluster_admin(before: Record | None, after: Record | None) -> bool:
+    if quota_of(before) != quota_of(after):
+        return True
     match before, after:
         case (Group(), Group()) | (Hook(), None):
             return False

@@ -5,7 +5,7 @@ secret: no message repeats it.
 """
 
 import re
-from typing import Annotated, NewType
+from typing import Annotated, Literal, NewType
 
 import msgspec
 
@@ -13,6 +13,8 @@ from node.protocol.names import NameRefused, check_owner, check_repo_id
 
 HookName = NewType("HookName", str)
 """The name of a hook's record: ``hook:ci``. No account and no repository has a colon."""
+
+Format = Literal["github", "slack"]
 
 PREFIX = "hook:"
 OPERATOR = "operator"
@@ -29,7 +31,7 @@ _URL = re.compile(
 _PORTS = {"http": "80", "https": "443"}
 
 
-class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="hook"):
+class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, tag_field="kind", tag="hook"):
     """One webhook."""
 
     url: str
@@ -39,6 +41,8 @@ class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag_field="k
     """The account that made it, or ``OPERATOR``. The hook hears of a repository only while its maker may read it."""
     since: Annotated[int, msgspec.Meta(ge=0, lt=10**14)]
     """When it was made, in milliseconds since 1970. It tells this hook from an earlier one of its name."""
+    format: Format | None = None
+    """``None``: gitquorum's own."""
 
     def __post_init__(self) -> None:
         split_url(self.url)

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from node.access.hooks import Hook
+from node.access.lists import LIST_PREFIXES
 from node.access.records import Group, Name, Record, RecordRefused, RepositoryRecord, decode, name_of
 from node.protocol.change import Change, RefUpdate
 from node.protocol.ids import ZERO_OID, NodeId, Oid
@@ -31,7 +32,7 @@ class RecordChange(NamedTuple):
 
 
 def updates_of(change: Change) -> Iterator[RefUpdate]:
-    return (update for request in change.requests for update in request.updates)
+    return (update for request in change.requests for update in request.updates if not update.ref.startswith(LIST_PREFIXES))
 
 
 def blobs_of(change: Change) -> set[Oid]:
@@ -45,7 +46,7 @@ def changes_of(change: Change, blobs: Mapping[Oid, bytes]) -> Iterator[RecordCha
             try:
                 name = name_of(update.ref)
             except NameRefused:
-                continue  # the tag of all SSH keys
+                continue  # the tag of all SSH keys, or the lists
             (before, one), (after, other) = (_read(name, oid, blobs) for oid in (update.old, update.new))
             yield RecordChange(
                 change.position.version, request.at_ms, request.actor, request.node, name, before, after, one or other

@@ -1,7 +1,7 @@
 """Protected refs: who may push to a branch, rewind it, delete it or move a tag.
 
 All rules that match a ref must allow its update, so one more rule never opens anything. There is no way around them: an admin
-changes the rule first, and history shows that.
+changes the rule first, and history shows that. A token or key that is limited to some refs is one more rule.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -50,8 +50,14 @@ def refused(
             }
         )
 
-    push = barred("push", {pattern: rule.push for pattern, rule in rules.items()})
+    protected = barred("push", {pattern: rule.push for pattern, rule in rules.items()})
     force = barred("force", {pattern: rule.force for pattern, rule in rules.items()})
+    within = _by_pattern(dict.fromkeys(who.refs, "yes")) if who.refs else None
+
+    def push(ref: RefName) -> str:
+        if within and not within(ref):
+            return f"not writable with the {who.noun} {who.name}, which is limited to {' '.join(who.refs)[:200]}"
+        return protected(ref)
 
     def hides(update: RefUpdate) -> str:
         """Taking over the short name of a protected ref is like moving it. Admins may, so that restore and import work.

@@ -6,14 +6,16 @@ A record is a tag that points to a JSON blob. It has the name of what it describ
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
 
 from node.access.hooks import PREFIX, Hook, HookName, hook_name
+from node.access.ref_patterns import check_pattern
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
 from node.protocol.ids import OwnerId, RefName, RepoId
+from node.protocol.levels import too_low
 from node.protocol.names import (
     NameRefused,
     RepositoryName,
@@ -22,11 +24,13 @@ from node.protocol.names import (
     check_ref_level,
     check_repo_id,
     check_token_name,
-    check_writable_ref,
 )
 
 Role = Literal["read", "write", "admin"]
 ROLES = ("read", "write", "admin")
+
+Quota = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
+"""The most bytes that a repository, or all repositories of an owner, may store (``service/quotas.py``)."""
 
 SYSTEM = "gitquorum"
 """Repositories below this name belong to the program: only operators write them."""
@@ -98,6 +102,7 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
     keys: Mapping[str, Key] = {}
     links: Mapping[str, str] = {}
     """Company logins: the subject (``sub``) by issuer. A name or an e-mail address could pass to another person."""
+    quota_bytes: Quota | None = None
 
     def __post_init__(self) -> None:
         _check_labels(self.tokens, self.keys, self.links)
@@ -109,6 +114,7 @@ class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
     """A set of accounts. The role is for repositories that are named under the group."""
 
     members: Mapping[str, Role] = {}
+    quota_bytes: Quota | None = None
 
     def __post_init__(self) -> None:
         _check_owners(self.members)
@@ -132,6 +138,7 @@ class RepositoryRecord(_Strict, frozen=True):
     tokens: Mapping[str, Token] = {}
     keys: Mapping[str, Key] = {}
     jobs: Mapping[str, Job] = {}
+    quota_bytes: Quota | None = None
 
     def __post_init__(self) -> None:
         if len(self.about) > 160:
@@ -180,7 +187,9 @@ def check_name(text: str) -> Name:
 
 
 def check_level(record: Record | None, level: int) -> None:
-    """Raises ``NameRefused`` if the programs of this cluster level could not read the record."""
+    """Raises ``NameRefused`` or ``RecordRefused`` if the programs of this cluster level could not read the record."""
+    if level < 2 and (feature := _feature_of_level_2(record)):
+        raise RecordRefused(too_low(feature, 2, level))
     match record:
         case RepositoryRecord(protect=protect):
             for pattern in protect.keys() - {"HEAD"}:
@@ -188,6 +197,17 @@ def check_level(record: Record | None, level: int) -> None:
         case Hook(repos=repos):
             for pattern in repos:
                 check_name_level(pattern, level)
+
+
+def _feature_of_level_2(record: Record | None) -> str:
+    tokens, keys = tokens_of(record).values(), keys_of(record).values()
+    used = {
+        "a quota": quota_of(record) is not None,
+        "a webhook format": isinstance(record, Hook) and record.format is not None,
+        "a lifetime in minutes": any(token.expires_at for token in tokens),
+        "a limit to refs": any(token.refs for token in tokens) or any(key.refs for key in keys),
+    }
+    return next((feature for feature in used if used[feature]), "")
 
 
 _REPOSITORY = msgspec.json.Decoder(RepositoryRecord)
@@ -234,6 +254,10 @@ def keys_of(record: Record | None) -> Mapping[str, Key]:
     return record.keys if isinstance(record, User | RepositoryRecord) else {}
 
 
+def quota_of(record: Record | None) -> int | None:
+    return record.quota_bytes if isinstance(record, User | Group | RepositoryRecord) else None
+
+
 def fingerprints_of(record: Record | None) -> set[str]:
     return {key.fingerprint for key in keys_of(record).values()} - {""}
 
@@ -266,7 +290,7 @@ def _check_owners(names: Iterable[str]) -> None:
 
 def _check_pattern(pattern: str) -> None:
     try:
-        check_writable_ref(pattern[:-1] + "x" if pattern.endswith("*") else pattern)
+        check_pattern(pattern)
     except NameRefused as error:
         if pattern != "HEAD":
             raise ValueError(f"protect refs/heads/main, refs/heads/release/* or HEAD, not {pattern!r}: {error}") from error

@@ -7,22 +7,27 @@ refs, and some changes of records.
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from datetime import date
+from datetime import date, datetime
 from enum import Enum, IntEnum
 from shlex import quote
 from typing import NamedTuple
 
 from node.access.hooks import OPERATOR, PREFIX
+from node.access.lists import asked_of
 from node.access.records import REGISTER, RESERVED, SYSTEM, Name, keys_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import sha256_of
 from node.protocol.ids import NodeId, OwnerId, RepoId
+from node.protocol.names import RepositoryName
 
 CLUSTER = OwnerId("*")
 """Stands for the cluster where a repository, an account or a group is expected."""
 
 SELF = OwnerId("-")
 """Stands for the caller. Every valid credential has all rights on it."""
+
+Target = Name | RepositoryName
+"""What a right is needed on. A repository is given by its id, or as ``Access.resolve`` has returned it."""
 
 WARNING_DAYS = 14
 """Each push says that its token ends, in so many last days."""
@@ -55,7 +60,7 @@ RIGHTS = {"read": Right.READ, "write": Right.WRITE, "admin": Right.ADMIN, "all":
 def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str]]:
     """Every right of an account on a repository, an account, a group, a hook or the cluster, and why. A ``holder`` can also be
     a repository, which its tokens act for, or the cluster, which operators act for."""
-    owner, user, settings = on.partition("/")[0], access.user(holder), access.repository(on)
+    owner, user, settings = on.partition("/")[0], access.user(holder), access.named(on)
     if on == SELF:
         yield (Right.ADMIN if holder else Right.NONE), "yourself"
         return
@@ -80,7 +85,7 @@ def _closed(access: Snapshot, holder: str, right: Right, on: Name) -> str:
     """Why this is refused regardless of the client's rights, or empty."""
     if right > Right.READ and (on == REGISTER.key or (holder != CLUSTER and (on in RESERVED or on.startswith(f"{SYSTEM}/")))):
         return f"the name {on} is reserved: choose another one"
-    if right is Right.WRITE and access.repository(on).archived:
+    if right is Right.WRITE and access.named(on).archived:
         return f"the repository {on} is archived, and takes no pushes until an admin changes that"
     return ""
 
@@ -139,6 +144,9 @@ class Who:
     """Why the credential is not valid, and what to do."""
     noun: str = "token"
     """What messages call the credential."""
+    refs: tuple[str, ...] = ()
+    """The only refs that the credential may write (``protect.py``). Empty: any."""
+    expires_at: datetime | None = None
 
 
 def client_of(name: str) -> str:
@@ -156,16 +164,16 @@ def holder_of_locks(who: Who) -> str:
 ANONYMOUS = Who("anonymous", Right.FETCH)
 
 
-def identify(access: Snapshot, credential: Credential, today: date, on: Name = CLUSTER) -> Who:
+def identify(access: Snapshot, credential: Credential, now: datetime, on: Name = CLUSTER, shown: str = "") -> Who:
     """``on`` matters for a CI job only: several repositories may let it in, and it acts for the one that it asks for."""
     if credential.operator:
         return Who(f"operator/{credential.operator}", Right.OPERATOR, CLUSTER)
     if credential.flaw or credential.unsure:
         return Who("unknown", Right.NONE, problem=credential.flaw or credential.unsure)
     if credential.login:
-        return _signed_in(access, credential.login, on)
+        return _signed_in(access, credential.login, on, shown or on)
     if credential.key:
-        return _holder_of_key(access, credential.key, today)
+        return _holder_of_key(access, credential.key, now)
     if not credential.sha256:
         return _hook_of(access, credential.maker) if credential.maker else ANONYMOUS
     held = access.tokens.get(credential.sha256)
@@ -173,12 +181,13 @@ def identify(access: Snapshot, credential: Credential, today: date, on: Name = C
         return Who("unknown", Right.NONE, problem="this token is unknown or was revoked: use another one")
     holder, name, token = held
     problem = _disabled(access, holder)
-    if token.ended(today):
-        problem = f"the token {holder}/{name} ended on {token.ends}: use another one"
-    return Who(f"{holder}/{name}", Right.NONE if problem else RIGHTS[token.may], holder, token.ends, problem)
+    if token.ended(now):
+        problem = f"the token {holder}/{name} ended on {token.expires_at or token.ends}: use another one"
+    may = Right.NONE if problem else RIGHTS[token.may]
+    return Who(f"{holder}/{name}", may, holder, token.ends, problem, "token", token.refs, token.expires_at)
 
 
-def _holder_of_key(access: Snapshot, fingerprint: str, today: date) -> Who:
+def _holder_of_key(access: Snapshot, fingerprint: str, now: datetime) -> Who:
     found = [
         (holder, name, key)
         for holder in access.keys.get(fingerprint, ())
@@ -190,9 +199,9 @@ def _holder_of_key(access: Snapshot, fingerprint: str, today: date) -> Who:
         return Who("unknown", Right.NONE, problem=f"the key {fingerprint} {problem}", noun="key")
     ((holder, name, key),) = found
     problem = _disabled(access, holder)
-    if key.ended(today):
+    if key.ended(now):
         problem = f"the key {holder}/{name} ended on {key.ends}: remove it, and use another one"
-    return Who(f"{holder}/{name}", Right.NONE if problem else RIGHTS[key.may], holder, key.ends, problem, "key")
+    return Who(f"{holder}/{name}", Right.NONE if problem else RIGHTS[key.may], holder, key.ends, problem, "key", key.refs)
 
 
 def _disabled(access: Snapshot, holder: str) -> str:
@@ -207,7 +216,7 @@ def _hook_of(access: Snapshot, maker: str) -> Who:
     return Who(f"{maker}/hook", Right.NONE if problem else Right.READ, maker, problem=problem)
 
 
-def _signed_in(access: Snapshot, login: Login, on: Name) -> Who:
+def _signed_in(access: Snapshot, login: Login, on: Name, shown: str) -> Who:
     """An account that is linked to this login, else a repository that lets this job in."""
     issuer, subject = login.issuer, login.subject
     records = sorted(access.subjects.get((issuer, subject), ()))
@@ -218,14 +227,14 @@ def _signed_in(access: Snapshot, login: Login, on: Name) -> Who:
     jobs = [
         Who(f"{name}/{label}", RIGHTS[job.may], name)
         for name in records
-        for label, job in access.repository(name).jobs.items()
+        for label, job in access.named(name).jobs.items()
         if (job.issuer, job.sub) == (issuer, subject) and job.claims.items() <= login.claims
     ]
     if jobs:
         return max(jobs, key=lambda who: (who.holder == on, who.may))
     command = f"gitquorum user link NAME {issuer} {quote(subject)}"
     if "/" in on:
-        command += f" (for a CI job: gitquorum repo job {on} NAME {issuer} {quote(subject)})"
+        command += f" (for a CI job: gitquorum repo job {shown} NAME {issuer} {quote(subject)})"
     return Who("unknown", Right.NONE, problem=f"no account here has this login of {issuer}: ask an admin to type {command}")
 
 
@@ -250,18 +259,20 @@ class Decision(NamedTuple):
     """Why not, and what to do: a sentence for the client."""
 
 
-def decide(access: Snapshot, credential: Credential, today: date, right: Right, on: Name = CLUSTER) -> Decision:
+def decide(access: Snapshot, credential: Credential, now: datetime, right: Right, on: Target = CLUSTER) -> Decision:
     """Whether a client has ``right`` on a repository, an account, a group or the cluster.
 
     To create a repository takes ``ADMIN`` on its owner, not on its name: an account may still have a grant on an earlier one.
     """
-    who = identify(access, credential, today, on)
-    if credential.only and who.may > (most := credential.only[1] if credential.only[0] == on else Right.NONE):
+    key, shown = (on, on) if isinstance(on, str) else (on.key, asked_of(on).key)
+    on = access.lists.subject(key) if access.lists.enabled else key
+    who = identify(access, credential, now, on, shown)
+    if credential.only and who.may > (most := credential.only[1] if credential.only[0] == key else Right.NONE):
         who = replace(who, may=most, noun="ticket of")
     has, closed = _highest(access, who.holder, on), _closed(access, who.holder, right, on)
     if min(has, who.may) >= right and not closed:
         return Decision(Ruling.ALLOWED, who)
-    needs = "this needs an account" if on == SELF else f"this needs {right} on {'the cluster' if on == CLUSTER else on}"
+    needs = "this needs an account" if on == SELF else f"this needs {right} on {'the cluster' if on == CLUSTER else shown}"
     if who is ANONYMOUS:
         return Decision(Ruling.UNIDENTIFIED, who, f"{needs}: sign in with a token")
     if credential.unsure:
@@ -271,7 +282,7 @@ def decide(access: Snapshot, credential: Credential, today: date, right: Right, 
     if who.problem:
         return Decision(Ruling.UNIDENTIFIED, who, who.problem)
     if has < Right.FETCH and ("/" in on or on.startswith(PREFIX)):
-        return hidden(who, on)
+        return hidden(who, shown)
     if closed:
         return Decision(Ruling.FORBIDDEN, who, closed)
     if has >= right:
@@ -279,9 +290,9 @@ def decide(access: Snapshot, credential: Credential, today: date, right: Right, 
     return Decision(Ruling.FORBIDDEN, who, f"{needs}, and {who.holder} has {has}: ask an {max(right, Right.ADMIN)}")
 
 
-def warning(who: Who, today: date) -> str:
-    """For a push whose token ends soon, else empty."""
-    if who.ends is None or (who.ends - today).days >= WARNING_DAYS:
+def warning(who: Who, now: datetime) -> str:
+    """For a push whose token ends soon, else empty. A token with a lifetime in minutes is meant to."""
+    if who.ends is None or who.expires_at or (who.ends - now.date()).days >= WARNING_DAYS:
         return ""
     command = "key add" if who.noun == "key" else "token rotate"
     return f"warning: the {who.noun} {who.name} ends on {who.ends}: get a new one with gitquorum {command}, or from an admin"
@@ -293,29 +304,39 @@ def hidden(who: Who, repository: Name) -> Decision:
 
 
 def right_of(access: Snapshot, who: Who, on: Name) -> Right:
-    """For lists of what a client may read or change. ``who`` comes from the same snapshot."""
-    return min(who.may, _highest(access, who.holder, on))
+    """For lists of what a client may read or change. ``who`` comes from the same snapshot. A repository is given by its id."""
+    return min(who.may, _highest(access, who.holder, access.lists.subject(on) if access.lists.enabled else on))
+
+
+def right_to_record(access: Snapshot, who: Who, name: Name) -> Right:
+    """Like ``right_of``, by the name of a record."""
+    return min(who.may, _highest(access, who.holder, name))
 
 
 def _highest(access: Snapshot, holder: str, on: Name) -> Right:
     return max((right for right, _ in rights(access, holder, on)), default=Right.NONE)
 
 
-def roles_of(access: Snapshot, repository: RepoId, today: date) -> Iterator[tuple[str, Right, str]]:
+def roles_of(access: Snapshot, repository: RepoId, now: datetime) -> Iterator[tuple[str, Right, str]]:
     """(who, may do what, because): accounts by name, then tokens and keys of the repository, then the public."""
-    settings, owner = access.repository(repository), repository.partition("/")[0]
+    repository = access.lists.subject(repository)
+    settings, owner = access.named(repository), repository.partition("/")[0]
     groups = (owner, *settings.grants)
     names = {*groups, *(member for group in groups for member in access.members(group)), *access.admins()}
     for name in sorted(names):
         if (user := access.user(name)) and not user.disabled:
             yield name, *max(rights(access, name, repository), key=lambda found: found[0])
     for name, token in settings.tokens.items():
-        if not token.ended(today):
-            yield name, RIGHTS[token.may], "repository token"
+        if not token.ended(now):
+            yield name, RIGHTS[token.may], "repository token" + _only(token.refs)
     for name, key in settings.keys.items():
-        if not key.ended(today):
-            yield name, RIGHTS[key.may], "deploy key"
+        if not key.ended(now):
+            yield name, RIGHTS[key.may], "deploy key" + _only(key.refs)
     for name, job in settings.jobs.items():
         yield name, RIGHTS[job.may], f"CI job, by {job.issuer}"
     if settings.public:
         yield "everybody", Right.FETCH, "public"
+
+
+def _only(refs: tuple[str, ...]) -> str:
+    return f", for {' '.join(refs)}" if refs else ""

@@ -4,10 +4,11 @@ A snapshot never changes. A reader can keep using one while the node replaces it
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple, TypeVar
 
 from node.access.hooks import Hook
+from node.access.lists import LIST_PREFIXES, Lists
 from node.access.records import (
     KEYS_TAG,
     Group,
@@ -60,9 +61,22 @@ class Snapshot:
     """Those of ``records`` that are webhooks."""
     keys: Mapping[str, frozenset[str]] = field(default_factory=dict, repr=False)
     """By the fingerprint of an SSH key: the records that have it. S3: that is one."""
+    lists: Lists = field(default_factory=Lists, repr=False)
+    """N4: names and rights come from one version."""
 
     def updated(self, blobs: Mapping[RefName, bytes | None]) -> "Snapshot":
-        """With the tags that changed; ``None``: it was deleted. An empty snapshot with all tags is how a node starts."""
+        """With the tags that changed; ``None``: it was deleted. An empty snapshot with all tags is how a node starts.
+
+        Raises:
+            ValueError: an entry of the lists cannot be read.
+        """
+        listed = {tag: blob for tag, blob in blobs.items() if tag.startswith(LIST_PREFIXES)}
+        rights = {tag: blob for tag, blob in blobs.items() if tag not in listed}
+        return replace(
+            self._with_rights(rights) if rights else self, lists=self.lists.updated(listed) if listed else self.lists
+        )
+
+    def _with_rights(self, blobs: Mapping[RefName, bytes | None]) -> "Snapshot":
         records, tokens, unreadable = dict(self.records), dict(self.tokens), dict(self.unreadable)
         old: dict[str, Record | None] = {}
         new: dict[str, Record] = {}
@@ -102,8 +116,12 @@ class Snapshot:
         record = self.records.get(name)
         return record.members if isinstance(record, Group) else {}
 
-    def repository(self, name: str) -> RepositoryRecord:
-        """What is set for it, whether it exists or not."""
+    def repository(self, repository: str) -> RepositoryRecord:
+        """What is set for the repository with this id."""
+        return self.named(self.lists.subject(repository) if self.lists.enabled else repository)
+
+    def named(self, name: str) -> RepositoryRecord:
+        """What is set under this name, whether a repository has it or not."""
         record = self.records.get(name)
         if isinstance(record, RepositoryRecord):
             return record

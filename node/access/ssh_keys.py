@@ -1,11 +1,13 @@
 """People's SSH keys: which ones are taken, and the fingerprint by which a node knows them."""
 
 from base64 import b64decode, b64encode
-from datetime import date
+from datetime import date, datetime
 from hashlib import sha256
 from typing import Literal
 
 import msgspec
+
+from node.access.ref_patterns import check_limit
 
 KINDS = (
     "ssh-ed25519",
@@ -32,9 +34,14 @@ class Key(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     """The last day on which it works (UTC)."""
     by: str = ""
     """Who added it, with which token: that person may have the private key."""
+    refs: tuple[str, ...] = ()
+    """It writes only refs that match one of these patterns. Empty: any ref."""
 
-    def ended(self, today: date) -> bool:
-        return self.ends is not None and self.ends < today
+    def __post_init__(self) -> None:
+        check_limit(self.refs, self.may)
+
+    def ended(self, now: datetime) -> bool:
+        return self.ends is not None and self.ends < now.date()
 
     @property
     def fingerprint(self) -> str:

@@ -4,15 +4,17 @@ A secret has 192 random bits, so it needs neither salt nor a slow hash, and gues
 """
 
 from base64 import urlsafe_b64encode
-from datetime import date, timedelta
+from datetime import date, datetime, timedelta
 from hashlib import sha256
-from typing import Literal
+from typing import Annotated, Literal
 
 import msgspec
 
+from node.access.ref_patterns import check_limit
 from node.protocol.names import check_digest
 
 RANDOM_BYTES = 24
+MINUTES_MAX = 525_600
 
 
 class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -26,12 +28,19 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
     """The last day on which it works (UTC); ``None``: it does not end."""
     by: str = ""
     """Who made it, with which token: that person may know the secret."""
+    expires_at: Annotated[datetime, msgspec.Meta(tz=True)] | None = None
+    """The exact end of a lifetime that was given in minutes."""
+    refs: tuple[str, ...] = ()
+    """It writes only refs that match one of these patterns. Empty: any ref."""
 
     def __post_init__(self) -> None:
         check_digest(self.sha256)
+        check_limit(self.refs, self.may)
+        if self.expires_at and self.may == "all":
+            raise ValueError("a lifetime in minutes needs the scope read or write: with all, a token could replace itself")
 
-    def ended(self, today: date) -> bool:
-        return self.ends is not None and self.ends < today
+    def ended(self, now: datetime) -> bool:
+        return (self.ends is not None and self.ends < now.date()) or (self.expires_at is not None and self.expires_at <= now)
 
 
 def new_secret(random: bytes) -> str:
@@ -43,11 +52,11 @@ def sha256_of(secret: str) -> str:
     return sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()
 
 
-def added(name: str, token: Token, old: Token | None, today: date) -> dict[str, object]:
+def added(name: str, token: Token, old: Token | None, now: datetime) -> dict[str, object]:
     """The merge patch for a record's ``tokens``. A token that is replaced works until the end of tomorrow, as ``laptop~``."""
     tokens = {name: token}
     if old is not None:
-        tomorrow = today + timedelta(days=1)
+        tomorrow = now.date() + timedelta(days=1)
         tokens[f"{name}~"] = msgspec.structs.replace(old, ends=min(old.ends or tomorrow, tomorrow))
     # With every field: what a patch leaves out would stay as it was in an earlier token of that name.
     return {each: msgspec.structs.asdict(kept) for each, kept in tokens.items()}

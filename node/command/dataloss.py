@@ -7,7 +7,7 @@ disk has beyond that version, or instead of it, is listed ref by ref.
 A change that such a disk has accepted, but does not know to be committed, may have been acknowledged by a coordinator that is
 gone. It is listed as undecided. Nothing is known of a node whose disk is elsewhere, and little of one whose journal is
 incomplete (it is rejoining, new, or a part is missing). Pushes that only such nodes had cannot be listed; the command says
-whether there may be any.
+whether there may be any. That depends on the voters of each repository.
 
 Positions are read first, page by page. Refs are read only where something would be lost, so memory does not grow with the rest.
 """
@@ -21,16 +21,20 @@ from urllib.parse import quote
 
 from rich.console import Group
 
+from node.access.records import REGISTER
 from node.command.client import NodeSilent, at_once, get
+from node.command.copies import copies
 from node.command.journals import copied
 from node.command.local.home import Home, NodePlace
 from node.command.output import CommandError, Output, table
 from node.command.repos import list_repos
 from node.ports.errors import StorageError
+from node.ports.snapshots import Copy
 from node.protocol.change import LFS, MAINTENANCE, Change, ChangeKind
 from node.protocol.epochs import MemberState
 from node.protocol.ids import NodeId, RepoId
-from node.protocol.quorum import VoterSet, blocking
+from node.protocol.quorum import VoterSet, majority
+from node.storage.journal import unrestored
 from node.storage.journal.epochs import read_member_record
 from node.storage.journal.reads import load
 from node.storage.journal.verify import keys
@@ -51,7 +55,10 @@ class Holding:
     accepted: tuple[tuple[str, str | None], ...] = ()
     """Each ref that the change in doubt moves, and its new value. A creation or deletion moves ``repository``."""
     spelled: str = ""
-    """Its name with capitals, by which a node is asked."""
+    """Its name with capitals, by which a node is asked. Empty: it is asked by id."""
+    voters: VoterSet | None = None
+    next_voters: VoterSet | None = None
+    """Of a handover in doubt."""
 
 
 @dataclass(slots=True)
@@ -64,17 +71,35 @@ class Source:
     holds: dict[str, Holding] = field(default_factory=dict)
     forgot: str = ""
     """Why its journal lacks something that it once wrote; or empty."""
+    listed: dict[str, Copy] = field(default_factory=dict)
+    """The list of repositories by id, if the node answers and the cluster has one."""
+    unrestored: set[str] = field(default_factory=set)
+    """P6: repositories of which it may have forgotten something."""
 
 
 def dataloss(home: Home, output: Output) -> dict[str, Any]:
     """Raises ``CommandError`` (FAILED) after the result if something would or may be lost."""
     nodes = home.load().nodes
     sources = at_once(_source, nodes)
-    names = sorted({name for source in sources for name in source.holds})
+    listed = max(sources, key=_list_version).listed
+    erased = {each.id for each in listed.values() if each.state in ("erasing", "erased") and not _at_risk(each.id, sources)}
+    accepted = {each.id for each in listed.values() if each.state == "abandoned"}  # by ``repo recover --accept-loss``
+    names = sorted({name for source in sources for name in source.holds}.union(listed) - erased - accepted)
     _add_refs(nodes, sources, names)
-    repositories = [_repository(name, sources) for name in names]
     known = [source for source in sources if source.how != "nothing" and not source.forgot]
-    certain = len(known) >= blocking(len(nodes))
+    repositories = [
+        _repository(name, sources)
+        | {
+            "repo_id": listed[name].name.lower() if name in listed else name,
+            "id": name,
+            "certain": _certain(name, sources, known),
+        }
+        for name in names
+    ]
+    # Without the list, a repository may exist only on the nodes that are not known.
+    sizes = (len(held.voters.nodes) for source in sources for held in source.holds.values() if held.voters)
+    all_seen = bool(listed) or len(nodes) - len(known) < majority(min(sizes, default=len(nodes)))
+    certain = all_seen and all(repository["certain"] for repository in repositories)
     result = {
         "nodes": [
             {"id": s.id, "source": s.how, "problem": s.problem, "repositories": len(s.holds)} for s in map(_told, sources)
@@ -90,9 +115,35 @@ def dataloss(home: Home, output: Output) -> dict[str, Any]:
     return result
 
 
+def _list_version(source: Source) -> int:
+    return source.listed[REGISTER.key].position.version if source.listed else -1
+
+
+def _certain(name: str, sources: list[Source], known: list[Source]) -> bool:
+    """Whether every majority of its newest voters has a node whose data is known."""
+    held = [source.holds[name] for source in sources if name in source.holds]
+    sets = [*(source.listed[name].voters for source in sources if name in source.listed), *(each.voters for each in held)]
+    newest = max(filter(None, sets), key=lambda voters: voters.number, default=VoterSet.of(NodeId(s.id) for s in sources))
+    possible = [newest, *(each.next_voters for each in held if each.next_voters and each.voters == newest)]
+    witnesses = {source.id for source in known if name not in source.unrestored}
+    return all(len(witnesses.intersection(voters.nodes)) >= voters.blocking for voters in possible)
+
+
 def _source(node: NodePlace) -> Source:
     try:
-        return Source(node.id, "answers", holds=_asked(node))
+        if (listed := copies(node.url)) is None:
+            return Source(node.id, "answers", holds=_asked(node))
+        return Source(
+            node.id,
+            "answers",
+            holds={
+                each.id: Holding(each.position.version, each.position.digest)
+                for each in listed
+                if each.position.version and not each.unrestored
+            },
+            listed={each.id: each for each in listed},
+            unrestored={each.id for each in listed if each.unrestored},
+        )
     except (NodeSilent, CommandError) as error:
         said = str(error)
     try:
@@ -103,7 +154,7 @@ def _source(node: NodePlace) -> Source:
 
 
 def _asked(node: NodePlace) -> dict[str, Holding]:
-    """The node's own positions, by HTTP."""
+    """The node's own positions, in a cluster without a list of repositories."""
     listed, _ = list_repos(node.url, sys.maxsize)
     return {repo["repo_id"].lower(): Holding(repo["version"], repo["digest"], spelled=repo["repo_id"]) for repo in listed}
 
@@ -113,11 +164,19 @@ def _add_refs(nodes: Sequence[NodePlace], sources: list[Source], names: list[str
     compared = [name for name in names if _at_risk(name, sources)]
     for node, source in zip(nodes, sources, strict=True):
         wanted = [held.spelled or name for name in compared if (held := source.holds.get(name)) and held.refs is None]
+        read = _stored_refs if source.listed else _asked_refs if source.how == "answers" else _read_refs
         try:
-            for name, refs in (_asked_refs if source.how == "answers" else _read_refs)(node, wanted) if wanted else ():
+            for name, refs in read(node, wanted) if wanted else ():
                 source.holds[name.lower()].refs = refs
         except (NodeSilent, OSError, StorageError, sqlite3.Error) as error:
             raise CommandError(f"{node.id} has changed while it was read: {error}; run the command again") from error
+
+
+def _stored_refs(node: NodePlace, ids: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
+    for each in ids:
+        if not (answer := get(node.url, f"/-/copies/{each}")).ok:
+            raise CommandError(f"{each} on {node.id}: {answer.reason}")
+        yield each, answer.body
 
 
 def _asked_refs(node: NodePlace, names: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
@@ -152,6 +211,8 @@ def _read(node: NodePlace) -> tuple[dict[str, Holding], str]:
     with copied(node.data) as db:
         record = read_member_record(db)
         forgot = "" if record.state is MemberState.MEMBER else f"it has forgotten what it held: {record.reason or 'it is new'}"
+        if left := unrestored.read(db):
+            forgot = forgot or f"it has not restored {len(left):,} of its repositories"
         after = ""
         while page := keys(db, after, PAGE):
             after = page[-1]
@@ -160,7 +221,9 @@ def _read(node: NodePlace) -> tuple[dict[str, Holding], str]:
                 position, doubt = loaded.register.position, loaded.record.in_doubt
                 if position.version or doubt is not None:
                     moved = _moved(doubt) if doubt is not None else ()
-                    holds[str(name)] = Holding(position.version, position.digest, None, doubt is not None, moved)
+                    held = holds[str(name)] = Holding(position.version, position.digest, None, doubt is not None, moved)
+                    held.voters = loaded.register.voters if position.version else None
+                    held.next_voters = doubt.handover.new if doubt and doubt.handover else None
     return holds, forgot
 
 
@@ -233,8 +296,11 @@ def _verdict(result: dict[str, Any], sources: list[Source]) -> str:
             f"{count} refs were moved by changes that only an unreachable node has accepted: they may have been acknowledged"
         )
     if not result["certain"]:
-        blind = ", ".join(source.id for source in sources if source.how == "nothing" or source.forgot)
+        blind = ", ".join(source.id for source in sources if source.how == "nothing" or source.forgot or source.unrestored)
         parts.append(f"pushes that only {blind} held cannot be named: there may have been some")
+        unsure = [each["repo_id"] for each in result["repositories"] if not each["certain"]]
+        if 0 < len(unsure) < len(result["repositories"]):
+            parts.append(f"this concerns {', '.join(unsure[:SHOWN_MAX])}" + " and more: --json" * (len(unsure) > SHOWN_MAX))
     return "; ".join(parts)
 
 

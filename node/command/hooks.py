@@ -14,8 +14,10 @@ TEST_S = 20.0
 """Longer than a node waits for a receiver."""
 
 
-def add(url: str, name: str, receiver: str, repos: Sequence[str], output: Output) -> dict[str, Any]:
+def add(url: str, name: str, receiver: str, repos: Sequence[str], output: Output, format_: str = "gitquorum") -> dict[str, Any]:
     wish = {"name": _checked(name), "url": receiver, "repos": [pattern.lower() for pattern in repos]}
+    if format_ != "gitquorum":  # older nodes refuse the field
+        wish["format"] = format_
     try:
         made = settled(write(url, "POST", "/hooks", wish, look=LOOK), f"the hook {name} was not added")
     except CommandError as error:
@@ -27,6 +29,8 @@ def add(url: str, name: str, receiver: str, repos: Sequence[str], output: Output
         f"  {made['secret']}      (shown once)",
         f"try it: gitquorum hook test {name}",
     ]
+    if format_ == "slack":  # it checks no signatures
+        lines[:2] = [f"{name} sends messages about {', '.join(made['repos'])} to {made['target']}"]
     output.result(made, "\n".join(lines))
     return made
 
@@ -36,7 +40,7 @@ def show_list(url: str, output: Output) -> list[dict[str, Any]]:
     if not answer.ok:
         raise refuse(answer, "hooks cannot be listed")
     found: list[dict[str, Any]] = answer.body["hooks"]
-    rows = [(each["name"], each["target"], " ".join(each["repos"]), each["by"], _state(each)) for each in found]
+    rows = [(each["name"], _target(each), " ".join(each["repos"]), each["by"], _state(each)) for each in found]
     output.result(found, table(("hook", "target", "repositories", "by", "state"), rows) if found else "you have no hooks")
     return found
 
@@ -64,6 +68,11 @@ def _checked(name: str) -> str:
     except NameRefused as error:
         raise CommandError(f"{name!r}: {error}", Exit.USAGE) from error
     return name
+
+
+def _target(hook: dict[str, Any]) -> str:
+    format_ = hook.get("format", "gitquorum")
+    return str(hook["target"]) + ("" if format_ == "gitquorum" else f" ({format_})")
 
 
 def _state(hook: dict[str, Any]) -> str:

@@ -7,6 +7,7 @@ who do not want to wait for it.
 from typing import Any
 from urllib.parse import quote
 
+from node.access.records import REGISTER
 from node.command.client import NodeAnswer, get, refuse, request
 from node.command.local.home import Home
 from node.command.output import CommandError, Exit, Output
@@ -22,6 +23,9 @@ def repair(home: Home, name: str, node_name: str, output: Output, *, yes: bool) 
     known = get(node.url, f"/repos/{quote(str(parse(name)))}/replicas", local=True)
     if known.status == 404:  # a repository that never existed has no damage
         raise refuse(known, f"{name} on {node.id}")
+    voters = [each["node_id"] for each in known.body.get("replicas", ())] if known.ok else []
+    if voters and node.id not in voters and parse(name).key != REGISTER.key:
+        raise CommandError(f"{node.id} does not store {name}: use --node with one of {', '.join(voters)}", Exit.NOT_FOUND)
     if not yes:
         answer = get(node.url, path, TIMEOUT_S)
         if not answer.ok:

@@ -52,17 +52,21 @@ def counted(count: int, one: str, many: str = "") -> str:
     return f"{count:,} {one if count == 1 else many or f'{one}s'}"
 
 
-def delete(url: str, name: str, output: Output, confirm: Callable[[str], bool]) -> dict[str, Any]:
+def delete(url: str, name: str, output: Output, confirm: Callable[[str], bool], *, permanent: bool = False) -> dict[str, Any]:
     """``DELETE /repos/…``, after a confirmation."""
     repository = repository_name(name)
     found = get(url, path_of(repository))
     if not found.ok:
         raise refuse(found, name)
+    if (present := found.body.get("repo_id", name)).lower() != repository.key:
+        raise CommandError(f"{name} was renamed to {present}, and can be deleted only by that name", Exit.NOT_FOUND)
     if not confirm(f"Delete {name} (version {found.body.get('version')}) on every node?"):
         raise CommandError(f"{name} was not deleted")
-    answer = write(url, "DELETE", path_of(repository), look=f"gitquorum repo show {name}")
+    answer = write(url, "DELETE", path_of(repository) + "?permanent=true" * permanent, look=f"gitquorum repo show {name}")
     body = settled(answer, f"{name} was not deleted")
-    output.result(body, f"deleted {name}: {_where(body)}")
+    until = body.get("expires_at")
+    kept = f"\nit is in the trash until {until[:10]}; to undo: gitquorum repo undelete {name}" if until else ""
+    output.result(body, f"deleted {name}: {_where(body)}{kept}")
     return body
 
 

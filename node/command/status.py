@@ -174,6 +174,6 @@ def _replica_row(repo: dict[str, Any], names: list[str]) -> list[str]:
     for name in names:
         replica = by_node.get(name)
         version = replica.get("version") if replica else None
-        state = replica.get("state", "") if replica else "?"
+        state = replica.get("state", "") if replica else "" if by_node else "?"
         cells.append(f"v{version} {state}" if version is not None else str(state))
     return cells

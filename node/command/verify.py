@@ -4,6 +4,7 @@ A node repairs what it finds by itself; this command reports it. Exit code 0: no
 something was found (repaired or not), or the replicas differ.
 """
 
+import sys
 import time
 from functools import partial
 from typing import Any
@@ -20,7 +21,6 @@ from node.protocol.names import BadRepositoryName, RepositoryName
 POLL_S = 0.2
 SHOWN_S = 5.0
 """Pause between two lines of progress."""
-REPOSITORIES_MAX = 10_000
 CATCH_UP_S = 10.0
 """How long lagging replicas get, for all repositories together."""
 
@@ -76,11 +76,11 @@ def _scrub(node: NodePlace, path: str, output: Output) -> dict[str, Any]:
 
 
 def _compare(url: str, name: str | None) -> list[dict[str, Any]]:
-    """Every repository's position on every node.
+    """Every repository's position on each of its voters.
 
     While pushes run, the replicas may never be at the same version. So each must only reach the newest one of the first answer.
     """
-    names = [str(parse(name))] if name is not None else [repo["repo_id"] for repo in list_repos(url, REPOSITORIES_MAX)[0]]
+    names = [str(parse(name))] if name is not None else [repo["repo_id"] for repo in list_repos(url, sys.maxsize)[0]]
     found = dict(zip(names, at_once(partial(_replicas, url), names), strict=True))
     targets = {repo: max(each["version"] or 0 for each in replicas) for repo, replicas in found.items()}
 

@@ -34,6 +34,8 @@ def settled(answer: NodeAnswer, failed: str) -> dict[str, Any]:
     if answer.status == 202:
         command = command_for(answer.location or str(body.get("transaction_id")))
         raise CommandError(f"outcome unknown, it is being settled; ask: {command}", Exit.UNKNOWN)
+    if body.get("type") == "/problems/no-answer":
+        raise CommandError(f"outcome unknown: {answer.reason}", Exit.UNKNOWN)
     if not answer.ok:
         raise refuse(answer, failed)
     return body

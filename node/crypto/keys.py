@@ -42,12 +42,19 @@ class Keyring:
         public: Mapping[NodeId, Sequence[str]],
         retired: Mapping[NodeId, Sequence[str]] = MappingProxyType({}),
     ) -> None:
-        self.node = node
+        self.node, self.private = node, private
         _, self._secret = crypto_sign_seed_keypair(private.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption()))
-        self._public = {peer: [read_public(key) for key in keys] for peer, keys in public.items()}
-        self._retired = {peer: [read_public(key) for key in keys] for peer, keys in retired.items()}
+        self.set_keys(public, retired)
         if public_text(private) not in public.get(node, ()):
             raise KeyRefused(f"the private key of {node} does not belong to its public_keys in the configuration")
+
+    def public_keys(self) -> dict[NodeId, list[str]]:
+        return {peer: [b64encode(bytes(key)).decode() for key in keys] for peer, keys in self._public.items()}
+
+    def set_keys(self, public: Mapping[NodeId, Sequence[str]], retired: Mapping[NodeId, Sequence[str]]) -> None:
+        """Replaces all public keys."""
+        self._public = {peer: [read_public(key) for key in keys] for peer, keys in public.items()}
+        self._retired = {peer: [read_public(key) for key in keys] for peer, keys in retired.items()}
 
     def sign(self, message: bytes) -> bytes:
         return crypto_sign(message, self._secret)[:crypto_sign_BYTES]

@@ -24,7 +24,7 @@ WARN_BEFORE = timedelta(days=14)
 POLL_S = 1.0
 """How often the files are looked at, at most."""
 
-_NO_CHECK_TIME = 0x200000
+NO_CHECK_TIME = 0x200000
 """OpenSSL's X509_V_FLAG_NO_CHECK_TIME, which Python has no name for."""
 
 log = structlog.get_logger(__name__)
@@ -129,12 +129,19 @@ def _for_openssl(path: Path) -> Iterator[Path]:
     if content == path.read_bytes().replace(b"\r\n", b"\n"):
         yield path
         return
+    with piped(content) as pipe:
+        yield pipe or path
+
+
+@contextmanager
+def piped(content: bytes) -> Iterator[Path | None]:
+    """A path from which ``content`` can be read once; ``None`` if it does not fit into a pipe."""
     reader, writer = os.pipe()
     with open(reader, "rb"):
         with open(writer, "wb", buffering=0) as pipe:
             os.set_blocking(writer, False)
             complete = pipe.write(content) == len(content)
-        yield Path(f"/dev/fd/{reader}") if complete else path
+        yield Path(f"/dev/fd/{reader}") if complete else None
 
 
 def _state(path: Path) -> tuple[int, int, int] | None:
@@ -150,7 +157,7 @@ def peer_context() -> ssl.SSLContext:
     """For connections to other nodes: the system's authorities, or ``SSL_CERT_FILE``. An expired certificate is accepted:
     messages are signed by keys that ``members`` names, and a forgotten date must not stop the cluster."""
     context = ssl.create_default_context()
-    context.verify_flags |= _NO_CHECK_TIME
+    context.verify_flags |= NO_CHECK_TIME
     return context
 
 

@@ -47,7 +47,7 @@ class Waiting:
 
 
 class Backlog:
-    """Of one hook on one node. Every node keeps it, because any of them may have to send."""
+    """Of one hook on one node. Every voter of a repository keeps it waiting, because any of them may have to send."""
 
     def __init__(self, name: str, hook: Hook) -> None:
         self.name, self.hook, self.id = name, hook, id_of(name, hook)
@@ -84,6 +84,11 @@ class Backlog:
 
     def moved(self, repository: RepoId, version: int, now: float) -> None:
         self.waiting.setdefault(repository, Waiting(version, now)).version = version
+
+    def forget(self, repository: RepoId) -> None:
+        """It has moved to other nodes."""
+        if self.waiting.pop(repository, None) and repository == self._troubled:
+            self.trouble = ""
 
     def seen(self, repository: RepoId, version: int, now: float) -> None:
         """Some node has told all up to this version."""

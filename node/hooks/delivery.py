@@ -3,24 +3,38 @@
 Only ``_post`` reaches a receiver, and it checks ``hook_targets`` each time.
 """
 
+import heapq
 import secrets
 from collections import Counter
+from typing import NamedTuple
 
 import msgspec
 
 from node.access import rules
-from node.access.hooks import PREFIX, Hook, split_url
+from node.access.hooks import PREFIX, Hook, patterns_of, split_url
 from node.access.rules import Credential, Right, Ruling
-from node.hooks import signatures
+from node.common.bounded_dict import BoundedDict
+from node.hooks import commits, github, signatures, slack
 from node.hooks.backlog import id_of
-from node.hooks.events import Movement, Past
+from node.hooks.events import NAMES_MAX, Movement, Past
 from node.ports.errors import ReadUnavailable
 from node.ports.hooks import HookEdges, Reception
 from node.ports.service import AccessControl
-from node.protocol.ids import RepoId
+from node.protocol.ids import ZERO_OID, RepoId
+from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.reads import Reader
 from node.replica.registry import Registry
+
+PLACE_S = 10.0
+DELIVERED_MAX = 10_000
+
+
+class Told(NamedTuple):
+    """What the receiver did with the changes up to ``version``."""
+
+    reception: Reception
+    version: int
 
 
 class Overtaken(Exception):
@@ -39,6 +53,8 @@ class Delivery:
         self._access = access
         self._edges = edges
         self._reader = Reader(context)
+        self._delivered = BoundedDict[tuple[str, str], None](DELIVERED_MAX)
+        """By hook, the latest of GitHub's events: if one ref of a push fails, the retry does not repeat the others."""
 
     def secret(self, name: str, hook: Hook) -> str:
         return signatures.secret_of(self._edges.key, id_of(name, hook))
@@ -51,9 +67,9 @@ class Delivery:
     def ruling(self, hook: Hook, on: str) -> Ruling:
         """Whether the hook's maker may read this, by the records that are here."""
         access = self._access
-        return rules.decide(access.snapshot, Credential(maker=hook.by), access.today, Right.READ, RepoId(on)).answer
+        return rules.decide(access.snapshot, Credential(maker=hook.by), access.now, Right.READ, RepoId(on)).answer
 
-    async def tell(self, name: str, hook: Hook, repository: RepoId, taken: int, version: int) -> Reception | None:
+    async def tell(self, name: str, hook: Hook, repository: RepoId, taken: int, version: int) -> Told | None:
         """Tell what happened after ``taken`` (0: after the hook was made). ``None``: there is nothing to tell this hook.
 
         The caller has asked a majority for access rights after this node had ``version``. A majority is asked for the
@@ -71,32 +87,90 @@ class Delivery:
         deleted_at = register.deleted_at_version
         if deleted_at > version or (deleted_at == version and register.exists):
             raise Overtaken
-        moved = await past.movement(start if taken or start >= deleted_at else 0, version, deleted_at)
+        end = version if register.exists else deleted_at  # handovers may follow a deletion
+        if start >= end:
+            return None
+        moved = await past.movement(start if taken or start >= deleted_at else 0, end, deleted_at)
+        if not self._context.catalog.lists.is_live(repository):
+            if not await self._tells_deletion(past, repository, moved):
+                return None
+            moved.exists, moved.refs, moved.changes_left_out = False, {}, 0
         if self._access.snapshot.hooks.get(name) != hook:
             raise Overtaken
         if not moved.is_event or not self._may_read(hook, repository):
             return None
-        return await self._send(name, hook, register.name, moved)
+        if hook.format == "github":  # this format cannot say that changes are left out, so they follow
+            return Told(await self._send_each_ref(name, hook, register, moved), version - moved.changes_left_out)
+        shown, url = self._context.catalog.lists.shown(register), self._context.config.client_url
+        body = (
+            slack.message(slack.line(moved, shown, url))
+            if hook.format == "slack"
+            else moved.body(repository, shown, url, len(register.refs))
+        )
+        return Told(await self._send(name, hook, f"{register.name} {moved.start} {moved.end}", body), version)
 
     async def test(self, name: str, hook: Hook) -> Reception:
-        body = msgspec.json.encode({"type": "hook.test", "data": {"hook": name.removeprefix(PREFIX)}})
-        return await self._post(name, hook, secrets.token_hex(16), body)
+        match hook.format:
+            case "github":
+                body = msgspec.json.encode(github.ping(self._context.config, id_of(name, hook), hook))
+            case "slack":
+                body = slack.message(f"This is a test of the gitquorum webhook {name.removeprefix(PREFIX)}.")
+            case None:
+                body = msgspec.json.encode({"type": "hook.test", "data": {"hook": name.removeprefix(PREFIX)}})
+        return await self._post(name, hook, "ping", secrets.token_hex(16), body)
+
+    async def _tells_deletion(self, past: Past, repository: RepoId, moved: Movement) -> bool:
+        """A deletion is told once, and not if the name has passed on: receivers would discard the new repository."""
+        listing = self._context.catalog.get(repository)
+        if listing is None or self._context.catalog.lists.holder(listing.name):
+            return False
+        if listing.until_ms and moved.deleted:  # the trash was emptied
+            moved = await past.movement(moved.start, moved.end, 0)
+            return moved.trashed or bool(moved.changes_left_out)
+        return not moved.exists or bool(moved.changes_left_out)
 
     def _may_read(self, hook: Hook, repository: RepoId) -> bool:
         ruling = self.ruling(hook, repository)
         if ruling is Ruling.UNKNOWN or not self._access.known:
             raise ReadUnavailable("access rights are not known")
-        return ruling is Ruling.ALLOWED
+        name = self._context.catalog.name_of(repository).lower()
+        return ruling is Ruling.ALLOWED and not set(hook.repos).isdisjoint(patterns_of(name))
 
-    async def _send(self, name: str, hook: Hook, repository: str, moved: Movement) -> Reception:
-        body = moved.body(repository, self._context.config.client_url)
-        reception = await self._post(name, hook, f"{repository} {moved.start} {moved.end}", body)
+    async def _send_each_ref(self, name: str, hook: Hook, register: Register, moved: Movement) -> Reception:
+        """One of GitHub's events for each branch and tag, the default branch first, until one fails."""
+        config, key, head = self._context.config, register.repository, register.head
+        refs = (ref for ref, (old, new) in moved.refs.items() if old != new and ref.startswith(("refs/heads/", "refs/tags/")))
+        reception = Reception(204, "there was nothing to send")
+        for ref in heapq.nsmallest(NAMES_MAX, refs, key=lambda ref: (ref != head, ref)):
+            (old, new), (pusher, at_ms) = moved.refs[ref], moved.last[ref]
+            event = f"{key} {moved.start} {ref} {new} {at_ms}"
+            if (id_of(name, hook), event) in self._delivered:
+                continue
+            if not await (await self._registry.get(key)).place(register.position.version, PLACE_S, patient=True):
+                raise ReadUnavailable(f"this node cannot write the files of {key} now")
+            base = register.refs[head].oid if ref != head and head in register.refs else ZERO_OID
+            added = await commits.added(self._context.store.reader, register.name, old, new, base)
+            deleted = (await self._registry.get(key)).register.deleted_at_version != register.deleted_at_version
+            if deleted or self._access.snapshot.hooks.get(name) != hook or not self._may_read(hook, key):
+                raise Overtaken
+            access = self._access.snapshot
+            shown = github.repository(config, key, access.lists.shown(register), head, access.repository(key), at_ms // 1000)
+            body = msgspec.json.encode(github.push(shown, github.user(config, pusher), ref, old, new, added))
+            if not (reception := await self._send(name, hook, event, body)).ok:
+                break
+            self._delivered[id_of(name, hook), event] = None
+        return reception
+
+    async def _send(self, name: str, hook: Hook, event: str, body: bytes) -> Reception:
+        reception = await self._post(name, hook, "push", event, body)
         self.told["ok" if reception.ok else "failed"] += 1
         return reception
 
-    async def _post(self, name: str, hook: Hook, event: str, body: bytes) -> Reception:
+    async def _post(self, name: str, hook: Hook, kind: str, event: str, body: bytes) -> Reception:
         if obstacle := self.obstacle(hook):
             return Reception(0, obstacle)
         at_s = self._context.peers.heartbeats.wall_ms() // 1000
         headers = signatures.headers_of(self._edges.key, id_of(name, hook), event, at_s, body)
+        if hook.format == "github":
+            headers |= github.headers_of(self.secret(name, hook), id_of(name, hook), kind, event, body)
         return await self._edges.receivers.post("".join(split_url(hook.url)), headers, body)

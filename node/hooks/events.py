@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
+from node.access.lists import Event
 from node.access.rules import client_of
 from node.ports.errors import ReadUnavailable
 from node.ports.journal import Journal
@@ -34,28 +35,48 @@ class Movement:
     by: set[str] = field(default_factory=set)
     refs: dict[RefName, tuple[Oid, Oid]] = field(default_factory=dict)
     changes_left_out: int = 0
+    last: dict[RefName, tuple[str, int]] = field(default_factory=dict)
+    """Who moved each ref last, and when, in milliseconds."""
+    previous: str = ""
+    """Its name at ``start``, if it was renamed or undeleted."""
+    trashed: bool = False
 
     @property
     def is_event(self) -> bool:
-        """A change that moves no ref is none."""
-        return bool(self.refs or self.deleted or self.changes_left_out)
+        """A change of neither refs, name nor existence is none."""
+        return bool(self.refs or self.deleted or self.previous or self.trashed or self.changes_left_out)
 
     def take(self, change: Change) -> None:
         self.created |= change.kind is ChangeKind.CREATE
-        self.exists = change.kind is not ChangeKind.DELETE
+        if change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
+            self.exists = change.kind is ChangeKind.CREATE
+        if label := change.requests[0].label:
+            self._label(Event.of(label.text))
         for request in change.requests:
             moves = [update for update in request.updates if update.old != update.new]
             self.pushes += bool(moves)
-            if moves or not self.exists:
-                self.by.add(client_of(request.actor) or request.actor)
+            pushed = client_of(request.actor) or request.actor, request.at_ms
+            if moves or request.label or change.kind is ChangeKind.DELETE:
+                self.by.add(pushed[0])
             for update in moves:
                 self.refs[update.ref] = self.refs.get(update.ref, (update.old,))[0], update.new
+                self.last[update.ref] = pushed
 
-    def body(self, name: str, node_url: str) -> bytes:
-        """If changes are left out, it is not known where refs have ended: none is listed."""
-        listed = [] if self.changes_left_out else sorted(self.refs)[:NAMES_MAX]
+    def _label(self, event: Event) -> None:
+        """An erasure is told by the deletion that follows its label."""
+        if event.action == "trashed":
+            self.exists, self.trashed = False, True
+        elif event.action != "erased":
+            self.exists, self.created, self.previous = True, True, self.previous or event.previous
+
+    def body(self, repository: RepoId, name: str, node_url: str, ref_count: int) -> bytes:
+        """If changes are left out, it is not known where refs have ended: none is listed. Nor is any
+        after a rename or an undelete: all ``ref_count`` refs are new under this name."""
+        listed = [] if self.changes_left_out or self.previous else sorted(self.refs)[:NAMES_MAX]
         data = {
             "repository": name,
+            "id": repository,
+            **({"previous": self.previous} if self.previous else {}),
             "exists": self.exists,
             "created": self.created,
             "clone_url": f"{node_url}/{name}.git",
@@ -64,7 +85,7 @@ class Movement:
             "pushes": self.pushes,
             "by": sorted(self.by)[:NAMES_MAX],
             "refs": [{"ref": ref, "before": self.refs[ref][0], "after": self.refs[ref][1]} for ref in listed],
-            "refs_left_out": len(self.refs) - len(listed),
+            "refs_left_out": ref_count if self.previous else len(self.refs) - len(listed),
             "changes_left_out": self.changes_left_out,
         }
         return msgspec.json.encode({"type": "repository.changed", "data": data})

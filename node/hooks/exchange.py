@@ -2,14 +2,16 @@
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable
+from dataclasses import replace
 
 import structlog
 
 from node.access.records import RecordRefused
 from node.peers.peers import Peers
 from node.ports.errors import TransportError
-from node.protocol.ids import NodeId
-from node.protocol.messages import HookMark, HookMarks, HookPause
+from node.protocol.ids import NodeId, RepoId
+from node.protocol.messages import HookMark, HookMarkPage, HookMarks, HookPause
+from node.protocol.unset import UNSET
 
 ASK_S = 2.0
 
@@ -32,7 +34,7 @@ class Exchange:
     @property
     def able(self) -> frozenset[NodeId]:
         """The peers that are known to have webhooks."""
-        return frozenset(peer for peer, version in self.versions.items() if version)
+        return frozenset(peer for peer, version in self.versions.items() if version) & self._peers.others
 
     def check_all_able(self) -> None:
         """Raises ``RecordRefused`` if no hook may be written yet: an older node would take its record for damage."""
@@ -43,15 +45,22 @@ class Exchange:
         """Marks of a hook that was not known here have been ignored."""
         self._next.clear()
 
-    async def ask(self, peers: Collection[NodeId], hooks: str) -> int:
-        """Returns how many have answered, and know the same hooks: a node that has just started has loaded no marks yet."""
+    async def ask(self, peers: Collection[NodeId], hooks: str) -> set[NodeId]:
+        """Returns those that have answered, and know the same hooks: a node that has just started has loaded no marks yet."""
         self.troubles = {peer: troubles for peer, troubles in self.troubles.items() if peer in peers}
-        return (await asyncio.gather(*map(self._ask, peers))).count(hooks)
+        pages = await asyncio.gather(*map(self._ask, peers))
+        return {peer for peer, page in zip(peers, pages, strict=True) if page and page.hooks == hooks}
 
-    async def _ask(self, peer: NodeId) -> str | None:
+    async def waiting(self) -> list[tuple[str, RepoId, float]]:
+        """``HookMarkPage.waiting`` of all live peers. It needs level 2."""
+        pages = await asyncio.gather(*(self._ask(peer, with_waiting=True) for peer in self.able - self._peers.silent))
+        return [each for page in pages if page for each in page.waiting or ()]
+
+    async def _ask(self, peer: NodeId, *, with_waiting: bool = False) -> HookMarkPage | None:
         while True:
+            question = replace(self._next.get(peer, HookMarks()), with_waiting=with_waiting or UNSET)
             try:
-                page = await self._peers.ask(peer, self._next.get(peer, HookMarks()), timeout_s=ASK_S)
+                page = await self._peers.ask(peer, question, timeout_s=ASK_S)
             except TransportError as error:
                 log.debug("asked for hook marks again in the next round", peer=peer, error=str(error))
                 return None
@@ -60,4 +69,4 @@ class Exchange:
                 self._pause(pause)
             self._next[peer], self.troubles[peer] = HookMarks(page.run, page.reached), dict(page.troubles)
             if not page.more:
-                return page.hooks
+                return page

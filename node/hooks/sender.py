@@ -1,8 +1,8 @@
 """Sends the events of all hooks, in rounds. On a node without hooks it sleeps until there is one.
 
 A round reads from the journal which repositories have moved, and from the peers how far hooks have got. The rest is sent by
-each repository's preferred node (C7), if that is in touch with a majority. Two nodes may both think that it is their turn: then
-an event is sent twice.
+each repository's preferred voter (C7), once a majority of the voters has told its marks. Two nodes may both think that it is
+their turn: then an event is sent twice. Marks go by id, and patterns by the present name.
 
 A receiver can pause its hook: for a time with ``Retry-After``, or with 410 until a test succeeds. Events wait meanwhile. Nodes
 tell each other of pauses, and keep them in memory only.
@@ -10,9 +10,10 @@ tell each other of pauses, and keep them in memory only.
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from http import HTTPStatus
+from itertools import islice
 
 import structlog
 
@@ -25,9 +26,11 @@ from node.hooks.exchange import Exchange
 from node.hooks.marks import Marks
 from node.ports.errors import NodeError
 from node.ports.hooks import HookEdges, Reception
+from node.ports.journal import Held
 from node.ports.service import AccessControl
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.messages import HookMark, HookMarkPage, HookMarks, HookPause
+from node.protocol.quorum import VoterSet
 from node.protocol.register import preferred
 from node.replica.context import Context
 from node.replica.registry import Registry
@@ -38,6 +41,8 @@ AT_ONCE, FAILING_AT_ONCE = 16, 8
 SUMMARY_PAGE = 256
 LOOKED_AT_MAX = 1000
 """Waiting repositories that one round looks at, of all hooks together: it must not hold up the event loop."""
+COUNTED_MAX, COUNTED_TOTAL_MAX = 100, 10_000
+"""Waiting repositories that a list of hooks counts: of one hook, and of all."""
 
 log = structlog.get_logger()
 
@@ -62,6 +67,8 @@ class Sender:
         self._sending = 0
         self._hooks: Mapping[str, Hook] = {}
         self._by_pattern: Mapping[str, list[Backlog]] = {}
+        self._voters: dict[RepoId, VoterSet] = {}
+        """Of the repositories that wait."""
         self._read = 0, 0
         """The journal's incarnation, and the sequence up to which it was read. A rejoin gives its numbers out again."""
 
@@ -99,7 +106,26 @@ class Sender:
         waiting = (backlog for backlog in self.backlogs.values() if backlog.waiting)
         troubles = ((backlog.id, self.delivery.obstacle(backlog.hook) or backlog.trouble) for backlog in waiting)
         pauses = tuple(backlog.pause for backlog in self.backlogs.values() if backlog.pause.at_ms)
-        return replace(self._marks.page(asked), troubles=tuple(each for each in troubles if each[1]), pauses=pauses)
+        page = replace(self._marks.page(asked), troubles=tuple(each for each in troubles if each[1]), pauses=pauses)
+        return replace(page, waiting=self.waiting()) if asked.with_waiting else page
+
+    def waiting(self) -> tuple[tuple[str, RepoId, float], ...]:
+        """(hook, repository, seconds) of the oldest events that wait on this node."""
+        now, count = self._context.clock.now(), min(COUNTED_MAX, COUNTED_TOTAL_MAX // (len(self.backlogs) or 1))
+        return tuple(
+            (backlog.id, repository, now - each.since_at)
+            for backlog in self.backlogs.values()
+            for repository, each in islice(backlog.waiting.items(), count)
+        )
+
+    async def copy_marks(self, voters: Collection[NodeId]) -> bool:
+        """For a repository that moves here: whether one of its voters has told its marks."""
+        live = self.exchange.able.intersection(voters) - self._context.peers.silent
+        if not self._access.snapshot.hooks:
+            return True
+        told = await self.exchange.ask(live, self._marks.hooks_digest)
+        await self._marks.save()
+        return bool(told)
 
     async def test(self, name: str, hook: Hook) -> Reception:
         """Sends a test event, also to a paused hook. Success ends the pause."""
@@ -124,10 +150,13 @@ class Sender:
     async def _follow_hooks(self, hooks: Mapping[str, Hook]) -> None:
         kept = {(backlog.name, backlog.hook): backlog for backlog in self.backlogs.values()}
         backlogs = [kept.get((name, hook)) or Backlog(name, hook) for name, hook in hooks.items()]
+        pauses = [backlog.pause for backlog in self.backlogs.values()]  # a rename edits the hooks that name the repository
         self.backlogs, self._by_pattern = {backlog.id: backlog for backlog in backlogs}, defaultdict(list)
         for backlog in backlogs:
             for pattern in backlog.hook.repos:
                 self._by_pattern[pattern].append(backlog)
+        for pause in pauses:
+            self._merge_pause(pause)
         await self._marks.keep(frozenset(self.backlogs))
         self.exchange.begin_again()
         self._hooks, self._read = hooks, (0, 0)
@@ -138,16 +167,26 @@ class Sender:
         sequence = self._read[1] if self._read[0] == incarnation else 0
         more = sequence < journal.sequence
         while more:
-            sequence, summaries = await journal.summaries(sequence, SUMMARY_PAGE)
-            for summary in summaries:
-                self._moved(summary.repository, summary.position.version)
-            self._read, more = (incarnation, sequence), len(summaries) == SUMMARY_PAGE
+            sequence, rows = await journal.changed(sequence, SUMMARY_PAGE)
+            if self._context.catalog.enabled:  # names must be as new as these changes; a later rename brings another change
+                await self._context.catalog.refresh()
+            for row in rows:
+                self._moved(row)
+            self._read, more = (incarnation, sequence), len(rows) == SUMMARY_PAGE
 
-    def _moved(self, repository: RepoId, version: int) -> None:
-        for pattern in () if repository.startswith(f"{SYSTEM}/") else patterns_of(repository):
+    def _moved(self, row: Held) -> None:
+        context, repository, version = self._context, row.repository, row.position.version
+        voters = row.voters or VoterSet((context.config.me,))  # a damaged row must not lose the event
+        if context.config.me not in voters.nodes:
+            for backlog in self.backlogs.values() if self._voters.pop(repository, None) else ():
+                backlog.forget(repository)
+            return
+        name = context.catalog.name_of(repository).lower()
+        for pattern in () if name.startswith(f"{SYSTEM}/") else patterns_of(name):
             for backlog in self._by_pattern.get(pattern, ()):
                 if version > self._marks.of(backlog.id, repository).seen:
-                    backlog.moved(repository, version, self._context.clock.now())
+                    backlog.moved(repository, version, context.clock.now())
+                    self._voters[repository] = voters
 
     def _mark(self, marks: Iterable[HookMark]) -> None:
         for mark in self._marks.merge(marks):
@@ -162,25 +201,27 @@ class Sender:
         self._registry.check()
         await self._follow_journal()
         if not any(backlog.waiting for backlog in self.backlogs.values()):
+            self._voters.clear()
             return
         alive = self.exchange.able - self._context.peers.heartbeats.unanswering
-        if await self.exchange.ask(alive, self._marks.hooks_digest) + 1 < self._context.config.voters.majority:
-            return
-        due = self._due(alive)
+        due = self._due(alive, await self.exchange.ask(alive, self._marks.hooks_digest))
         if any(due.values()) and await self._access.ask():  # after the journal was read: see ``Delivery.tell``
             for backlog, turns in due.items():
                 backlog.turns.extend(turns)
             self._start()
 
-    def _due(self, alive: frozenset[NodeId]) -> dict[Backlog, list[tuple[RepoId, int]]]:
-        config, now = self._context.config, self._context.clock.now()
-        me, voters, nodes = config.me, config.voters, alive | {config.me}
+    def _due(self, alive: frozenset[NodeId], told: set[NodeId]) -> dict[Backlog, list[tuple[RepoId, int]]]:
+        me, now = self._context.config.me, self._context.clock.now()
+
+        def mine(repository: RepoId) -> bool:
+            voters = self._voters[repository]
+            return (
+                len(told.intersection(voters.nodes)) + 1 >= voters.majority
+                and preferred(repository, voters, (me, *alive)) == me
+            )
+
         busy = [backlog for backlog in self.backlogs.values() if backlog.waiting and not self.delivery.obstacle(backlog.hook)]
-        return {
-            backlog: backlog.due(lambda repository: preferred(repository, voters, nodes) == me, now, LOOKED_AT_MAX // len(busy))
-            for backlog in busy
-            if not self.paused(backlog)
-        }
+        return {backlog: backlog.due(mine, now, LOOKED_AT_MAX // len(busy)) for backlog in busy if not self.paused(backlog)}
 
     def _start(self) -> None:
         """Hooks take turns."""
@@ -214,12 +255,12 @@ class Sender:
 
     async def _send(self, backlog: Backlog, repository: RepoId, version: int) -> None:
         taken = self._marks.of(backlog.id, repository).taken
-        reception = await self.delivery.tell(backlog.name, backlog.hook, repository, taken, version)
-        if reception is None:
+        told = await self.delivery.tell(backlog.name, backlog.hook, repository, taken, version)
+        if told is None:
             self._mark([HookMark(backlog.id, repository, taken, version)])
-        elif reception.ok:
+        elif (reception := told.reception).ok:
             backlog.taken()
-            self._mark([HookMark(backlog.id, repository, version, version)])
+            self._mark([HookMark(backlog.id, repository, told.version, told.version)])
         else:
             if not backlog.trouble:
                 log.warning("hook event not taken", hook=backlog.name, repository=repository, reason=reception.said)

@@ -2,7 +2,8 @@
 
 The node keeps a tree of hashes over all positions (``protocol.hash_tree``) in its journal, and updates it once a second. Each
 heartbeat carries the last root, and waits for none. If the roots are equal, the comparison is done. If they differ, the node
-asks for the differing subtrees only, at most once per ``anti_entropy_interval_s`` and peer.
+asks for the differing subtrees only, at most once per ``anti_entropy_interval_s`` and peer. With a list of nodes there is
+one tree for each peer, over the repositories that both vote on.
 
 If the peer's committed version is higher, the node catches up. "Different" is never "newer": if two digests exist at one
 version, each node asks all voters. A node that has a majority against it is divergent: it raises an alarm, is set aside and
@@ -11,7 +12,7 @@ rejoins. The others raise an alarm. ``lag_detector.py`` finds recent changes fas
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Mapping, Sequence
 from contextlib import suppress
 from typing import TypeVar
 
@@ -19,11 +20,13 @@ import structlog
 
 from node.common.tasks import Tasks
 from node.membership.membership import Membership
-from node.ports.errors import NodeError, StorageError, TransportError
+from node.ports.errors import NodeError, StorageError
+from node.protocol.barrier import moved
 from node.protocol.hash_tree import PREFIXES_MAX, Difference
-from node.protocol.ids import NodeId, Position, RepoId
-from node.protocol.messages import History, Pong, Query, TreeHashes, TreePage
+from node.protocol.ids import NodeId, Position
+from node.protocol.messages import Pong, Query, TreeHashes, TreePage
 from node.protocol.set_aside import Cause
+from node.replica.catch_up import digest_at
 from node.replica.context import Context
 from node.replica.host import ReplicaHost
 from node.replica.registry import Registry
@@ -34,6 +37,9 @@ REFRESH_PAGE = 128
 ASK_TIMEOUT_S = 5.0
 QUESTIONS_MAX = 1000
 """Per comparison; the next comparison finds the rest."""
+
+NOTHING_SHARED = "0:"
+"""The root of a peer's empty tree. An empty text would mean that it is not ready."""
 
 T = TypeVar("T")
 
@@ -52,7 +58,8 @@ class AntiEntropy:
         self._registry = registry
         self._membership = membership
         self._tasks = tasks
-        self._root = ""
+        self._nodes = context.nodes
+        self._roots: Mapping[str, str] = {}
         self._root_of = (0, 0)
         """The journal's incarnation and sequence that the root stands for."""
         self._refresh_at = float("-inf")
@@ -61,17 +68,22 @@ class AntiEntropy:
         self.questions = 0
         """Questions to peers since the start. Roots are not counted: they travel in heartbeats."""
 
-    def root(self) -> str:
+    def root(self, peer: str = "") -> str:
         """The hash of everything that was committed on this node a moment ago, at once. Empty until the tree is ready."""
         if self._root_of != self._journal_at and self._clock.now() >= self._refresh_at:
             self._refresh_at = float("inf")
             self._tasks.spawn(self._refresh_behind())
-        return self._root if self._root_of[0] == self._journal.identity.incarnation else ""
+        if self._root_of[0] != self._journal.identity.incarnation:
+            return ""
+        return self._roots.get(peer) or NOTHING_SHARED if self._journal.tree.per_peer else self._roots[""]
 
-    async def page(self, prefixes: Sequence[str]) -> TreePage:
+    def _tree_of(self, peer: str) -> str:
+        return peer if self._journal.tree.per_peer else ""
+
+    async def page(self, prefixes: Sequence[str], peer: str = "") -> TreePage:
         """The answer to a peer's question. Raises ``StorageError``."""
         await self._refresh()
-        return TreePage(tuple(await self._asked(self._journal.tree.subtrees(prefixes))))
+        return TreePage(tuple(await self._asked(self._journal.tree.subtrees(prefixes, self._tree_of(peer)))))
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
         """Handles an answered heartbeat: compares if the roots differ and the last comparison is long enough ago."""
@@ -94,14 +106,16 @@ class AntiEntropy:
         finally:
             self._refresh_at = self._clock.now() + REFRESH_S
 
-    async def _refresh(self) -> str:
-        """Adds what has changed since the last refresh. Returns the root."""
+    async def _refresh(self) -> None:
+        """Adds what has changed since the last refresh."""
+        tree = self._journal.tree
         async with self._refreshing:
+            if tree.per_peer != self._nodes.listed:
+                tree.per_peer, self._root_of = self._nodes.listed, (0, 0)
             if (at := self._journal_at) != self._root_of:
-                while (root := await self._journal.tree.grow(REFRESH_PAGE)) is None:
+                while (root := await tree.grow(REFRESH_PAGE)) is None:
                     self._registry.check()
-                self._root, self._root_of = root, at
-            return self._root
+                self._roots, self._root_of = await tree.roots() if tree.per_peer else {"": root}, at
 
     async def _asked(self, question: Awaitable[T]) -> T:
         """A tree that cannot answer may be damaged. The next refresh makes it again then."""
@@ -113,7 +127,8 @@ class AntiEntropy:
 
     async def _compare(self, peer: NodeId, root: str) -> None:
         try:
-            if await self._refresh() == root:
+            await self._refresh()
+            if self.root(peer) == root:
                 return
             found = await self._differences(peer)
         except NodeError as error:
@@ -132,13 +147,18 @@ class AntiEntropy:
             prefixes, frontier = tuple(frontier[:PREFIXES_MAX]), frontier[PREFIXES_MAX:]
             self.questions += 1
             page = await self._peers.ask(peer, TreeHashes(prefixes), timeout_s=ASK_TIMEOUT_S)
-            for deeper, certain in await self._asked(self._journal.tree.compare(page.subtrees)):
+            for deeper, certain in await self._asked(self._journal.tree.compare(page.subtrees, self._tree_of(peer))):
                 frontier += deeper
                 found += certain
         return found
 
     async def _settle(self, peer: NodeId, difference: Difference) -> None:
         mine, theirs = difference.mine, difference.theirs
+        if theirs is None and self._nodes.listed:  # this node may have missed a handover
+            status = await self._peers.ask(peer, Query(difference.repository), timeout_s=ASK_TIMEOUT_S)
+            replica = await self._registry.get(difference.repository)
+            if later := moved(replica.voters, status):
+                replica.follow(later)
         if theirs is None or (mine is not None and mine.version > theirs.version):
             return  # the peer finds out by its own comparison
         replica = await self._registry.get(difference.repository)
@@ -152,7 +172,7 @@ class AntiEntropy:
         held: Counter[str] = Counter({mine.digest: 1})
         voters = replica.register.voters
         for node in voters.nodes:
-            if node != self._me and (digest := await self._digest_at(node, replica.repository, mine.version)):
+            if node != self._me and (digest := await digest_at(self._peers, node, replica.repository, mine.version)):
                 held[digest] += 1
         if held[theirs.digest] == 0:
             return  # the two answers were from different moments
@@ -164,15 +184,3 @@ class AntiEntropy:
             self._membership.lose(reason)
         else:
             replica.alarm(reason, set_aside=False)
-
-    async def _digest_at(self, node: NodeId, repository: RepoId, version: int) -> str:
-        """The digest of that version on that node; empty if the node does not answer."""
-        with suppress(TransportError):
-            status = await self._peers.ask(node, Query(repository), timeout_s=ASK_TIMEOUT_S)
-            if not status.set_aside:
-                if status.committed.version == version:
-                    return status.committed.digest
-                page = await self._peers.ask(node, History(repository, version - 1, 1), timeout_s=ASK_TIMEOUT_S)
-                if page.entries:
-                    return page.entries[0].change.position.digest
-        return ""

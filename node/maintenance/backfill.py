@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import structlog
 
-from node.maintenance.repair_sources import HISTORY_PAGE, Unrepaired, history_up_to
+from node.maintenance.repair_sources import HISTORY_PAGE, Unrepaired, history_sources, history_up_to, voters_at
 from node.ports.errors import NodeError, TransportError
 from node.protocol.catch_up import HistoryRefused, leading_to
 from node.protocol.ids import Position, RepoId
@@ -40,7 +40,7 @@ class Backfill:
     @property
     def whole(self) -> bool:
         """Whether this disk has the history of all its repositories. Until then it is no copy of that."""
-        return self._whole and self._registry.open and not self._context.skipped.is_set()
+        return self._whole and self._registry.open and not (self._context.skipped.is_set() or self._context.fence.restoring)
 
     def enter(self) -> None:
         self._context.skipped.set()
@@ -66,14 +66,19 @@ class Backfill:
         failed, after = 0, ""
         while self._registry.open and (page := await self._context.journal.with_skipped(after, KEYS_PAGE)):
             for repository in page:
+                if self._context.fence.unrestored(repository):
+                    failed += 1
+                    continue
                 try:
                     self._registry.check()
                     await fill(self._context, repository)
+                    self._context.transfers.unfilled.pop(repository, None)
                 except HistoryRefused as error:
                     with suppress(NodeError):  # then the next round finds it again
                         (await self._registry.get(repository)).alarm(str(error), set_aside=True)
                 except NodeError as error:
                     failed += 1
+                    self._context.transfers.unfilled[repository] = None
                     if failed <= LOGGED_MAX:
                         log.warning("skipped history not learned yet", repository=repository, error=str(error))
             after = page[-1]
@@ -88,37 +93,48 @@ async def fill(context: Context, repository: RepoId) -> None:
         HistoryRefused: the snapshot does not follow from what this node had before.
     """
     journal = context.journal
+    known: tuple[int, VoterSet] | None = None
     while skipped := await journal.skipped(repository):
         context.fence.check()
         began_at = context.clock.now()
-        (above,) = await journal.history(repository, skipped.stop - 1, 1)
-        entries = await _download(context, repository, above.change.base, min(len(skipped), HISTORY_PAGE))
+        if not (found := await journal.history(repository, skipped.stop - 1, 1)):
+            return  # the copy was deleted meanwhile
+        (above,) = found
+        version = above.change.base.version
+        voters = known[1] if known and known[0] == version else await voters_at(context, repository, version)
+        entries, voters = await _download(context, repository, above.change.base, min(len(skipped), HISTORY_PAGE), voters)
         lowest = entries[0].change.base
+        known = lowest.version, voters
         if lowest.version and lowest.version not in skipped:
-            (below,) = await journal.history(repository, lowest.version - 1, 1)
-            if below.change.position != lowest:
-                raise HistoryRefused(f"a snapshot stands on {lowest}, this node had {below.change.position}", divergent=True)
+            below = await journal.history(repository, lowest.version - 1, 1)
+            if below and (had := below[0].change.position) != lowest:
+                raise HistoryRefused(f"a snapshot stands on {lowest}, this node had {had}", divergent=True)
         await journal.fill_history(repository, entries)
         await asyncio.sleep(context.clock.now() - began_at)  # pushes have half of the time, at least
 
 
-async def _download(context: Context, repository: RepoId, last: Position, count: int) -> list[HistoryEntry]:
-    """At most ``count`` changes, and at least the one that leads to ``last``."""
-    voters, failures = context.config.voters, []
-    for peer in sorted(voters.others(context.config.me), key=lambda node: node in context.peers.suspected):
+async def _download(
+    context: Context, repository: RepoId, last: Position, count: int, voters: VoterSet
+) -> tuple[list[HistoryEntry], VoterSet]:
+    """At most ``count`` changes, and at least the one that leads to ``last``, where ``voters`` are in force. Also returns the
+    voters in force before them."""
+    failures = []
+    for peer in history_sources(context, repository):
         try:
             entries = await history_up_to(context, peer, repository, last, count)
-            return await _certified(context, leading_to(repository, last, entries), voters)
+            proved = leading_to(repository, last, entries)
+            return proved, await _certified(context, proved, voters)
         except (TransportError, HistoryRefused) as error:
             failures.append(f"{peer}: {error}")
     raise Unrepaired(f"version {last.version} cannot be downloaded ({'; '.join(failures) or 'there is no other voter'})")
 
 
-async def _certified(context: Context, entries: list[HistoryEntry], voters: VoterSet) -> list[HistoryEntry]:
-    """The chain has proved the changes. Their certificates are kept for audits, so they are checked too."""
-    for number, entry in enumerate(entries, 1):
+async def _certified(context: Context, entries: list[HistoryEntry], voters: VoterSet) -> VoterSet:
+    """The chain has proved the changes. Their certificates are kept for audits, so they are checked too (P12)."""
+    for number, entry in enumerate(reversed(entries), 1):
+        voters = entry.change.voters_before(voters)
         if entry.certificate is not None and (reason := entry.certificate.flaw(voters, context.signer.verify_history)):
             raise HistoryRefused(f"the certificate of version {entry.change.position.version} is worthless: {reason}")
         if number % CHECKED_AT_ONCE == 0:
             await asyncio.sleep(0)
-    return entries
+    return voters

@@ -1,4 +1,5 @@
-"""K3: the roots of a sweep are the values that refs had from one version up to the mark. What they reach stays.
+"""K3: the roots of a sweep are the values that refs had from one version up to the mark, and the objects that were
+stored without a ref in that time. What they reach stays.
 
 History alone says which they are, so every node finds the same. Functions raise ``StorageError``, also for skipped history.
 """
@@ -15,6 +16,8 @@ from node.replica.context import Context
 HISTORY_PAGE = 128
 ROOTS_MAX = 2_000_000
 """They are in memory together."""
+STORED_PREFIX = "object "
+"""Begins the key of a push that stores an object without a ref. Clients' keys have no spaces."""
 
 
 async def oldest_kept(context: Context, register: Register) -> int:
@@ -28,7 +31,7 @@ async def oldest_kept(context: Context, register: Register) -> int:
     low, high = await kept_by_mark(context, register), register.position.version
     while low < high:
         middle = (low + high + 1) // 2
-        if await clocks.committed_before((await _page(context, register, middle - 1, 1))[0], since_ms):
+        if await clocks.committed_before((await _page(context, register, middle - 1, 1))[0], since_ms, register.voters):
             low = middle
         else:
             high = middle - 1
@@ -50,6 +53,9 @@ async def roots_of(context: Context, register: Register, first: int, last: int) 
     while first < register.position.version:
         for entry in await _page(context, register, first, min(HISTORY_PAGE, register.position.version - first)):
             first += 1
+            if first <= last:
+                keys = (request.key or "" for request in entry.change.requests)
+                roots.update(Oid(key.removeprefix(STORED_PREFIX)) for key in keys if key.startswith(STORED_PREFIX))
             for update in (update for request in entry.change.requests for update in request.updates):
                 if first <= last:
                     roots.add(update.old)

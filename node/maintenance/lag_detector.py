@@ -93,7 +93,11 @@ class LagDetector:
 
     def _forget_caught_up(self) -> None:
         for repository, (version, _) in list(self._late.items()):
-            if (replica := self._registry.peek(repository)) is None or replica.applied >= version:
+            if (
+                (replica := self._registry.peek(repository)) is None
+                or replica.applied >= version
+                or replica.departed_after(version)
+            ):
                 del self._late[repository]
 
     async def _keep(self, peer: NodeId, seen: _Seen, bookmark: Bookmark) -> None:
@@ -140,6 +144,9 @@ class LagDetector:
         repository, since = summary.repository, seen.ahead[1] if seen.ahead else self._clock.now()
         try:
             replica = await self._registry.get(repository)
+            if replica.departed_after(summary.position.version):
+                seen.missed.pop(repository, None)
+                return
             if replica.in_doubt and summary.position.version == replica.register.position.version + 1:
                 await replica.wait_applied(summary.position.version, GRACE_S)  # its commit is most likely on the way
             replica.catch_up(summary.position.version, (peer,), summary.position)

@@ -8,7 +8,7 @@ from contextlib import aclosing, suppress
 
 import structlog
 
-from node.ports.errors import JournalDamaged, PermissionDenied, WrongKind
+from node.ports.errors import JournalDamaged, PermissionDenied, RepositoryAbsent, WrongKind
 from node.protocol.names import RepositoryName, level_of_name
 from node.replica.context import Context
 from node.replica.registry import Registry
@@ -27,14 +27,19 @@ async def scan_folders(context: Context, registry: Registry) -> None:
 
 async def _look(context: Context, registry: Registry, name: str) -> None:
     registry.check()
-    if level_of_name(name) > context.journal.levels.current.active:
+    if level_of_name(name) > context.journal.levels.current.active or context.fence.restoring:
         return
     key = RepositoryName.parse(name).key
     if not orphaned(name, (await context.journal.load(key, context.config.voters)).register):
         if removed := await context.store.cleanup.tidy(name, at_start=False):
             log.info("leftovers removed", repository=name, swept=dict(removed))
         return
-    replica = await registry.get(key)
+    try:
+        replica = await registry.get(key)  # which deletes the folder of a repository that has moved
+    except RepositoryAbsent:
+        if context.catalog.get(key) is None:
+            await keep_aside(context.store, name)
+        return
     async with replica.still() as placed:  # it may be created or deleted at this moment
         settled = placed is not None and placed.position == replica.register.position and not replica.aside
         if settled and orphaned(name, replica.register) and name in await context.store.cleanup.namesakes(key):

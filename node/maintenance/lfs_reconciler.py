@@ -88,12 +88,15 @@ class LfsReconciler:
         identity = context.journal.identity
         journal = f"{identity.journal} {identity.incarnation}"
         prefixes = sorted(await store.prefixes() | await context.journal.integrity.file_prefixes())
+        restoring = context.fence.restoring > 0
         owned = bool(prefixes) and await store.owner() == journal
         self._ours |= owned or not prefixes
         beyond = young = 0
         for prefix in prefixes:
-            left_out, waiting = await self._scan_prefix(prefix)
+            left_out, waiting = await self._scan_prefix(prefix, restoring)
             beyond, young = beyond + left_out, young + waiting
+        if restoring:
+            return RETRY_S
         if prefixes and not owned:
             await store.own(journal)
         context.fence.check()
@@ -103,7 +106,7 @@ class LfsReconciler:
         self._any.set()
         return min(POLL_S, context.config.replaced_packs_keep_s) if young else POLL_S
 
-    async def _scan_prefix(self, prefix: str) -> tuple[int, int]:
+    async def _scan_prefix(self, prefix: str, restoring: bool) -> tuple[int, int]:
         """(lacking files for which there is no room, unnamed ones that stay for now)"""
         context, copies, rescue = self._context, self._copies, not self._ours
         wanted, listed = [file for file in copies.wanted if file.sha256.startswith(prefix)], set[LargeFile]()
@@ -119,6 +122,8 @@ class LfsReconciler:
             return {file.sha256 for file in (*listed, *found.accepted)}
 
         older_s = 0 if rescue else context.config.replaced_packs_keep_s if self._trusted else math.inf
+        if restoring:  # a repository that is not restored yet may name any file
+            older_s, rescue = math.inf, False
         gone, young = await self._store.remove_others(prefix, named, older_s, rescue=rescue)
         if gone and rescue:
             log.warning("large files kept aside", count=gone)

@@ -18,7 +18,6 @@ from node.protocol.events import Submitted
 from node.protocol.ids import ORIGIN, Position, RepoId
 from node.protocol.lfs import LfsUpdate
 from node.protocol.messages import Stage
-from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
 from node.protocol.register import Register
 from node.protocol.repack import size_of
@@ -79,7 +78,7 @@ class PackReplacement:
         context, marked = self._context, register.marked if kind is ChangeKind.SWEEP else 0
         if context.store.free_bytes() - sum(map(size_of, packs)) < context.config.free_bytes_min:
             raise DiskFull("too little space is free")
-        if len(context.config.members) - len(context.peers.suspected) < context.config.write_quorum:
+        if len(set(register.voters.nodes) - context.peers.suspected) < context.quorum(register.repository, register.voters):
             raise NotReplaced("no quorum is reachable")
         await self._placed(register, register.position.version)
         self._making = making = _Making(register, frozenset(pack.name for pack in packs), marked, asyncio.timeout(None))
@@ -99,7 +98,9 @@ class PackReplacement:
         making = self._making_in(register.repository)
         if making is None or register.position.version <= making.register.position.version:
             return
-        if register.marked > making.register.marked:
+        if self._context.config.me not in register.voters.nodes:
+            making.interrupt("the repository has moved")
+        elif register.marked > making.register.marked:
             making.interrupt("a new sweep has begun")
         elif any(name not in register.packs for name in making.replaces):
             making.interrupt("its packs are gone")
@@ -120,8 +121,9 @@ class PackReplacement:
         store, needs = self._context.store, Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
         try:
             await store.missing(needs)  # the stage keeps it, however long the peers take and whatever is placed meanwhile
+            current = (await self._registry.get(register.repository)).register  # P15: its voters may be others by now
             if problem := await self._distributor.on_peers(
-                RepositoryName.parse(register.name), (pack,), lambda _: None, replaces=replaces, version=version, marked=marked
+                current, (pack,), lambda _: None, replaces=replaces, version=version, marked=marked
             ):
                 raise NotReplaced(problem)
             if checked is not None:

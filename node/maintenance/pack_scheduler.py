@@ -127,7 +127,9 @@ class PackScheduler:
         """``PackReplacement.check``. A peer is at work, so this node need not step in."""
         plans, job = (self._sweeps, self._collector) if message.marked else (self._plans, self._repack_job)
         if (plan := plans.get(message.repository)) is not None:
-            plan.at = max(plan.at, self._context.clock.now() + self._patience_s(sum(map(size_of, message.packs))))
+            plan.at = max(
+                plan.at, self._context.clock.now() + self._patience_s(message.repository, sum(map(size_of, message.packs)))
+            )
         with self._context.report.packing(message.repository, sweeps=bool(message.marked)):
             return await self._replacing.check(sender, message, job.check)
 
@@ -146,7 +148,9 @@ class PackScheduler:
             self._plans.pop(register.repository, None)
             return
         mine = move.mine if move.filled is None else move.filled
-        wait_s = (0 if now else config.join_quiet_s) + (0 if mine else self._patience_s(sum(map(size_of, ever))))
+        wait_s = (0 if now else config.join_quiet_s) + (
+            0 if mine else self._patience_s(register.repository, sum(map(size_of, ever)))
+        )
         self._plans[register.repository] = _Plan(self._context.clock.now() + wait_s, quiet=not now)
 
     def _plan_sweep(self, move: DirtyEntry) -> None:
@@ -159,7 +163,7 @@ class PackScheduler:
             return
         if register.marked_packs:
             size = sum(size_of(each.pack) for each in register.packs.values())
-            self._sweeps[repository] = _Plan(now + (0 if move.marked else self._patience_s(size)), quiet=False)
+            self._sweeps[repository] = _Plan(now + (0 if move.marked else self._patience_s(repository, size)), quiet=False)
         elif move.walked and self._collector.may_pay(register):
             alive = set(register.voters.nodes) - context.peers.suspected
             if preferred(repository, register.voters, alive) == context.config.me:
@@ -169,10 +173,12 @@ class PackScheduler:
         with suppress(TransportError):  # the next connection does it
             await self._context.peers.transport.renew_copies(empty=False)
 
-    def _patience_s(self, size: int) -> float:
+    def _patience_s(self, repository: RepoId, size: int) -> float:
         """How long this node leaves a job to another one."""
-        config = self._context.config
-        return (config.join_quiet_s / 8 + size / REPACK_BYTES_PER_S) * (1 + config.voters.nodes.index(config.me))
+        config, nodes = self._context.config, self._context.nodes
+        replica = self._registry.peek(repository)
+        voters = replica.voters.nodes if replica else nodes.place(self._context.catalog.placement_id(repository))
+        return (config.join_quiet_s / 8 + size / REPACK_BYTES_PER_S) * (1 + sum(node < config.me for node in voters))
 
     async def _look(self, move: DirtyEntry, removal: ObsoletePackRemoval) -> None:
         with suppress(NodeError):  # whoever has checked the folder reports its damage
@@ -204,8 +210,11 @@ class PackScheduler:
     async def _work(self, plans: BoundedDict[RepoId, _Plan], repository: RepoId, plan: _Plan) -> None:
         done, joins = False, plans is self._plans
         try:
-            register = (await self._registry.get(repository)).register
-            if joins and (packs := chosen(_repackable(register), self._thresholds, quiet=True)):
+            replica = await self._registry.get(repository)
+            register = replica.register
+            if not replica.votes:
+                pass  # P15
+            elif joins and (packs := chosen(_repackable(register), self._thresholds, quiet=True)):
                 with self._context.report.packing(repository, sweeps=False):
                     await self._repack_job.join(register, packs)
             elif plans is self._sweeps and register.marked_packs:

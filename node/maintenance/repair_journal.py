@@ -9,7 +9,15 @@ from contextlib import suppress
 from dataclasses import replace
 
 from node.maintenance.backfill import fill
-from node.maintenance.repair_sources import HISTORY_PAGE, Unrepaired, history_up_to, matches, sources
+from node.maintenance.repair_sources import (
+    HISTORY_PAGE,
+    Unrepaired,
+    history_sources,
+    history_up_to,
+    matches,
+    sources,
+    voters_at,
+)
 from node.maintenance.replica_check import ReplicaChecker
 from node.ports.errors import (
     DamagedPart,
@@ -83,12 +91,15 @@ class JournalRepair:
 
     async def _entries(self, repository: RepoId, last: Position, count: int) -> list[HistoryEntry]:
         """At most ``count`` committed changes from a peer, and at least the one that leads to ``last``."""
-        replica = self._registry.peek(repository)
-        register = replica.register if replica else Register(repository, self._context.config.voters)
-        for peer in sources(self._context, register):
+        in_force = await voters_at(self._context, repository, last.version)
+        for peer in history_sources(self._context, repository):
             with suppress(TransportError, HistoryRefused):
                 page = await history_up_to(self._context, peer, repository, last, count)
-                return leading_to(repository, last, [await self._believed(entry, register.voters) for entry in page])
+                voters, believed = in_force, list[HistoryEntry]()
+                for entry in reversed(page):
+                    voters = entry.change.voters_before(voters)
+                    believed.insert(0, await self._believed(entry, voters))
+                return leading_to(repository, last, believed)
         raise Unrepaired(f"no reachable voter has version {last.version} of {repository} as it was committed here")
 
     async def _believed(self, entry: HistoryEntry, voters: VoterSet) -> HistoryEntry:

@@ -1,9 +1,12 @@
 """Where a repair gets intact data from: the other voters. Nothing that they send is used unchecked."""
 
+from contextlib import suppress
 from hashlib import sha256
 
 from node.ports.errors import (
+    JournalDamaged,
     NodeError,
+    TransportError,
 )
 from node.protocol.change import PackRef
 from node.protocol.ids import NodeId, Position, RepoId
@@ -11,7 +14,9 @@ from node.protocol.messages import (
     History,
     HistoryEntry,
     InlinePack,
+    Query,
 )
+from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.replica.context import Context
 
@@ -26,6 +31,36 @@ class Unrepaired(NodeError):
 def sources(context: Context, register: Register) -> list[NodeId]:
     """The other voters, suspected ones last."""
     return sorted(register.voters.others(context.config.me), key=lambda node: node in context.peers.suspected)
+
+
+def history_sources(context: Context, repository: RepoId) -> list[NodeId]:
+    """Needs no row of the journal, which may be the damaged part. The likely voters come first, and suspected nodes last."""
+    likely = context.nodes.place(context.catalog.placement_id(repository))
+    return sorted(context.nodes.others, key=lambda node: (node in context.peers.suspected, node not in likely))
+
+
+async def voters_at(context: Context, repository: RepoId, version: int) -> VoterSet:
+    """P12: the voters in force at ``version``. The history above it must be intact."""
+    try:
+        current = (await context.journal.load(repository, context.nodes.founders)).register.voters
+    except JournalDamaged:
+        current = None
+    if current is not None and not current.number:
+        return current
+    while entries := await context.journal.history(repository, version, HISTORY_PAGE):
+        if handover := next(filter(None, (entry.change.handover for entry in entries)), None):
+            return handover.old
+        version += len(entries)
+    return current or await _voters_of_peers(context, repository)
+
+
+async def _voters_of_peers(context: Context, repository: RepoId) -> VoterSet:
+    """If these are outdated, a repair loses certificates, but no change."""
+    for peer in history_sources(context, repository) if context.nodes.listed else ():
+        with suppress(TransportError):
+            if voters := (await context.peers.ask(peer, Query(repository), timeout_s=ASK_TIMEOUT_S)).in_force:
+                return voters
+    return await context.catalog.first_voters(repository) or context.nodes.founders
 
 
 async def history_up_to(

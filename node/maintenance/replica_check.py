@@ -83,7 +83,9 @@ class ReplicaChecker:
             return list(found)
         store = self._context.store
         broken = await self._broken(register, self.pace.spend)
-        if (await self.register(repository)).deleted_at_version != register.deleted_at_version:
+        if not (now := await self.register(repository)).position.version:
+            return []  # it has moved to other nodes meanwhile
+        if now.deleted_at_version != register.deleted_at_version:
             raise NotChecked(f"{repository} was deleted meanwhile")
         if not broken and not found:
             try:

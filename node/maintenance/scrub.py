@@ -308,6 +308,8 @@ class Scrub:
     async def _guarded(self, repository: RepoId, *, fsck: bool = True, files: bool = False) -> bool:
         """Returns whether the check was possible; if not, it is tried again later."""
         self._registry.check()
+        if self._context.fence.unrestored(repository):
+            return False
         looked = False
         try:
             if repository == _FILE:

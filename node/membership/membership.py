@@ -16,19 +16,22 @@ so exactly one is left.
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Literal
 
 import structlog
 
 from node.common.tasks import Tasks
-from node.membership.rejoin import Rejoining
+from node.membership.rejoin import Rejoining, grantors
+from node.membership.restorer import Restorer
 from node.membership.upgrade import Upgrade
 from node.ports.errors import RejoinRefused, StorageError, TransportError
-from node.protocol.epochs import Found, JournalEpoch, Lost, MemberRecord, MemberState, founding
+from node.protocol.epochs import Found, Lost, MemberRecord, MemberState, founding
 from node.protocol.ids import NodeId
-from node.protocol.messages import Ping, Pong
+from node.protocol.levels import LOWEST
+from node.protocol.messages import Ping, Pong, Seen
+from node.protocol.unset import UNSET, Unset
 from node.replica.context import Context
 from node.replica.registry import Registry
 
@@ -36,10 +39,14 @@ log = structlog.get_logger()
 
 HELLO_S = 1.0
 """How long a starting node waits for each peer to say what it has seen of this node."""
+RELAY_S = 0.5
+"""How long a peer waits for those that it asks on a starting node's behalf."""
 AGAIN_S = 5.0
 """Pause before rejoining starts again after an internal error."""
 MARK_PAUSE_S = 1.0
 """Pause between tries to write the mark, if the disk refuses. The node answers nothing meanwhile."""
+JOINING = "it has been added to the cluster"
+"""The reason in the mark of a new node, which takes an incarnation like one that has lost its disk."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +70,8 @@ class Membership:
         self._registry = registry
         self._tasks = tasks
         self._epochs = context.journal.epochs
-        self._others = context.config.voters.others(context.config.me)
+        self._restorer = Restorer(context)
+        self._known_incarnation = 0
         self._heard: dict[NodeId, tuple[str, MemberRecord]] = {}
         self._other_lists: dict[NodeId, tuple[NodeId, ...]] = {}
         """Peers whose ``members`` differ from this node's. A new node founds no cluster with them."""
@@ -81,6 +89,10 @@ class Membership:
         self._rejoining: Rejoining | None = None
         self._task: asyncio.Task[None] | None = None
         self._taking = asyncio.Lock()
+
+    @property
+    def _others(self) -> tuple[NodeId, ...]:
+        return self._context.nodes.others
 
     # ------------------------------------------------------------ what others ask of it
 
@@ -105,9 +117,11 @@ class Membership:
             return View("rejoining", self._losing, waits_for="its own disk, to write that down")
         if record.state is MemberState.REJOINING:
             waits_for = self._broke_off or (self._rejoining.waits_for if self._rejoining else "its turn")
-            return View("rejoining", record.reason, record.since_ms, waits_for)
+            return View("new" if record.reason == JOINING else "rejoining", record.reason, record.since_ms, waits_for)
         if not self._asked:
             return View("starting", "it asks the others what they have seen of it")
+        if record.state is MemberState.NEW and self._context.nodes.joined:
+            return View("new", "it joins an existing cluster", waits_for="a member that has it in its list of nodes")
         if record.state is MemberState.NEW and self._other_lists:
             lists = ((self._context.config.me, self._context.config.voters.nodes), *self._other_lists.items())
             reason = "; ".join(f"{node} has the members {', '.join(members)}" for node, members in lists)
@@ -119,26 +133,27 @@ class Membership:
             ]
             waits_for = ", ".join((*missing, *(f"{node} ({self._heard[node][1].state.value})" for node in others)))
             return View("new", "its cluster is not founded yet", waits_for=waits_for or "its own disk")
-        return View("member", since_ms=record.since_ms)
-
-    def seen_but(self, peer: NodeId) -> tuple[tuple[NodeId, JournalEpoch], ...]:
-        """What this node has seen of the others, for ``peer``, which rejoins and may have lost what it had seen."""
-        return tuple((node, epoch) for node, epoch in self._seen.all if node != peer)
+        return View("member", since_ms=record.since_ms, waits_for=self._restorer.waits_for)
 
     def met(self, peer: NodeId, message: Ping | Pong) -> None:
         """A peer said where it stands, and what it has seen of this node."""
         self.upgrade.observe(peer, message.levels)
+        self._known_incarnation = max(self._known_incarnation, message.granted, message.seen.incarnation if message.seen else 0)
         if message.seen is not None:
             self._told(peer, self._epochs.epoch.behind(message.seen))
         if message.granted > self._epochs.epoch.incarnation:
             # Perhaps no process ever used that number. Still, nothing that this node says counts until it rejoins.
             mine = self._epochs.epoch.incarnation
             self._told(peer, f"incarnation {message.granted} of it was granted, this one is {mine}")
+        if isinstance(message, Pong) and message.others:
+            self._seen.learn(each for each in message.others if each[0] != self._context.config.me)
         if message.life is None or message.member_record is None:
             return
         if message.member_record.state is not MemberState.NEW:  # a new journal has said nothing that could be lost
             self._seen.accept(peer, message.life)
-        if message.members in ((), self._context.config.voters.nodes):
+        if self._context.nodes.listed:
+            self._other_lists.clear()
+        elif message.members in ((), self._context.config.voters.nodes):
             self._other_lists.pop(peer, None)
         else:
             self._other_lists[peer] = message.members
@@ -151,35 +166,54 @@ class Membership:
     # ------------------------------------------------------------ the start
 
     async def start(self) -> None:
-        """Ask every peer once. Returns when each has answered or timed out."""
+        """Ask every peer once, directly or else through the others. Returns when each has answered or timed out."""
         if self._epochs.member_record.state is MemberState.REJOINING:
             self._begin(None)
-        await asyncio.gather(*(self._hello(peer) for peer in self._others))
+        ping, peers = self._context.peers.heartbeats.ping, self._others
+        pongs = dict(zip(peers, await asyncio.gather(*(self._hello(peer, ping(peer)) for peer in peers)), strict=True))
+        unreached = tuple(peer for peer in self._others if not pongs.get(peer))
+        if unreached and self._epochs.member_record.state is MemberState.MEMBER:
+            relays = (peer for peer, pong in pongs.items() if pong and pong.levels.active > LOWEST)
+            await asyncio.gather(*(self._hello(peer, replace(ping(peer), unreached=unreached)) for peer in relays))
         self._asked = True
         self._consider()
         self._open()
 
-    async def _hello(self, peer: NodeId) -> None:
-        peers = self._context.peers
+    async def _hello(self, peer: NodeId, ping: Ping, timeout_s: float = HELLO_S) -> Pong | None:
         try:
-            pong = await peers.ask(peer, peers.heartbeats.ping(peer), timeout_s=HELLO_S)
+            pong = await self._context.peers.ask(peer, ping, timeout_s=timeout_s)
         except TransportError as error:
             log.debug("a peer says nothing at the start", peer=peer, error=str(error))
-            return
+            return None
+        await self._context.nodes.observe(peer, pong)
         self.met(peer, pong)
+        return pong
+
+    async def ask_about(self, starting: NodeId, unreached: tuple[NodeId, ...]) -> None:
+        """Learn what these peers have seen of a starting node that cannot reach them."""
+        ping = self._context.peers.heartbeats.ping
+        peers = (peer for peer in self._others if peer in unreached)
+        await asyncio.gather(*(self._hello(peer, replace(ping(peer), about=starting), RELAY_S) for peer in peers))
+
+    def seen_of_others(self, ping: Ping) -> Seen | Unset:
+        """For ``Pong.others``."""
+        if self._context.journal.levels.current.active == LOWEST:
+            return UNSET
+        return self._seen.among((ping.about,) if ping.about else sorted(self._context.peers.heartbeats.unanswering)) or UNSET
 
     def _consider(self) -> None:
         """Found the cluster, or find out that it was founded without this journal."""
         if self._epochs.member_record.state is not MemberState.NEW or self._deciding or self._losing or not self._asked:
             return
-        if self._other_lists:
+        nodes = self._context.nodes
+        if self._other_lists or (nodes.joined and not (nodes.listed and self._context.config.me in nodes.members)):
             return
         verdict = founding(self._epochs.epoch.journal, self._others, self._heard)
-        if isinstance(verdict, Found):
+        if isinstance(verdict, Found) and not nodes.joined:
             self._deciding = True
             self._tasks.spawn(self._found(verdict.founders))
         elif isinstance(verdict, Lost):
-            self.lose(verdict.reason)
+            self.lose(JOINING if nodes.state(self._context.config.me) == "joining" else verdict.reason)
 
     async def _found(self, founders: tuple[str, ...]) -> None:
         try:
@@ -229,7 +263,8 @@ class Membership:
         if rejoins or self._losing or self._stopped or self._context.journal.gone:
             return
         self._losing, self._before_learning = reason, first is not None
-        log.error("this node must rejoin", reason=reason)
+        if reason != JOINING:
+            log.error("this node must rejoin", reason=reason)
         self._tasks.spawn(self._mark(reason, first))
 
     async def _mark(self, reason: str, first: Callable[[], Awaitable[None]] | None) -> None:
@@ -264,14 +299,18 @@ class Membership:
             raise RejoinRefused(self._stopped)
         if gone := self._context.journal.gone:
             raise RejoinRefused(f"{gone}; it waits for {self.wants}")
-        if state is MemberState.MEMBER and not self._losing:
+        member = state is MemberState.MEMBER and not self._losing
+        if member and not self._restorer.left:
             raise RejoinRefused("this node is a member and has lost nothing; there is nothing to take")
         if self._before_learning:
             raise RejoinRefused("its journal is being put right before anything is learned; try again when that is done")
         if strangers := sources - set(self._others):
             raise RejoinRefused(f"{', '.join(sorted(strangers))} is no other member of this cluster")
-        majority, voters = self._context.config.voters.majority, len(self._context.config.voters.nodes)
-        if len(sources) >= majority:
+        if member:
+            return self._plan_rest(sources, accept_loss=accept_loss)
+        members = grantors(self._context)
+        majority, voters = members.majority, len(members.nodes)
+        if len(sources) >= majority and not (accept_loss and self._context.nodes.listed):  # they may be no voters
             raise RejoinRefused("these are a majority: the node rejoins from them by itself as soon as they answer")
         if not accept_loss:
             raise RejoinRefused(
@@ -280,6 +319,16 @@ class Membership:
             )
         taken = f"what {', '.join(sorted(sources))} holds is taken for everything" if sources else "it starts with nothing"
         return f"{me} becomes a member again in a new incarnation; {taken}; whatever only other nodes held is lost"
+
+    def _plan_rest(self, sources: frozenset[NodeId], *, accept_loss: bool) -> str:
+        waiting = f"{self._context.config.me} waits for {self._restorer.waits_for}"
+        if not accept_loss:
+            raise RejoinRefused(
+                f"{waiting}: acknowledged pushes that only absent nodes hold would be lost for good; "
+                "if those are gone for good, say so with --accept-loss"
+            )
+        named = f", which must include {', '.join(sorted(sources))}" if sources else ""
+        return f"{waiting}; it takes them from the nodes that answer{named}; whatever only other nodes held is lost"
 
     async def take(self, sources: frozenset[NodeId]) -> None:
         """An operator's decision: learn what is left from these members, however few, and accept the loss of the rest.
@@ -290,6 +339,9 @@ class Membership:
         async with self._taking:
             self.plan(sources, accept_loss=True)
             log.warning("operator chose what to rejoin from", sources=sorted(sources))
+            if self._epochs.member_record.state is MemberState.MEMBER and not self._losing:
+                self._restorer.sources = sources
+                return
             if self._epochs.member_record.state is not MemberState.REJOINING:
                 await self._epochs.mark_rejoining("an operator decided", self._context.clock.wall_ms())
             if self._task is not None:
@@ -311,8 +363,11 @@ class Membership:
         self._task = asyncio.create_task(self._run(sources))
 
     async def _run(self, sources: frozenset[NodeId] | None) -> None:
+        joining = self._epochs.member_record.reason == JOINING
         while True:
-            self._rejoining = Rejoining(self._context, self._registry, heard=self._heard, sources=sources)
+            self._rejoining = Rejoining(
+                self._context, self._registry, heard=self._heard, known=lambda: self._known_incarnation, sources=sources
+            )
             try:
                 await self._rejoining.run()
             except Exception as error:
@@ -322,12 +377,16 @@ class Membership:
                 self._broke_off = ""
             else:
                 break
-        self._rejoined = True
+        self._rejoined, self._restorer.sources = not joining, sources
         self._rejoining = self._task = None
-        log.warning("rejoined", incarnation=self._epochs.epoch.incarnation)
+        if joining:
+            log.info("joined the cluster")
+        else:
+            log.warning("rejoined", incarnation=self._epochs.epoch.incarnation)
         self._open()
 
     async def close(self) -> None:
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
+        await self._restorer.leave("")

@@ -28,11 +28,23 @@ async def check_packs(context: Context) -> None:
         await asyncio.sleep(AGAIN_S)
 
 
+async def report_missing_packs(context: Context) -> None:
+    """The same for a node that already serves its replicas: they are checked and repaired in service."""
+    after = ""
+    while page := await context.journal.integrity.keys(after, KEYS_PAGE):
+        for repository in page:
+            if lack := await _lack(context, repository):
+                context.damage_signs.tell((await context.journal.load(repository, context.nodes.founders)).register, lack)
+        after = page[-1]
+
+
 async def _round(context: Context, found: set[RepoId]) -> bool:
     before, after = len(found), ""
     while page := await context.journal.integrity.keys(after, KEYS_PAGE):
         for repository in page:
-            if repository not in found and (lack := await _lack(context, repository)):
+            if repository in found or context.fence.unrestored(repository):
+                continue
+            if lack := await _lack(context, repository):
                 log.error("files went during the rejoin", repository=repository, error=lack)
                 await set_aside(context.journal, repository, lack)
                 found.add(repository)

@@ -1,23 +1,26 @@
 """Runs the pure machine of a rejoining node (``protocol/rejoin.py``): asks, stores, restores, and clears the mark at the end.
 
 One attempt follows another until the machine is done or the task is cancelled. Meanwhile the node answers nothing for any
-repository; ``membership.py`` ensures that.
+repository; ``membership.py`` ensures that. In a cluster with lists this restores only ``gitquorum/access``, and
+``restorer.py`` does the rest.
 """
 
 import asyncio
-from collections.abc import Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from typing import Any
 
 import structlog
 
 from node.membership.pack_check import check_packs
 from node.membership.restore import Restoring
+from node.membership.restore_lists import may_be_complete, restore_lists
 from node.ports.errors import DamagedPart, MembersChanged, StorageError, TransportError
 from node.protocol.effects import Note, Wake
 from node.protocol.epochs import MemberRecord
 from node.protocol.events import Tick
 from node.protocol.ids import NodeId
 from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrol, Enrolment
+from node.protocol.quorum import VoterSet
 from node.protocol.rejoin import (
     ANSWER_S,
     Answered,
@@ -54,28 +57,35 @@ class Rejoining:
         registry: Registry,
         *,
         heard: Mapping[NodeId, tuple[str, MemberRecord]],
+        known: Callable[[], int],
         sources: frozenset[NodeId] | None = None,
     ) -> None:
-        """``heard``: the journal and the record of each peer, which membership keeps up to date."""
+        """``heard``: the journal and the record of each peer, which membership keeps up to date. ``known``: the newest
+        incarnation of this node in any heartbeat."""
         self._context = context
         self._seen = context.peers.epochs
         self._registry = registry
         self._heard = heard
+        self._known = known
         self._sources = sources
-        epochs = context.journal.epochs
-        self._machine = Rejoin(
-            context.config.me,
-            context.config.voters,
-            incarnation=epochs.epoch.incarnation,
-            tried=epochs.member_record.tried,
-            spread=context.entropy.uniform(1.0),
-            sources=sources,
-        )
+        self._members = grantors(context)
+        self._machine = self._new_machine()
         self._events: asyncio.Queue[RejoinEvent] = asyncio.Queue()
         self._tasks: set[asyncio.Task[None]] = set()
         self._restores: set[asyncio.Task[None]] = set()
         self._wake_at: float | None = None
         self._contradiction = ""
+
+    def _new_machine(self) -> Rejoin:
+        context, epochs = self._context, self._context.journal.epochs
+        return Rejoin(
+            context.config.me,
+            self._members,
+            incarnation=epochs.epoch.incarnation,
+            tried=max(epochs.member_record.tried, self._known() if context.nodes.listed else 0),
+            spread=context.entropy.uniform(1.0),
+            sources=self._sources,
+        )
 
     @property
     def waits_for(self) -> str:
@@ -87,6 +97,10 @@ class Rejoining:
             self._feed(Begin())
             while self._machine.step is not RejoinStep.DONE:
                 self._feed(await self._next())
+                if self._machine.step in (RejoinStep.WAITING, RejoinStep.ASKING) and self._members != grantors(self._context):
+                    self._members = grantors(self._context)
+                    self._machine = self._new_machine()
+                    self._feed(Begin())
         finally:
             for task in self._tasks:
                 task.cancel()
@@ -142,7 +156,7 @@ class Rejoining:
         """This node has no data to compare its ``members`` with, so it uses the first page of a peer's."""
         voters = self._context.config.voters
         stored = [record.voters for record in page.records if record.committed.version]
-        if not stored or voters in stored:
+        if not stored or voters in stored or self._context.nodes.listed:
             return ""
         return f"an operator: {MembersChanged(voters.nodes, stored[0].nodes, f'the data of {sender}')}"
 
@@ -150,7 +164,7 @@ class Rejoining:
         """Whether the answer counts. What its sender has seen of the others is learned first: this node may have been the only
         other one to know. A member that answers from an older epoch is no source, unless an operator accepted a loss."""
         if isinstance(answer, AcceptorPage):
-            members = self._context.config.voters.others(self._context.config.me)
+            members = self._context.nodes.others
             self._seen.learn((node, epoch) for node, epoch in answer.seen if node in members)
         if self._seen.accept(sender, answer.life) or self._sources is not None:
             return True
@@ -178,7 +192,9 @@ class Rejoining:
 
     async def _restore(self, wanted: Restore) -> None:
         try:
-            problem = await Restoring(self._context, wanted, lossy=self._sources is not None).restore()
+            problem = await Restoring(
+                self._context, wanted, self._context.nodes.founders, lossy=self._sources is not None
+            ).restore()
         except Exception:
             await self._restored(wanted, BROKE_OFF)
             raise
@@ -192,6 +208,10 @@ class Rejoining:
     async def _clear(self, effect: Clear) -> None:
         context, problem = self._context, BROKE_OFF
         try:
+            listed = effect.by_repository or await may_be_complete(context)
+            if listed and (failure := await restore_lists(context, effect.incarnation, self._sources)):
+                problem = failure
+                return
             for damage in list(context.journal.damages):
                 if damage.repository is not None and damage.part is DamagedPart.RECORD:  # no other node remembers it
                     await context.journal.epochs.forget(damage.repository)
@@ -220,3 +240,8 @@ class Rejoining:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             log.error("task failed", exc_info=error)
+
+
+def grantors(context: Context) -> VoterSet:
+    """The members of which a majority grants an incarnation."""
+    return VoterSet.of(context.nodes.current.having("active", "draining") or context.nodes.members)

@@ -1,6 +1,6 @@
 """Restores one repository of a rejoining node (R4.3): history, objects, and the acceptor record that the other voters remember.
 
-No machine runs meanwhile, and no request is answered. Every step can be repeated after a crash at any point: history is only
+It has no machine meanwhile, and answers no request. Every step can be repeated after a crash at any point: history is only
 added, and the record is only raised. What is already on the disk, from an old copy or from a journal that lost a row, is used.
 """
 
@@ -16,6 +16,7 @@ from node.protocol.acceptor import CommitOp, RejoinOp, SnapshotOp, WriteVerdict
 from node.protocol.catch_up import HistoryRefused, Step
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.messages import InlinePack
+from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.protocol.rejoin import Restore
 from node.protocol.set_aside import Cause, SetAside
@@ -31,9 +32,10 @@ log = structlog.get_logger()
 class Restoring:
     """Restores ``wanted``. ``lossy``: an operator accepted the loss of objects that no node has."""
 
-    def __init__(self, context: Context, wanted: Restore, *, lossy: bool = False) -> None:
+    def __init__(self, context: Context, wanted: Restore, first_voters: VoterSet, *, lossy: bool = False) -> None:
         self._context = context
         self._wanted = wanted
+        self._first_voters = first_voters
         self._lossy = lossy
         self._repository: RepoId = wanted.repository
         self._packs = Packs(context, wanted.repository)
@@ -65,7 +67,7 @@ class Restoring:
 
     async def _load(self) -> Loaded:
         """If a row is damaged, the whole repository is dropped and learned again."""
-        journal, members = self._context.journal, self._context.config.voters
+        journal, members = self._context.journal, self._first_voters
         try:
             return await journal.load(self._repository, members)
         except JournalDamaged as error:
@@ -167,6 +169,8 @@ class Restoring:
     async def _take_over(self) -> str:
         """Take over ``promised`` and ``accepted``, with their ballots. No vote is sent for them."""
         context, wanted = self._context, self._wanted
+        if context.config.me not in wanted.voters.nodes:
+            return ""  # its history now shows that it votes in neither this set nor an earlier one
         accepted = wanted.accepted
         change = accepted.change if accepted is not None else None
         packs: tuple[InlinePack, ...] = ()

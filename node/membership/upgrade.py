@@ -29,8 +29,13 @@ class Upgrade:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._store = context.journal.levels
-        self._reports = dict.fromkeys(context.config.voters.others(context.config.me), UNAWARE)
+        self._reports = dict.fromkeys(context.nodes.others, UNAWARE)
         self._reported = asyncio.Event()
+        context.nodes.subscribe(self._follow_nodes)
+
+    def _follow_nodes(self) -> None:
+        self._reports = {peer: self._reports.get(peer, UNAWARE) for peer in self._context.nodes.others}
+        self._reported.set()
 
     def observe(self, peer: NodeId, levels: Levels) -> None:
         """Note the levels in a peer's heartbeat."""

@@ -97,7 +97,7 @@ class Diff:
 def between(git: Git, job: Job, old: str, new: str) -> Diff:
     """Raises ``TooMuch``, ``Absent``."""
     words = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv", *(("-w",) if job.ignore_spaces else ()), old, new)
-    files = _files(git.whole(*words, "-z", "--raw", "--numstat"))
+    files = files_of(git.whole(*words, "-z", "--raw", "--numstat"))
     if job.file > len(files):
         raise Absent("This diff has no such file.")
     shown = files[job.file - 1 : job.file] if job.file else files[:FILES_MAX]
@@ -159,7 +159,7 @@ def _both(hunks: dict[tuple[str, str], list[Row]], file: File) -> list[Row]:
     return hunks.get((file.old_oid, NO_OID), []) + hunks.get((NO_OID, file.oid), []) if changes_kind else []
 
 
-def _files(output: bytes) -> list[File]:
+def files_of(output: bytes) -> list[File]:
     """Of ``-z --raw --numstat``. With ``-w`` a file may have no counts."""
     fields, files = iter(text_of(output).split("\0")[:-1]), dict[str, File]()
     for head in fields:
@@ -177,11 +177,15 @@ def _files(output: bytes) -> list[File]:
 
 
 def _hunks(patch: str) -> Iterator[tuple[tuple[str, str], list[Row]]]:
+    return ((oids, list(_rows(text.split("\n")))) for oids, text in patches_of(patch))
+
+
+def patches_of(patch: str) -> Iterator[tuple[tuple[str, str], str]]:
     """By the ids of both sides, which say all: names in a patch are quoted in several ways."""
     for part in f"\n{patch}".split("\ndiff --git ")[1:]:
         head, found, body = part.partition("\n@@ ")
         if found and (index := next(filter(None, map(_INDEX.match, head.split("\n"))), None)):
-            yield (index[1], index[2]), list(_rows(f"@@ {body}".removesuffix("\n").split("\n")))
+            yield (index[1], index[2]), f"@@ {body}".removesuffix("\n")
 
 
 def _rows(lines: list[str]) -> Iterator[Row]:

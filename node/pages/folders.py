@@ -27,7 +27,7 @@ _README = re.compile(rf"readme([._-][a-z]{{2}}(?:[_-][a-z]{{2,4}})?)??({'|'.join
 def fill(git: Git, job: Job, made: Made) -> None:
     entries = sorted(git.entries(job.oid, *(("--", f"{job.path}/") if job.path else ())), key=lambda entry: entry.is_file)
     shown = entries[:ENTRIES_MAX]
-    readme = _find_readme(git, job, entries)
+    readme = find_readme(git, job, entries)
     prose = _render_readme(git, job, readme, made) if readme else None
     names = {entry.name for entry in shown}
     commits = last_commits(git, job, made.commit, names) if made.commit else {}
@@ -45,7 +45,7 @@ def fill(git: Git, job: Job, made: Made) -> None:
     )
 
 
-def _find_readme(git: Git, job: Job, entries: list[Entry]) -> Entry | None:
+def find_readme(git: Git, job: Job, entries: list[Entry]) -> Entry | None:
     """At the top of a repository the order is GitHub's: ``.github``, the folder itself, ``docs``."""
     folders = {entry.path for entry in entries if entry.is_folder}
     for place in (".github", "", "docs"):
@@ -56,12 +56,12 @@ def _find_readme(git: Git, job: Job, entries: list[Entry]) -> Entry | None:
             for entry in (git.entries(job.oid, "--", f"{place}/") if place else entries)
             if entry.is_file and (found := _README.fullmatch(entry.name.lower()))
         }
-        if ranked and (readme := _follow_symlinks(git, job, ranked[min(ranked)])):
+        if ranked and (readme := follow_symlinks(git, job, ranked[min(ranked)])):
             return readme
     return None
 
 
-def _follow_symlinks(git: Git, job: Job, entry: Entry) -> Entry | None:
+def follow_symlinks(git: Git, job: Job, entry: Entry) -> Entry | None:
     """Only within the repository's tree."""
     for _ in range(SYMLINKS_MAX):
         if entry.mode != LINK:

@@ -10,6 +10,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from copy import copy
 from dataclasses import dataclass
 from tempfile import TemporaryFile
 from typing import IO
@@ -104,12 +105,19 @@ class Git:
 
     def __init__(self, folder: str) -> None:
         self.advice = "git log"
+        self.exit_code = 0
+        """Of the last command."""
         self._environment = {**os.environ, "GIT_DIR": folder, "GIT_LITERAL_PATHSPECS": "1"}
         self._ends_at = time.monotonic() + GIT_S
 
     @property
     def left_s(self) -> float:
         return self._ends_at - time.monotonic()
+
+    def with_variables(self, **variables: str) -> "Git":
+        twin = copy(self)
+        twin._environment = self._environment | variables
+        return twin
 
     def advise(self, *words: str) -> None:
         self.advice = shlex.join(("git", *words))
@@ -136,7 +144,7 @@ class Git:
         with TemporaryFile() as errors, self._start(words, errors.fileno()) as git:
             try:
                 output, whole = _read(git, stdin, min(self._ends_at, time.monotonic() + for_s), bytes_max, enough)
-                code = git.wait() if whole else 0
+                code = self.exit_code = git.wait() if whole else 0
             finally:
                 git.kill()
             if code and not (code == 1 and may_find_nothing):
@@ -193,9 +201,7 @@ class Git:
         raise Absent(f"There is no {visible(job.path)} in {visible(job.rev)}.")
 
     def entries(self, *words: str) -> list[Entry]:
-        rows = (row.split(b"\t", 1) for row in self.whole("ls-tree", "-z", "-l", *words).split(b"\0")[:-1])
-        parsed = ((facts.decode().split(), text_of(path)) for facts, path in rows)
-        return [Entry(mode, oid, int(size) if size.isdigit() else 0, path) for (mode, _, oid, size), path in parsed]
+        return entries_of(self.whole("ls-tree", "-z", "-l", *words))
 
     def commits(self, *words: str) -> list[Commit]:
         return commits_of(self.whole("log", COMMIT_FORMAT, *words))
@@ -211,6 +217,13 @@ class Git:
 def is_plain(path: str) -> bool:
     """No tree has another path, and git would fail on it as if the repository were damaged."""
     return not {"", ".", ".."} & set(path.split("/"))
+
+
+def entries_of(output: bytes) -> list[Entry]:
+    """Of ``ls-tree -z -l``, without an incomplete last one."""
+    rows = (row.split(b"\t", 1) for row in output.split(b"\0")[:-1])
+    parsed = ((facts.decode().split(), text_of(path)) for facts, path in rows)
+    return [Entry(mode, oid, int(size) if size.isdigit() else 0, path) for (mode, _, oid, size), path in parsed]
 
 
 def commits_of(output: bytes) -> list[Commit]:

@@ -43,6 +43,10 @@ class Job(msgspec.Struct, frozen=True):
     page: int = 1
     query: str = ""
     names_only: bool = False
+    regex: bool = False
+    ignore_case: bool = True
+    lines: int = 0
+    """The most matches that a search returns."""
     source: bool = False
     """Show the source of a document or an SVG image."""
     base: str = ""
@@ -52,6 +56,8 @@ class Job(msgspec.Struct, frozen=True):
     """Only this file of a diff, counted from 1."""
     root: str = ""
     """The path of ``public_url``."""
+    request: bytes = b""
+    """An encoded ``github.calls.Call``."""
 
 
 class Made(msgspec.Struct):
@@ -80,6 +86,14 @@ class Made(msgspec.Struct):
     """Why git could not read the repository."""
     fault: str = ""
     """The traceback of a bug."""
+    problem: str = ""
+    """For REST, like the fields below: the kind of refusal. ``title`` has the reason."""
+    compressed: bool = False
+    """Whether ``html`` is gzipped."""
+    total: int | None = 0
+    """The items on all pages. ``None``: more follow, and they were not counted."""
+    pack: bytes = b""
+    """The objects to push."""
 
 
 def framed(message: Job | Made) -> bytes:

@@ -1,13 +1,15 @@
-"""Finds names of files, and then lines. Capitals do not matter, and no character has a special meaning."""
+"""Finds names of files, and then lines. The page and the REST API run the same ``git grep``."""
 
 import re
 from itertools import groupby
 from operator import itemgetter
 
+import msgspec
 from markupsafe import Markup
 
 from node.pages.charsets import charset_of, decode
-from node.pages.git import WORD_LENGTH_MAX, Git
+from node.pages.git import WORD_LENGTH_MAX, Absent, Git, Unreadable
+from node.pages.github.objects import valid
 from node.pages.html import text_of, visible
 from node.pages.jobs import Job, Made
 from node.pages.links import fits
@@ -15,7 +17,9 @@ from node.pages.markup.formats import is_rendered
 from node.pages.rendering import render
 
 NAMES_MAX, LINES_MAX, FILE_LINES_MAX = 50, 200, 10
-GREP_S = 0.8
+GREP_S, REST_GREP_S = 0.8, 3.0
+TEXT_LENGTH_MAX = 500
+EMPTY_TREE = "4b825dc642cb6eb9a060e54bf8d69288fbee4904"
 GREP_BYTES_MAX = 2 * 1024**2
 AROUND = 120
 """Characters of a long line that are shown before and after what was found."""
@@ -34,8 +38,7 @@ def make(git: Git, job: Job) -> Made:
     names = _names(text_of(git.whole("ls-tree", "-r", "-z", "--name-only", top, *where)).split("\0")[:-1], job.query)
     output, whole = b"", True
     if job.query and not job.names_only:
-        words = ("grep", "--threads=1", "-I", "-i", "-F", "-n", "-z", "-e", job.query, top, *where)
-        output, whole = git.some(*words, for_s=GREP_S, bytes_max=GREP_BYTES_MAX, may_find_nothing=True)
+        output, whole = _grep(git, job, top, entry.path, GREP_S)
     files, all_shown = _lines(output, job.query)
     odd = [path for path in (*names[:NAMES_MAX], *(hit[0] for hit in files)) if not fits(path) and len(path) <= WORD_LENGTH_MAX]
     oids = {each.path: each.oid for each in git.entries(top, "--", *odd[:NAMES_MAX]) if each.is_file} if odd else {}
@@ -50,6 +53,37 @@ def make(git: Git, job: Job) -> Made:
         whole=whole and all_shown,
     )
     return Made(visible(f"Find {job.query}".strip()), html, commit=commit, hurried=not whole)
+
+
+def as_json(git: Git, job: Job) -> Made:
+    """For REST. The title of a refusal is its reason."""
+    try:
+        commit, path = git.commit_id(job.oid, job.rev), git.place(job)[1].path
+    except Absent as absent:
+        return Made(str(absent), status=404)
+    if job.regex:
+        try:
+            _grep(git, job, EMPTY_TREE, "", GREP_S)
+        except Unreadable as error:  # here it is no sign of damage
+            return Made(f"The regular expression is not valid: {str(error).rpartition(': ')[2]}.", status=422)
+    output, whole = _grep(git, job, commit, path, REST_GREP_S)
+    found = _LINE.findall(output)
+    matches = [
+        {
+            "path": name.decode(errors="replace"),
+            "line": int(number),
+            "text": valid(decode(text)).removesuffix("\r")[:TEXT_LENGTH_MAX],
+        }
+        for name, number, text in found[: job.lines]
+    ]
+    result = {"commit": commit, "matches": matches, "complete": whole and len(found) == len(matches)}
+    return Made(html=msgspec.json.encode(result), hurried=not whole)
+
+
+def _grep(git: Git, job: Job, top: str, path: str, for_s: float) -> tuple[bytes, bool]:
+    how = ("-E" if job.regex else "-F", *(("-i",) if job.ignore_case else ()))
+    words = ("grep", "--threads=1", "-I", "-n", "-z", *how, "-e", job.query, top, "--", *((path,) if path else ()))
+    return git.some(*words, for_s=for_s, bytes_max=GREP_BYTES_MAX, may_find_nothing=True)
 
 
 def _names(paths: list[str], query: str) -> list[str]:

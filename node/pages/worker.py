@@ -10,6 +10,7 @@ import msgspec
 
 from node.pages import blame, commits, downloads, files, refs, search
 from node.pages.git import Absent, Git, TooMuch, Unreadable
+from node.pages.github import operations
 from node.pages.jobs import HEAD_BYTES, HTML_BYTES_MAX, Job, Made, framed
 from node.pages.rendering import render, templates
 
@@ -23,10 +24,12 @@ MAKERS: Mapping[str, Callable[[Git, Job], Made]] = {
     "compare": commits.compare,
     "refs": refs.make,
     "find": search.make,
+    "grep": search.as_json,
     "blame": blame.make,
     "blob": downloads.blob,
     "patch": downloads.patch,
     "archive": downloads.archive,
+    "github": operations.make,
 }
 
 

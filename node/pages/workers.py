@@ -43,9 +43,9 @@ TOO_MUCH = Made(
 class Workers:
     """``environment`` is that of git: the processes know no secret of the node. Ended by ``close``."""
 
-    def __init__(self, environment: Mapping[str, str], nice: int = NICE) -> None:
+    def __init__(self, environment: Mapping[str, str], nice: int = NICE, limiter: ConcurrencyLimiter | None = None) -> None:
         self._nice = nice
-        self.limiter = ConcurrencyLimiter("pages", at_once=AT_ONCE, at_once_each=1, waiting=WAITING, wait_s=WAIT_S)
+        self.limiter = limiter or ConcurrencyLimiter("pages", at_once=AT_ONCE, at_once_each=1, waiting=WAITING, wait_s=WAIT_S)
         self._environment = environment
         self._idle: dict[Process, asyncio.TimerHandle] = {}
         self._ending = Tasks()
@@ -137,7 +137,7 @@ class Workers:
 
     def _keep(self, job: Job, made: Made) -> None:
         """What was not found may be pushed a moment later."""
-        if made.status != 404 and not made.unfinished:
+        if made.status != 404 and not made.unfinished and not (job.request and made.hurried):
             self._kept[job] = made, asyncio.get_running_loop().time() + HURRIED_S if made.hurried else inf
             self._kept_bytes += _weight(job, made)
         while self._kept_bytes > KEPT_BYTES_MAX:
@@ -148,7 +148,7 @@ class Workers:
 
 
 def _weight(job: Job, made: Made) -> int:
-    return ENTRY_BYTES + len(job.path) + len(made.title) + len(made.html)
+    return ENTRY_BYTES + len(job.path) + len(job.request) + len(made.title) + len(made.html)
 
 
 async def _answer(process: Process) -> Made:

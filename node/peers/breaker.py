@@ -93,6 +93,11 @@ class Breakers:
     def __repr__(self) -> str:
         return f"<Breakers {', '.join(f'{node} {peer.circuit.value}' for node, peer in self._peers.items())}>"
 
+    def set_peers(self, peers: Iterable[NodeId], *, needed: int) -> None:
+        self._peers = {peer: self._peers.get(peer) or _PeerCircuit() for peer in peers}
+        self._unclosed.intersection_update(self._peers)
+        self._needed = needed
+
     @property
     def open(self) -> frozenset[NodeId]:
         """Peers that are not waited for. The slow ones are, from the moment that another peer is gone and a write quorum needs

@@ -13,6 +13,7 @@ from node.ports.errors import ReadUnavailable, TransportError
 from node.ports.system import Clock
 from node.protocol.ids import NodeId
 from node.protocol.messages import DirectReply, DirectRequest, History, HistoryEntry, HistoryPage, Pong
+from node.protocol.quorum import VoterSet, majority
 
 TIMEOUT_S = 2.0
 
@@ -23,35 +24,36 @@ class ClockQuorum:
     def __init__(self, peers: Peers, clock: Clock) -> None:
         self._peers = peers
         self._clock = clock
-        self._members = len(peers.others) + 1
-        self._majority = self._members // 2 + 1
-        responsive = peers.others - peers.silent
-        self._asked = set(responsive if len(responsive) + 1 >= self._majority else peers.others)
+        others = peers.others.difference(peers.nodes.current.having("joining"))
+        self._majority = majority(len(others) + 1)
+        responsive = others - peers.silent
+        self._asked = set(responsive if len(responsive) + 1 >= self._majority else others)
 
     async def now_ms(self) -> int:
         """The latest time that a majority of the clocks has reached. Raises ``ReadUnavailable`` without a majority."""
-        replies = await self._ask(self._peers.heartbeats.ping)
+        replies = await self._ask(self._peers.heartbeats.ping, self._asked)
         times = [self._clock.wall_ms(), *(reply.at_ms for reply in replies if isinstance(reply, Pong))]
         if len(times) < self._majority:
             raise ReadUnavailable(f"checking the age of data needs the clocks of {self._majority} nodes; {len(times)} answered")
         return sorted(times)[-self._majority]
 
-    async def committed_before(self, entry: HistoryEntry, cutoff_ms: float) -> bool:
-        """Whether a majority, including this node, recorded this entry of its history at or before the cutoff.
+    async def committed_before(self, entry: HistoryEntry, cutoff_ms: float, voters: VoterSet) -> bool:
+        """Whether a majority of the voters, including this node, recorded this entry of its history at or before the cutoff.
 
         A node that backfills or repairs history copies a peer's timestamps. Equal ones may thus come from one clock, and count
-        once unless every member agrees.
+        once unless every voter agrees.
         """
         if entry.committed_at_ms > cutoff_ms:
             return False
         change = entry.change
-        replies = await self._ask(lambda _: History(change.repository, change.base.version, limit=1, with_packs=False))
+        question = History(change.repository, change.base.version, limit=1, with_packs=False)
+        replies = await self._ask(lambda _: question, self._asked.intersection(voters.nodes))
         entries = [entry, *(reply.entries[0] for reply in replies if isinstance(reply, HistoryPage) and reply.entries)]
         times = [each.committed_at_ms for each in entries if each.change.position == change.position]
         old = [at_ms for at_ms in times if at_ms <= cutoff_ms]
-        return len(old) == self._members or len(set(old)) >= self._majority
+        return len(old) >= len(voters.nodes) or len(set(old)) >= voters.majority
 
-    async def _ask(self, request_for: Callable[[NodeId], DirectRequest]) -> list[DirectReply | None]:
+    async def _ask(self, request_for: Callable[[NodeId], DirectRequest], peers: set[NodeId]) -> list[DirectReply | None]:
         async def ask(peer: NodeId) -> DirectReply | None:
             try:
                 return await self._peers.ask(peer, request_for(peer), timeout_s=TIMEOUT_S)
@@ -59,7 +61,7 @@ class ClockQuorum:
                 self._asked.discard(peer)
                 return None
 
-        return await asyncio.gather(*map(ask, sorted(self._asked)))
+        return await asyncio.gather(*map(ask, sorted(peers)))
 
 
 def clock_skew_s(peers: Peers, clock: Clock) -> float:

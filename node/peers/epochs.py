@@ -16,6 +16,7 @@ from node.ports.errors import StorageError
 from node.protocol.epochs import JournalEpoch, merge_epochs, together
 from node.protocol.ids import NodeId
 from node.protocol.incarnations import Incarnations, merged
+from node.protocol.messages import Seen
 
 log = structlog.get_logger()
 
@@ -69,9 +70,12 @@ class SeenEpochs:
         return counts
 
     @property
-    def all(self) -> tuple[tuple[NodeId, JournalEpoch], ...]:
+    def all(self) -> Seen:
         """For a node that rejoins and has lost what it had seen."""
         return tuple(sorted(self._seen.items()))
+
+    def among(self, nodes: Iterable[NodeId]) -> Seen:
+        return tuple((node, self._seen[node]) for node in nodes if node in self._seen)
 
     def learn(self, seen: Iterable[tuple[NodeId, JournalEpoch]]) -> None:
         """Add what another member has seen."""

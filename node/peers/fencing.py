@@ -2,11 +2,20 @@
 
 Membership decides. Every part that serves repositories asks here first, and is notified when the node is fenced or
 unfenced. Until membership has decided, the answer is no.
+
+In a cluster with lists, a node that has rejoined stays fenced for each repository until that one is restored (P6).
 """
 
+import asyncio
+from collections.abc import Collection
 from typing import Protocol
 
 from node.ports.errors import NotAMember
+from node.protocol.ids import RepoId
+
+RESTORE_WAIT_S = 5.0
+"""How long a request waits for its repository to be restored."""
+UNRESTORED = "this node has rejoined, and has not restored the repository yet; try again, or ask another node"
 
 
 class Decider(Protocol):
@@ -30,11 +39,23 @@ class Fenced(Protocol):
         ...
 
 
+class Backlog(Protocol):
+    """``membership.Restorer``."""
+
+    @property
+    def left(self) -> Collection[RepoId]: ...
+
+    def hasten(self, repository: RepoId) -> asyncio.Task[None] | None:
+        """The attempt to restore it ahead of the others, unless too many are under way."""
+        ...
+
+
 class Fence:
     """The fence of one node."""
 
     def __init__(self) -> None:
         self.decider: Decider | None = None
+        self.backlog: Backlog | None = None
         self.components: list[Fenced] = []
         """Notified in this order."""
 
@@ -47,6 +68,26 @@ class Fence:
         """Raises ``NotAMember``."""
         if refusal := self.refusal:
             raise NotAMember(refusal)
+
+    @property
+    def restoring(self) -> int:
+        """How many repositories are not restored yet. Until none is, the journal does not name all files that are needed."""
+        return len(self.backlog.left) if self.backlog else 0
+
+    def unrestored(self, repository: RepoId) -> bool:
+        return self.backlog is not None and repository in self.backlog.left
+
+    def hasten(self, repository: RepoId) -> None:
+        """Restore it next, if it is unrestored."""
+        if self.backlog is not None:
+            self.backlog.hasten(repository)
+
+    async def restored(self, repository: RepoId) -> None:
+        """Returns when this node may answer for the repository. Raises ``NotAMember``."""
+        if self.backlog is not None and (attempt := self.backlog.hasten(repository)):
+            await asyncio.wait([attempt], timeout=RESTORE_WAIT_S)
+        if self.unrestored(repository):
+            raise NotAMember(UNRESTORED)
 
     async def engage(self, reason: str) -> None:
         """Fence all components. Returns when they have ended."""

@@ -15,6 +15,7 @@ import structlog
 
 from node.common.tasks import Supervisor
 from node.peers.epochs import SeenEpochs
+from node.peers.nodes import Nodes
 from node.ports.errors import PeerUnreachable, TransportError
 from node.ports.journal import Journal
 from node.ports.service import PeerState
@@ -73,9 +74,11 @@ class Heartbeats:
         on_pong: Callable[[NodeId, Pong], None],
         supervisor: Supervisor | None = None,
         well: Callable[[], bool] = lambda: True,
+        nodes: Nodes | None = None,
     ) -> None:
         """``well``: whether nothing else waits for heartbeats."""
         self._well = well
+        self._nodes = nodes
         self._active_at: float | None = None
         self._sequence = journal.sequence
         self._idle: set[NodeId] = set()
@@ -86,13 +89,28 @@ class Heartbeats:
         self._peers = peers
         self._clock = clock
         self._started_at = clock.now()
-        self._table = {node: _Peer(url) for node, url in urls}
-        self._members = tuple(sorted((journal.identity.node, *self._table)))
+        self._table: dict[NodeId, _Peer] = {}
         self._heartbeat_s = heartbeat_s
         self._suspect_after_s = suspect_after_s
         self._on_change = on_change
         self._on_pong = on_pong
-        self._hurry = {node: asyncio.Event() for node in self._table}
+        self._hurry: dict[NodeId, asyncio.Event] = {}
+        self._watchers: dict[NodeId, asyncio.Task[None]] = {}
+        self._peers_changed = asyncio.Event()
+        self.set_peers(urls)
+
+    def set_peers(self, urls: Iterable[tuple[NodeId, str]]) -> None:
+        """Replaces the peers. What is known about those that stay is kept."""
+        before, self._table = self._table, {}
+        for node, url in urls:
+            self._table[node] = before.get(node) or _Peer(url)
+            self._table[node].url = url
+        self._members = tuple(sorted((self._journal.identity.node, *self._table)))
+        self._hurry = {node: self._hurry.get(node) or asyncio.Event() for node in self._table}
+        self._idle.intersection_update(self._table)
+        for node in self._watchers.keys() - self._table.keys():
+            self._watchers.pop(node).cancel()
+        self._peers_changed.set()
 
     @property
     def suspected(self) -> frozenset[NodeId]:
@@ -116,7 +134,7 @@ class Heartbeats:
         """For how long fewer than ``count`` peers have been worth asking."""
         now = self._clock.now()
         ages = sorted(0.0 if peer.answers else now - (peer.answered_at or self._started_at) for peer in self._table.values())
-        return ages[count - 1] if count else 0.0
+        return max(ages[:count], default=0.0)
 
     def wall_ms(self) -> int:
         """The median of the members' clocks, as far as they have answered; of an even number, the earlier. One clock that
@@ -152,6 +170,8 @@ class Heartbeats:
             newest(epochs.incarnations, peer),
             levels=self._journal.levels.current,
             members=self._members,
+            nodes_version=self._nodes.version if self._nodes else 0,
+            nodes=self._nodes.update_for(peer) if self._nodes else b"",
         )
 
     def doubt(self, node: NodeId) -> None:
@@ -178,8 +198,13 @@ class Heartbeats:
     async def run(self) -> None:
         """Runs until cancelled."""
         async with asyncio.TaskGroup() as group:
-            for node in self._table:
-                group.create_task(self._supervisor.run(f"the heartbeats to {node}", partial(self._watch, node)))
+            while True:
+                self._peers_changed.clear()
+                for node in self._table:
+                    if node not in self._watchers:
+                        watching = self._supervisor.run(f"the heartbeats to {node}", partial(self._watch, node))
+                        self._watchers[node] = group.create_task(watching)
+                await self._peers_changed.wait()
 
     async def _watch(self, node: NodeId) -> None:
         while True:
@@ -188,6 +213,8 @@ class Heartbeats:
             except Exception as error:  # an internal error: whether the peer is alive is unknown
                 self._unheard(self._table[node], f"it could not be asked: {error!r}")
                 raise
+            if node not in self._table:  # its own answer brought the list that removes it
+                return
             self._hurry[node].clear()
             self._idle.discard(node)
             try:
@@ -215,7 +242,7 @@ class Heartbeats:
                 raise _Stopped from error
             self._not_answered(peer, error)
             return
-        if not isinstance(pong, Pong):
+        if not isinstance(pong, Pong) or node not in self._table:
             return
         peer.last_seen_at = self._clock.now()
         peer.answers = peer.heard = True

@@ -12,9 +12,9 @@ from node.peers.peers import Peers
 from node.peers.shared_queries import SharedQueries
 from node.ports.errors import ReadUnavailable, TransportError
 from node.ports.system import Clock
-from node.protocol.barrier import fresh
-from node.protocol.ids import NodeId, RepoId
-from node.protocol.messages import Query, Status
+from node.protocol.barrier import fresh, moved
+from node.protocol.ids import NodeId
+from node.protocol.messages import Moved, Query, Status
 from node.protocol.quorum import VoterSet
 
 ASK_TIMEOUT_S = 1.0
@@ -24,6 +24,14 @@ HEDGE_S = 0.01
 
 LATE_MAX = 256
 """Late answers that are still received, though no read waits for them: cancelling them would cost their connection."""
+
+
+class VotersChanged(ReadUnavailable):
+    """P1: an answer was for another set. ``later`` is that set if it is newer; otherwise a voter is still catching up."""
+
+    def __init__(self, later: Moved | None = None) -> None:
+        super().__init__("the repository is moving to other nodes; try again")
+        self.later = later
 
 
 class Majority:
@@ -65,29 +73,37 @@ class Majority:
 
     async def gather(self, voters: VoterSet, own: Status) -> dict[NodeId, Status]:
         """This node's answer and the first ones of others, until they are a majority; fewer if all have answered or failed. An
-        answer does not count if a newer incarnation of its sender is known (R4)."""
+        answer does not count if a newer incarnation of its sender is known (R4). Raises ``VotersChanged``."""
         heard = {self._me: own} if self._counts(voters, own) else {}
         answers = fresh(heard, self._peers.epochs.incarnations)
         asked: dict[asyncio.Task[Status | None], NodeId] = {}
         waiting: set[asyncio.Task[Status | None]] = set()
         left, hedge_at = self._in_turn(self._in_reach(voters)) + self._slow(voters), self._clock.now() + HEDGE_S
+        behind = False
         try:
             while (missing := voters.majority - len(answers)) > 0 and (waiting or left):
                 if left and (missing > len(waiting) or self._clock.now() >= hedge_at):
                     count = len(left) if asked else missing
-                    asking = {asyncio.create_task(self._ask(peer, own.repository)): peer for peer in left[:count]}
+                    asking = {asyncio.create_task(self._ask(peer, own, voters)): peer for peer in left[:count]}
                     left = left[count:]
                     asked |= asking
                     waiting |= asking.keys()
                 wait_s = max(0.0, hedge_at - self._clock.now()) if left else None
                 done, waiting = await asyncio.wait(waiting, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
-                    status = task.result()
-                    if status is not None and status.voters == voters.digest:
+                    if (status := task.result()) is None:
+                        continue
+                    if status.voters != voters.digest:
+                        if later := moved(voters, status):
+                            raise VotersChanged(later)
+                        behind = voters.number > 0
+                    elif not status.set_aside:
                         heard[asked[task]] = status
                 answers = fresh(heard, self._peers.epochs.incarnations)
         finally:
             self._let_come(waiting)
+        if behind and len(answers) < voters.majority:
+            raise VotersChanged
         return answers
 
     def _counts(self, voters: VoterSet, own: Status) -> bool:
@@ -121,13 +137,15 @@ class Majority:
             self._late.add(task)
             task.add_done_callback(self._late.discard)
 
-    async def _ask(self, peer: NodeId, repository: RepoId) -> Status | None:
+    async def _ask(self, peer: NodeId, own: Status, voters: VoterSet) -> Status | None:
         if peer not in self._queries:
             self._queries[peer] = SharedQueries(self._peers, peer, ASK_TIMEOUT_S)
         try:
-            answer = await self._queries[peer].ask(Query(repository))
+            answer = await self._queries[peer].ask(Query(own.repository))
+            if voters.number and isinstance(answer, Status) and answer.voters != voters.digest and not moved(voters, answer):
+                answer = await self._peers.ask(peer, Query(own.repository, own.committed), timeout_s=ASK_TIMEOUT_S)
         except TransportError:
             return None
-        if not isinstance(answer, Status) or answer.repository != repository or answer.set_aside:
+        if not isinstance(answer, Status) or answer.repository != own.repository:
             return None
         return answer

@@ -22,6 +22,7 @@ from node.config import Config
 from node.peers.breaker import SLOW_S, Breakers
 from node.peers.epochs import SeenEpochs
 from node.peers.heartbeats import Heartbeats
+from node.peers.nodes import Nodes
 from node.peers.outbox import Outbox
 from node.peers.retry_budget import RetryBudget
 from node.peers.router import Router
@@ -35,6 +36,10 @@ from node.protocol.messages import (
     AcceptorPage,
     AcceptorRecords,
     AnyDownload,
+    CheckCopy,
+    CopyState,
+    Delegate,
+    Delegated,
     DirectReply,
     DirectRequest,
     Download,
@@ -44,6 +49,7 @@ from node.protocol.messages import (
     HistoryPage,
     HookMarkPage,
     HookMarks,
+    MakeCopy,
     Ping,
     Pong,
     Query,
@@ -62,6 +68,7 @@ from node.protocol.messages import (
     UploadPage,
     Uploads,
 )
+from node.protocol.quorum import quorum
 
 GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, Download)
 QUICK = (Ping, Query, Transaction)
@@ -76,6 +83,7 @@ class Peers:
     def __init__(
         self,
         config: Config,
+        nodes: Nodes,
         clock: Clock,
         direct: Direct,
         transport: Transport,
@@ -85,8 +93,9 @@ class Peers:
         supervisor: Supervisor,
         fallback: Transport | None = None,
     ) -> None:
-        others = [(node, url) for node, url in config.urls.items() if node != config.me]
-        self.others = frozenset(node for node, _ in others)
+        self.nodes = nodes
+        self._config = config
+        self.others = frozenset(nodes.others)
         self.transport = transport
         self.router = Router(clock, sorted(self.others), transport, fallback)
         self.epochs = epochs
@@ -99,7 +108,7 @@ class Peers:
         self._budget = budget
         self._breakers = Breakers(
             self.others,
-            needed=config.write_quorum,
+            needed=self._needed(),
             suspected=lambda: self.heartbeats.suspected | self.router.unroutable,
             on_change=self._changed,
         )
@@ -108,15 +117,35 @@ class Peers:
             clock,
             journal,
             epochs,
-            others,
+            self._urls(),
             heartbeat_s=config.heartbeat_s,
             suspect_after_s=config.suspect_after_s,
             on_change=self._changed,
             on_pong=self._on_pong,
             supervisor=supervisor,
             well=lambda: self._breakers.closed and not self.router.without_broker,
+            nodes=nodes,
         )
         self.outbox = Outbox(clock, self.router, epochs, self._breakers, budget, self.heartbeats)
+        nodes.subscribe(self._follow_nodes)
+
+    def _follow_nodes(self) -> None:
+        before, self.others = self.others, frozenset(self.nodes.others)
+        self.router.set_peers(self.nodes.others)
+        self._breakers.set_peers(self.nodes.others, needed=self._needed())
+        self.heartbeats.set_peers(self._urls())
+        for node in self.nodes.others:
+            self.doubt(node)  # the next heartbeat carries the list
+        if self.others != before:
+            self._changed()
+
+    def _urls(self) -> list[tuple[NodeId, str]]:
+        return [(node, self.nodes.urls[node]) for node in self.nodes.others]
+
+    def _needed(self) -> int:
+        """How many nodes must be up so that every repository has a write quorum, whichever nodes they are."""
+        rule, copies = self._config.quorum, self.nodes.copies
+        return len(self.nodes.members) - copies + (int(rule) if rule.isdecimal() else quorum(copies, rule))
 
     # ------------------------------------------------------------ which to wait for
 
@@ -199,6 +228,10 @@ class Peers:
     @overload
     async def ask(self, to: NodeId, message: Query, *, timeout_s: float) -> Status: ...
     @overload
+    async def ask(self, to: NodeId, message: MakeCopy | CheckCopy, *, timeout_s: float) -> CopyState: ...
+    @overload
+    async def ask(self, to: NodeId, message: Delegate, *, timeout_s: float) -> Delegated: ...
+    @overload
     async def ask(self, to: NodeId, message: History, *, timeout_s: float) -> HistoryPage: ...
     @overload
     async def ask(self, to: NodeId, message: Summaries, *, timeout_s: float) -> SummaryPage: ...
@@ -226,7 +259,10 @@ class Peers:
         if not ping:
             self._budget.earn()
         with self._watched(to, quick=isinstance(message, QUICK), ping=ping):
-            return await self._direct.ask(to, message, timeout_s=timeout_s)
+            reply = await self._direct.ask(to, message, timeout_s=timeout_s)
+        if isinstance(reply, Pong):
+            await self.nodes.observe(to, reply)
+        return reply
 
     async def ask_together(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
         self._check(to)

@@ -64,6 +64,9 @@ class Router:
         self._routes = {peer: _Route() for peer in peers}
         self._mailbox: Mailbox
 
+    def set_peers(self, peers: Iterable[NodeId]) -> None:
+        self._routes = {peer: self._routes.get(peer) or _Route() for peer in peers}
+
     async def start(self, mailbox: Mailbox) -> None:
         self._mailbox = mailbox
         if self._fallback is None:

@@ -3,7 +3,7 @@
 All of it can be made again. It lies in the journal so that it is never newer than the changes that it stands for.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from node.protocol.hash_tree import Difference, Subtree
@@ -38,15 +38,22 @@ class Followed(Protocol):
 class Tree(Protocol):
     """The hash tree over all committed positions (``protocol.hash_tree``). Every method may raise ``StorageError``."""
 
+    per_peer: bool
+    """Whether there is one tree for each peer instead, over the repositories that both vote on. ``peer`` selects it."""
+
+    async def roots(self) -> Mapping[str, str]:
+        """Of the peers' trees."""
+        ...
+
     async def grow(self, limit: int) -> str | None:
         """Add at most ``limit`` repositories that have changed. Returns the root if that were all. After a rejoin, and after
         damage to the tree, it begins again from nothing."""
         ...
 
-    async def subtrees(self, prefixes: Sequence[str]) -> Sequence[Subtree]:
+    async def subtrees(self, prefixes: Sequence[str], peer: str = "") -> Sequence[Subtree]:
         """Answers for a peer. Raises ``StorageError`` if the tree is damaged there."""
         ...
 
-    async def compare(self, theirs: Sequence[Subtree]) -> Sequence[tuple[list[str], list[Difference]]]:
+    async def compare(self, theirs: Sequence[Subtree], peer: str = "") -> Sequence[tuple[list[str], list[Difference]]]:
         """``HashTree.compare`` for each of a peer's answers."""
         ...

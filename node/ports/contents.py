@@ -1,6 +1,6 @@
 """What pages need of a node besides its reads. Nothing here checks rights: the caller has."""
 
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
@@ -26,8 +26,8 @@ class Contents(Protocol):
         """For how long no majority has answered this node."""
         ...
 
-    async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
-        """Existing repositories, the last changed first. ``before``: the ``sequence`` of the last one of the page before."""
+    def latest(self) -> AsyncGenerator[Changed, None]:
+        """The repositories of all reachable nodes, most recently changed first, with their present names."""
         ...
 
     async def folder(self, register: Register) -> Folder:

@@ -1,6 +1,6 @@
 """The epoch of a journal, and the epochs of other nodes that it knows (R4)."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -52,7 +52,7 @@ class Epochs(Protocol):
         ...
 
     async def forget(self, repository: RepoId) -> None:
-        """Drop all rows of a repository whose record cannot be read; only while the mark stands, to learn it again."""
+        """Drop all rows of a repository whose record cannot be read; only while it is fenced, to learn it again."""
         ...
 
     async def enrol(self, node: NodeId, incarnation: int, epoch: str) -> Enrolment:
@@ -65,6 +65,21 @@ class Epochs(Protocol):
         """(a page of acceptor records, sorted by repository, also those with only a promise; whether there are more).
         ``members`` are the voters of a register that was never created."""
         ...
+
+    async def records_of(self, repositories: Sequence[RepoId], members: VoterSet) -> Mapping[RepoId, HeldRecord | None]:
+        """``None``: there is no row. Records that are damaged, or do not fit into one page, are left out."""
+        ...
+
+    @property
+    def unrestored(self) -> Collection[RepoId]:
+        """P6: a live view of the repositories whose records may lack what this node had promised."""
+        ...
+
+    async def set_unrestored(self, repositories: Collection[RepoId]) -> None:
+        """Only at level 2, and while the mark stands."""
+        ...
+
+    async def mark_restored(self, repository: RepoId) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)

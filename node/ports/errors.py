@@ -40,6 +40,7 @@ from enum import Enum
 
 from node.access.rules import Decision
 from node.protocol.ids import Position, RepoId
+from node.protocol.quorum import VoterSet
 
 
 class NodeError(Exception):
@@ -80,7 +81,7 @@ class MembersChanged(JournalRefused):
     def __init__(self, configured: Sequence[str], actual: Sequence[str], source: str) -> None:
         super().__init__(
             f"members lists {', '.join(configured)}, but {source} has {', '.join(actual)}. Restore that list. To add or remove "
-            "nodes, run gitquorum backup, then gitquorum restore into a new cluster (docs/maintenance.md, Change the members)"
+            "nodes, use gitquorum node (docs/scaling.md)"
         )
 
 
@@ -162,6 +163,10 @@ class FileRefused(NodeError):
     """A large file was refused: its bytes do not have its SHA-256."""
 
 
+class QuotaExceeded(NodeError):
+    """The write does not fit into a quota. The message names usage and limit."""
+
+
 class FileTooLarge(FileRefused):
     """A limit of large files is reached."""
 
@@ -233,6 +238,14 @@ class HistorySkipped(ReadUnavailable):
 
 class VersionNotReached(ReadUnavailable):
     """The reader needs a version that this node does not have, and cannot get in time."""
+
+
+class NotAVoter(ReadUnavailable):
+    """This node has no copy of the repository. ``voters`` is the newest set that it knows."""
+
+    def __init__(self, voters: VoterSet) -> None:
+        super().__init__(f"this node does not store the repository; try again, or ask {', '.join(voters.nodes)}")
+        self.voters = voters
 
 
 class NotAMember(ReadUnavailable):

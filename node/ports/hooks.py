@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from node.access.hooks import Hook
+from node.access.hooks import Format, Hook
 from node.access.rules import Credential, Who
 from node.protocol.messages import HookMark
 from node.protocol.outcome import Outcome
@@ -50,7 +50,7 @@ class HookState:
 class Hooks(Protocol):
     """The hooks of a cluster. Each method may raise ``AccessRefused`` and ``NameRefused``."""
 
-    async def add(self, by: Credential, name: str, url: str, repos: Sequence[str]) -> NewHook:
+    async def add(self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None) -> NewHook:
         """Raises as ``Service.edit_access``, and ``HookExists``."""
         ...
 

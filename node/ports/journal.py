@@ -14,7 +14,7 @@ from node.protocol.acceptor import AcceptorRecord, Op, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import PackRef
 from node.protocol.ids import NodeId, Position, RefName, RepoId, TxnId
-from node.protocol.messages import HistoryEntry, InlinePack, Summary
+from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
 from node.protocol.outcome import OutcomeKind, VoterReport
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
@@ -39,6 +39,16 @@ class Committed(NamedTuple):
     at_ms: int
 
 
+class Held(NamedTuple):
+    """A repository's row, for planning only: no checksum is verified. At version 0 this node has no copy."""
+
+    repository: RepoId
+    position: Position
+    voters: VoterSet | None
+    """``None`` if the row has only a promise, or is damaged."""
+    exists: bool
+
+
 @dataclass(frozen=True, slots=True)
 class Identity:
     """Whose journal this is. A node id is bound to one journal (uuid) and one key."""
@@ -61,6 +71,8 @@ class Loaded:
     """Why this replica casts no votes and serves no reads."""
     synced: int = 0
     """Version up to which the repository is known to be on stable storage."""
+    departure: Moved | None = None
+    """P7: where the repository was when this node deleted its copy. The register is then at version 0, with those voters."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,6 +150,11 @@ class Journal(Protocol):
     def followed(self) -> Followed: ...
 
     @property
+    def files_removed(self) -> Mapping[str, int]:
+        """By the first two digits of their names: how often a repository has ceased to list a large file since the start."""
+        ...
+
+    @property
     def tree(self) -> Tree: ...
 
     @property
@@ -168,6 +185,11 @@ class Journal(Protocol):
 
         ``later`` is for a commit that counts already. It waits for the next transaction (J1), outlasts a full disk (J2), and
         is written before history is read (J3)."""
+        ...
+
+    async def depart(self, repository: RepoId, moved: Moved) -> bool:
+        """P7: durably drop everything but ``moved``, whose voters lack this node, and a promise above all earlier sets.
+        Returns false, and drops nothing, if the journal knows a later set. No replica may be loaded."""
         ...
 
     async def set_aside(self, repository: RepoId, aside: SetAside) -> None:
@@ -224,6 +246,10 @@ class Journal(Protocol):
         """Existing repositories after ``after``, sorted by key; without their refs, packs, large files and locks."""
         ...
 
+    async def sizes(self, repositories: Sequence[RepoId]) -> Mapping[RepoId, int]:
+        """The bytes of the packs, indexes and large files that each of them lists."""
+        ...
+
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
         """Existing repositories with a sequence below ``before``, the highest first."""
         ...
@@ -234,6 +260,14 @@ class Journal(Protocol):
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
         """(sequence, the latest position of each repository that changed after ``since``); a bounded page."""
+        ...
+
+    async def changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:
+        """Like ``summaries``, with voters and departures."""
+        ...
+
+    async def held(self, after: str, limit: int) -> Sequence[Held]:
+        """All rows after ``after``, sorted by key."""
         ...
 
     async def inline_pack(self, pack: PackRef) -> InlinePack | None:

@@ -34,7 +34,7 @@ class ObjectReader(Protocol):
         """
         ...
 
-    def export(self, name: str, wanted: "Export | RemoteArchive") -> AsyncGenerator[bytes, None]:
+    def export(self, name: str, wanted: "Export | RemoteArchive | Log") -> AsyncGenerator[bytes, None]:
         """Streamed like ``upload_pack``, and raises the same."""
         ...
 
@@ -50,6 +50,19 @@ class Export:
     form: Literal["blob", "patch", "tar.gz", "zip"]
     oid: str
     prefix: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Log:
+    """``git log -z``: the first ``count`` commits that ``tip`` reaches and ``known`` does not, children first."""
+
+    tip: Oid
+    known: Oid
+    """May be ``ZERO_OID``."""
+    count: int
+    format: str
+    paths: bool = False
+    """With ``--name-status``."""
 
 
 @dataclass(frozen=True, slots=True)

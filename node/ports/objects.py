@@ -226,6 +226,10 @@ class ObjectStore(Protocol):
         """A place for bytes that several readers need; created with the first byte."""
         ...
 
+    def used_share(self) -> float:
+        """How full the disk is, from 0 to 1; as recent as ``free_bytes``."""
+        ...
+
     def free_bytes(self) -> int:
         """Free space on the disk that holds the data directory, as it was a moment ago; never waits for the disk."""
         ...

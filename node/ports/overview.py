@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from node.access.lists import Event
 from node.protocol.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.ids import NodeId, RefName, RepoId, TxnId
 from node.protocol.messages import HistoryEntry
@@ -32,6 +33,8 @@ class Push:
     reason: str = ""
     took_ms: float | None = None
     """Only the node that took it knows."""
+    label: str = ""
+    """What a label records, in words."""
 
     @classmethod
     def of(cls, name: str, change: Change, request: Request, updates_max: int = UPDATES_KEPT) -> "Push":
@@ -47,6 +50,7 @@ class Push:
             updates=request.updates[:updates_max],
             update_count=request.update_count,
             head=request.head,
+            label=str(Event.of(request.label.text)) if request.label else "",
         )
 
 

@@ -2,13 +2,12 @@
 
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import date
+from datetime import datetime
 from enum import Enum
 from typing import Literal, Protocol
 
 from node.access.log import RecordChange
-from node.access.records import Name
-from node.access.rules import CLUSTER, Credential, Decision, Right, Who
+from node.access.rules import CLUSTER, Credential, Decision, Right, Target, Who
 from node.access.snapshot import Snapshot
 from node.access.tokens import Token
 from node.ports.contents import Contents
@@ -16,11 +15,16 @@ from node.ports.hooks import Hooks
 from node.ports.journal import TransactionRecord
 from node.ports.levels import Upgrades
 from node.ports.lfs import Forked, LargeFiles, Locks
+from node.ports.names import Names
+from node.ports.nodes import NodeAdministration
 from node.ports.objects import Stored
 from node.ports.overview import Overview
+from node.ports.quotas import Quotas
+from node.ports.recovery import Recovery
 from node.ports.snapshots import Snapshots
 from node.protocol.ids import ZERO_OID, NodeId, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.levels import FINAL, Levels
+from node.protocol.locations import Location
 from node.protocol.messages import HistoryEntry
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Base, Outcome
@@ -102,6 +106,11 @@ class NodeState:
     clock_skew_s: float = 0.0
     history_whole: bool = True
     """K10: ``False`` until the history that snapshots have skipped is on this node's disk."""
+    repositories: int | None = None
+    """Those that this node votes on. ``None``: not counted."""
+    without_quorum: int = 0
+    unrestored: int = 0
+    """Repositories that it has yet to restore after rejoining."""
     lfs_missing: int | None = 0
     """L6: large files that are not on this node's disk yet. ``None``: it has not counted them."""
     lfs_store: str = ""
@@ -168,6 +177,12 @@ class TokenRequest:
     """How long it works; ``None``: it does not end."""
     rotate: bool
     """Replace the one of that name, which works for another day."""
+    minutes: int | None = None
+    """Takes the place of ``days``."""
+    refs: tuple[str, ...] | None = None
+    """The only refs that it may write. ``None``: those of the token that ``rotate`` replaces, else any."""
+    default_lifetime: bool = False
+    """The client did not choose ``days``. That must not prolong a token with a lifetime in minutes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,7 +224,7 @@ class AccessControl(Protocol):
         ...
 
     @property
-    def today(self) -> date: ...
+    def now(self) -> datetime: ...
 
     async def ask(self) -> bool:
         """Have the records of now, or of later. False if that fails."""
@@ -236,9 +251,14 @@ class AccessControl(Protocol):
         """What a cookie names; nothing, if it is forged or has ended. Only pages take one."""
         ...
 
-    async def decide(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Decision: ...
+    async def resolve(self, name: RepositoryName, by: Credential) -> RepositoryName:
+        """Turns a client's name into the repository's present name, with its id as ``key``. Every way in calls this first:
+        the service takes any other name for an id. It refuses nothing; pass the result to ``require``."""
+        ...
 
-    async def require(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Who:
+    async def decide(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Decision: ...
+
+    async def require(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Who:
         """Raises ``AccessRefused``."""
         ...
 
@@ -250,6 +270,12 @@ class Service(Protocol):
 
     @property
     def access(self) -> "AccessControl": ...
+
+    @property
+    def names(self) -> Names: ...
+
+    @property
+    def recovery(self) -> Recovery: ...
 
     @property
     def hooks(self) -> Hooks: ...
@@ -264,6 +290,9 @@ class Service(Protocol):
     def upgrade(self) -> Upgrades: ...
 
     @property
+    def nodes(self) -> NodeAdministration: ...
+
+    @property
     def snapshots(self) -> Snapshots: ...
 
     @property
@@ -271,6 +300,9 @@ class Service(Protocol):
 
     @property
     def locks(self) -> Locks: ...
+
+    @property
+    def quotas(self) -> Quotas: ...
 
     async def edit_access(self, by: Credential, patch: Mapping[str, object]) -> Outcome | None:
         """Change accounts, groups and rights (``access/edit.py``). ``None``: everything is so already.
@@ -301,7 +333,9 @@ class Service(Protocol):
         """REJECTED if ``name`` exists, unless it is an unfinished fork of ``source``. Raises ``ReadRefused`` too."""
         ...
 
-    async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome: ...
+    async def delete(self, name: RepositoryName, *, by: Credential, key: str | None, permanent: bool = False) -> Outcome:
+        """Into the trash, if the cluster has one and the deletion is not ``permanent``."""
+        ...
 
     async def set_head(self, name: RepositoryName, head: RefName, *, by: Credential) -> Outcome:
         """Change the default branch. REJECTED if that branch does not exist. ``head`` is a valid name."""
@@ -327,10 +361,14 @@ class Service(Protocol):
         options: Sequence[bytes] = (),
         progress: Callable[[str], None] = lambda line: None,
         say: Callable[[str], None] = lambda text: None,
+        key: str | None = None,
+        stores: Oid | None = None,
     ) -> Outcome:
         """A push, from the first byte of its pack to its outcome. ``pack`` may not be read to its end; a client that sends none
         has an ``EMPTY_PACK``. ``shallow`` are the commits at which its history is cut. ``options`` are those of
         ``git push -o``. ``progress`` gets a line for it now and then, and ``say`` what ``Config.pre_receive`` prints.
+        ``key`` is recorded for ``pushed_with``. A push without commands ``stores`` an object of its pack, which then lasts
+        as if a ref to it had just been deleted (K3).
 
         Raises, and then nothing was written:
             PackRefused: in git's own words.
@@ -340,6 +378,11 @@ class Service(Protocol):
             ReadUnavailable: this node's copy is damaged and cannot be repaired in time, or this node is no member now.
             An exception of ``pack`` is passed on.
         """
+        ...
+
+    async def pushed_with(self, name: RepositoryName, key: str, version: int) -> Outcome | None:
+        """The committed push with this key. ``None``: there is none up to ``version``. Raises ``ReadUnavailable`` if this node
+        cannot tell."""
         ...
 
     async def read(self, name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = "") -> Register:
@@ -378,7 +421,14 @@ class Service(Protocol):
         """``earlier``: also of deleted repositories that had this name. Only admins of the cluster may see that."""
         ...
 
-    async def repositories(self, after: str, limit: int) -> Sequence[Register]: ...
+    async def repositories(self, after: str, limit: int, wanted: Callable[[RepoId], bool] = bool) -> Sequence[Register]:
+        """In the order of their present names, without refs. Version 0: none of its voters answers. Repositories that are not
+        ``wanted`` may be skipped."""
+        ...
+
+    async def where(self, name: RepositoryName) -> tuple[Location, Sequence[NodeId]]:
+        """The voters in force, and those that placement wants. Raises ``ReadRefused``."""
+        ...
 
     async def transaction(self, txn: TxnId, *, by: Credential, earlier: bool = False) -> TransactionRecord | None:
         """From this node, or from any peer that knows it; a settled record wins over an unknown one. ``earlier`` as in

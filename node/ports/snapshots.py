@@ -4,10 +4,15 @@ from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
-from node.protocol.ids import NodeId, RepoId
+from node.access.lists import State
+from node.protocol.ids import NodeId, Position, RepoId
 from node.protocol.messages import SummaryPage
+from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.protocol.snapshot import Snapshot
+
+LISTED = "list"
+"""``SummaryPage.journal`` of a page from the list of repositories, which is complete by itself."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,12 +21,45 @@ class Signers:
 
     cluster: str
     keys: Mapping[NodeId, tuple[str, ...]]
-    """Public keys by member, retired ones included."""
+    """Public keys by node, including retired keys and removed nodes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Copy:
+    """A listed repository, as one node knows it."""
+
+    id: RepoId
+    name: str
+    state: State
+    position: Position
+    """Version 0: this node has no copy."""
+    voters: VoterSet
+    """The newest that this node knows."""
+    unrestored: bool
+    """P6: this node may have forgotten what it stored."""
+
+
+@dataclass(frozen=True, slots=True)
+class CopyPage:
+    copies: tuple[Copy, ...]
+    next: str | None
 
 
 class Snapshots(Protocol):
+    @property
+    def signers(self) -> Signers: ...
+
+    async def copies(self, after: str, *, name: str = "", fresh: bool = False) -> CopyPage | None:
+        """By id; or only the one that ``name`` leads to. Only ``fresh`` needs a majority. ``None``: there is no list."""
+        ...
+
+    async def stored(self, repository: RepoId) -> Register:
+        """This node's own copy, whether or not it votes."""
+        ...
+
     async def known(self, node: NodeId, since: int) -> SummaryPage:
-        """The repositories in one member's journal, deleted ones included. Raises ``ReadUnavailable``."""
+        """The ids in the list of repositories, without positions; if there is no list, those in one member's journal. Deleted
+        ones are included. Raises ``ReadUnavailable``."""
         ...
 
     async def present(self, repository: RepoId) -> Register:

@@ -9,7 +9,8 @@ from dataclasses import dataclass
 
 from node.protocol.ids import NodeId
 from node.protocol.incarnations import Incarnations, older
-from node.protocol.messages import Status
+from node.protocol.messages import Moved, Status
+from node.protocol.quorum import VoterSet
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,6 +20,16 @@ class Barrier:
 
     applied: int
     doubtful: bool
+
+    def holds(self, asked: VoterSet, applied: VoterSet) -> bool:
+        """P4: whether the read may be served from a value with the voters ``applied``. If the change in doubt was a handover,
+        the new voters may have acknowledged more, and the read asks them."""
+        return not self.doubtful or applied.number == asked.number
+
+
+def moved(asked: VoterSet, answer: Status) -> Moved | None:
+    """P1: the later set that an answer names. The asking node catches up, and asks that set."""
+    return Moved(answer.committed, answer.in_force) if answer.in_force and answer.in_force.number > asked.number else None
 
 
 def fresh(answers: Mapping[NodeId, Status], known: Incarnations) -> dict[NodeId, Status]:

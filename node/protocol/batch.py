@@ -8,12 +8,12 @@ one of its own.
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
-from node.protocol.change import MAINTENANCE, REQUESTS_PER_CHANGE_MAX, Change, ChangeKind, RefUpdate, Request
+from node.protocol.change import ADMINISTRATIVE, MAINTENANCE, REQUESTS_PER_CHANGE_MAX, Change, ChangeKind, RefUpdate, Request
 from node.protocol.events import Submitted
 from node.protocol.ids import RefName, TxnId
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
 from node.protocol.refs import Draft
-from node.protocol.register import MARKED_MEANWHILE, Register
+from node.protocol.register import LABELED_MEANWHILE, MARKED_MEANWHILE, Register
 
 CHANGE_BYTES_MAX = 6 * 1024 * 1024
 """Ref updates of one batch, roughly, as JSON: a prepare, or a promise with the change, must fit in one envelope."""
@@ -42,7 +42,8 @@ class Pending:
 
     @classmethod
     def of(cls, submitted: Submitted) -> "Pending":
-        return cls(submitted, submitted.request.txn)
+        txn, tries = submitted.request.txn, submitted.tries
+        return cls(submitted, TxnId(f"{txn}.{tries}") if tries > 1 else txn, tries)
 
     def again(self, *, alone: bool = False) -> "Pending":
         """The same request with a new id, for a new change. Only after the old change is certainly aborted (C6)."""
@@ -69,6 +70,9 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
     kind = ChangeKind.UPDATE
     for n, pending in enumerate(queue):
         asked = pending.submitted
+        if asked.listed is not None and asked.listed < register.labeled:
+            batch.rejected.append((pending, LABELED_MEANWHILE))
+            continue
         if asked.kind not in _SHARED or pending.alone:
             if requests:
                 batch.left += queue[n:]
@@ -110,10 +114,10 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
     elif creates and register.exists:
         batch.rejected.append((pending, f"{register.name} exists"))
         return
-    elif creates and asked.after not in (None, register.deleted_at_version):
+    elif (creates or asked.kind is ChangeKind.DELETE) and asked.after not in (None, register.deleted_at_version):
         batch.rejected.append((pending, "a repository of this name was deleted a moment ago, try again"))
         return
-    elif not creates and not register.exists:
+    elif not creates and not register.exists and asked.kind not in ADMINISTRATIVE:
         batch.rejected.append((pending, "repository does not exist"))
         return
     if request is None:

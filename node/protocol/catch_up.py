@@ -12,6 +12,8 @@ from node.protocol.certificate import Certificate
 from node.protocol.change import Change
 from node.protocol.ids import Position, RepoId
 from node.protocol.messages import HistoryEntry, HistoryPage
+from node.protocol.quorum import VoterSet
+from node.protocol.register import Register
 
 
 class HistoryRefused(Exception):
@@ -65,6 +67,18 @@ def steps(
         elif position in known_committed:
             proved = len(out)
     return out[:proved]
+
+
+def deciders(here: Register, entries: Sequence[HistoryEntry]) -> dict[Position, VoterSet]:
+    """P12: the voters in force at the base of each change after ``here``. Version 1 names the first voters itself."""
+    found: dict[Position, VoterSet] = {}
+    voters = here.voters
+    for change in (entry.change for entry in entries if entry.change.base.version >= here.position.version):
+        if not change.base.version:
+            voters = change.voters or change.voters_before(voters)
+        found[change.base] = voters
+        voters = handover.new if (handover := change.handover) else voters
+    return found
 
 
 def leading_to(repository: RepoId, last: Position, entries: Sequence[HistoryEntry]) -> list[HistoryEntry]:

@@ -9,6 +9,7 @@ import json
 from dataclasses import dataclass
 from enum import Enum
 
+from node.protocol.handover import Handover
 from node.protocol.ids import ZERO_OID, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId, digest_of
 from node.protocol.lfs import LargeFile, LfsUpdate
 from node.protocol.names import (
@@ -21,6 +22,7 @@ from node.protocol.names import (
     check_writable_ref,
 )
 from node.protocol.quorum import VoterSet
+from node.protocol.unset import UNSET, Unset
 
 PACKS_PER_REQUEST_MAX = 2048
 """A fork names all packs at once: some of them alone would lack what they link to."""
@@ -50,9 +52,15 @@ class ChangeKind(Enum):
     """L5: large files go."""
     LOCK = "lock"
     """A path is locked, or unlocked."""
+    HANDOVER = "handover"
+    """P1: other voters decide the following changes."""
+    LABEL = "label"
+    """N5: the repository's name or state has changed in the list of repositories."""
 
 
-MAINTENANCE = frozenset({ChangeKind.PACK, ChangeKind.MARK, ChangeKind.SWEEP, ChangeKind.DROP})
+ADMINISTRATIVE = frozenset({ChangeKind.HANDOVER, ChangeKind.LABEL})
+"""Changes that need level 2. They touch no file, and a deleted repository takes them too."""
+MAINTENANCE = ADMINISTRATIVE | frozenset({ChangeKind.PACK, ChangeKind.MARK, ChangeKind.SWEEP, ChangeKind.DROP})
 """Changes that nodes make for themselves. They move no ref."""
 LFS = frozenset({ChangeKind.UPLOAD, ChangeKind.DROP, ChangeKind.LOCK})
 REPLACING = frozenset({ChangeKind.PACK, ChangeKind.SWEEP})
@@ -101,6 +109,19 @@ class PackRef:
 
 
 @dataclass(frozen=True, slots=True)
+class Label:
+    """N5: ``version`` of the list of repositories has changed this one's name or state. The value keeps only the version."""
+
+    version: int
+    text: str = ""
+    """What has changed, for webhooks and history."""
+
+    def __post_init__(self) -> None:
+        if self.version < 1 or len(self.text) > 1024:
+            raise ValueError("a label has a version, and a text of at most 1024 characters")
+
+
+@dataclass(frozen=True, slots=True)
 class Request:
     """What one client asked for: a push, an upload, a creation or a deletion. Or a node, for itself: other packs."""
 
@@ -128,6 +149,8 @@ class Request:
     lfs: LfsUpdate | None = None
     parent: str = ""
     """In the changes that make a fork: the register that it is made from."""
+    handover: Handover | Unset = UNSET
+    label: Label | Unset = UNSET
 
     def __post_init__(self) -> None:
         check_txn_id(self.txn)
@@ -201,6 +224,22 @@ class Change(_Remembered):
                 raise ValueError("the kind of a change says what it does to large files and locks")
             if request.lfs and not request.lfs.adds and len(self.requests) > 1:
                 raise ValueError("a drop or a lock has one request")
+            hands_over, labels = request.handover is not UNSET, request.label is not UNSET
+            if hands_over != (self.kind is ChangeKind.HANDOVER) or labels != (self.kind is ChangeKind.LABEL):
+                raise ValueError("the kind of a change says whether it carries a handover or a label")
+            if (hands_over or labels) and (len(self.requests) > 1 or request.updates or request.head or request.packs):
+                raise ValueError("a handover or a label has one request, and changes neither refs nor packs")
+
+    @property
+    def handover(self) -> Handover | None:
+        return self.requests[0].handover or None
+
+    def voters_before(self, after: VoterSet) -> VoterSet:
+        """P12: the voters that decided this change, given those in force after it."""
+        return handover.old if (handover := self.handover) else after
+
+    def voters_after(self, before: VoterSet) -> VoterSet:
+        return handover.new if (handover := self.handover) else self.voters or before
 
     @property
     def position(self) -> Position:
@@ -242,6 +281,8 @@ class Change(_Remembered):
     def _digest(self) -> Digest:
         lines = ["gitquorum-change-v1", self.base.digest, str(self.base.version), self.repository, self.kind.value, self.name]
         lines.append(" ".join(self.voters.nodes) if self.voters else "-")
+        if self.voters and self.voters != VoterSet(self.voters.nodes):
+            lines.append(f"voters {self.voters.digest}")
         for request in self.requests:
             quoted = json.dumps([request.actor, request.key])
             lines.append(f"request {request.txn} {request.node} {request.at_ms} {request.head or '-'} {quoted}")
@@ -255,6 +296,10 @@ class Change(_Remembered):
                 lines.append(f"dropped {request.dropped} parent {request.parent}")
             if request.lfs:
                 lines += request.lfs.lines()
+            if request.handover:
+                lines.append(f"handover {request.handover.old.digest} {request.handover.new.digest}")
+            if request.label:
+                lines.append(f"label {json.dumps([request.label.version, request.label.text])}")
         if self.value:
             lines.append(f"value {self.value}")
         return digest_of(*lines)

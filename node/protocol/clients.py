@@ -16,7 +16,7 @@ from typing import TypeVar
 
 from node.protocol.batch import Batch, Pending, form
 from node.protocol.certificate import Certificate
-from node.protocol.change import Change
+from node.protocol.change import Change, ChangeKind
 from node.protocol.effects import Answer
 from node.protocol.events import Committed
 from node.protocol.ids import NodeId
@@ -104,12 +104,20 @@ class Clients:
         return [self.refuse(pending, reason) for pending in queue]
 
     def fail_fast(self) -> list[Answer]:
-        """C8: refuse requests that cannot reach their quorum, before anything is sent. The quorum is never reduced."""
+        """C8: refuse requests that cannot reach their quorum, before anything is sent. The quorum is never reduced, but a
+        handover needs only a majority (P10)."""
         reach = self._reach
         if reach.alive >= reach.quorum:
             return []
         gone = ", ".join(f"{node} unreachable" for node in reach.voters.others(reach.me) if node in reach.suspected)
-        return self.refuse_queue(f"quorum not reachable ({reach.alive}/{reach.quorum}): {gone}; nothing was sent")
+        reason = f"quorum not reachable ({reach.alive}/{reach.quorum}): {gone}; nothing was sent"
+        majority = reach.alive >= reach.voters.majority
+        self._queue, hopeless = _split(self._queue, lambda each: majority and each.submitted.kind is ChangeKind.HANDOVER)
+        return [self.refuse(pending, reason) for pending in hopeless]
+
+    def put_back(self, pending: Pending) -> None:
+        """It was taken for a change that cannot be proposed yet, and keeps its turn."""
+        self._queue.insert(0, pending)
 
     def next_batch(self, register: Register, now: float) -> tuple[Batch, list[Answer]]:
         """C1: form the next change from the queue, and refuse requests that cannot be part of it."""
@@ -154,7 +162,7 @@ class Clients:
             self._grant_time(doubt.pendings, now)
             return self.on_aborted(now)
         self.doubt = None
-        answer_at = now + self._timing.grace_s if counted else now
+        answer_at = now + self._timing.grace_s if counted and event.change.kind is not ChangeKind.HANDOVER else now
         self._pending_answers.append(PendingAnswer(counted or doubt.proposal, doubt.pendings, event.certificate, answer_at))
         return []
 

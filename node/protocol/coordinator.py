@@ -1,4 +1,4 @@
-"""The coordinator: how this node gets changes of one repository decided (C1–C8, and the settling part of R1).
+"""The coordinator: how this node gets changes of one repository decided (C1–C8, P1–P3, and the settling part of R1).
 
 One change is in flight at a time. While the machine owns a round (C2), it proposes a new change, a change that a claim found,
 or "no change" to abort or settle. ``coordinator_states.py`` has the transition table; only ``_move`` writes ``state``.
@@ -16,21 +16,34 @@ from collections.abc import Iterable
 from node.protocol.acceptor import Accepted, AcceptOp, AcceptorRecord, PromiseOp, WriteVerdict
 from node.protocol.batch import Pending
 from node.protocol.certificate import Certificate
-from node.protocol.change import Change
+from node.protocol.change import Change, ChangeKind
 from node.protocol.clients import Clients
 from node.protocol.coordinator_states import TRANSITIONS, State, Trigger
-from node.protocol.effects import Aborted, Alarm, CatchUp, Decide, Effect, Note, Send, StageObjects, Wake, Write
-from node.protocol.events import Committed, Enrolled, Event, ObjectsStaged, Received, SettleNow, Submitted, Suspected, Written
+from node.protocol.effects import Aborted, Alarm, AskReady, CatchUp, Decide, Effect, Note, Send, StageObjects, Wake, Write
+from node.protocol.events import (
+    Committed,
+    Enrolled,
+    Event,
+    ObjectsStaged,
+    Ready,
+    Received,
+    SettleNow,
+    Submitted,
+    Suspected,
+    Written,
+)
+from node.protocol.handover import Readiness, abstention
 from node.protocol.ids import Ballot, NodeId, Position
 from node.protocol.incarnations import FIRST, Incarnations, merged, newest
 from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Refused, TransportRequest, Vote, VoteKind
 from node.protocol.promises import Promises
 from node.protocol.proposal import Proposal, ProposalKind
-from node.protocol.quorum import Verdict
+from node.protocol.quorum import Verdict, VoterSet
 from node.protocol.reach import Reach
 from node.protocol.register import Register, preferred
 from node.protocol.set_aside import SetAside
 from node.protocol.timing import Timing
+from node.protocol.unset import UNSET
 
 _BETWEEN_CLAIMS = (State.IDLE, State.WAITING)
 
@@ -50,6 +63,7 @@ class Coordinator:
         aside: SetAside | None = None,
         incarnation: int = FIRST,
         incarnations: Incarnations = (),
+        departed: int = 0,
     ) -> None:
         """``incarnations`` are those of other nodes, as stored on this node."""
         self.me = me
@@ -62,6 +76,9 @@ class Coordinator:
         self._spread = spread
         self._incarnation = incarnation
         self._incarnations = incarnations
+        self._departed = departed
+        self._abstains = abstention(me, register.voters, departed)
+        self._readiness: Readiness | None = None
         self._settling = False
         self._ballot = record.promised
         """The highest attempt so far in this node's round, or the last promised ballot."""
@@ -90,7 +107,7 @@ class Coordinator:
                 self._on_committed(event, now)
             case ObjectsStaged():
                 self._on_staged(event, now)
-            case SettleNow():
+            case SettleNow() if self._abstains is None:
                 here = event.version is not None and event.version == self.register.position.version
                 self._settling = self._settling or here or self.record.in_doubt is not None
             case Enrolled(node, incarnation):
@@ -101,6 +118,8 @@ class Coordinator:
                 self._reach.suspected = event.nodes
                 self._out += self._clients.fail_fast()
                 self._count(now)
+            case Ready(node, base) if self._readiness is not None:
+                self._readiness.confirm(node, base)
             case _:
                 pass
         if self.busy and self.state is not State.DECIDING:  # the decision comes next
@@ -125,8 +144,8 @@ class Coordinator:
         clients, pending = self._clients, Pending.of(event)
         if self.state is State.SET_ASIDE:
             self._out.append(clients.refuse(pending, "this replica is set aside; another node can take the write"))
-        elif self.me not in self.register.voters.nodes:
-            self._out.append(clients.refuse(pending, "this node is no voter of the repository; a voter can take the write"))
+        elif self._abstains is not None:
+            self._out.append(clients.refuse(pending, self._abstains.value))
         else:
             if self.state in (State.IDLE, State.OWNING) and not clients.undecided:
                 self._pauses = 0  # earlier contention is over and must not delay a new request
@@ -157,6 +176,7 @@ class Coordinator:
         C7: of two nodes that claim at once, the one wins that has lost more often."""
         if self.state is State.IDLE or self.state is State.WAITING:
             self._move(Trigger.WORK)
+        self._seen_round = max(self._seen_round, self.register.voters.first_round)  # P11
         self._seen_round = max(self._seen_round, self.record.promised.round) + 1 + self._pauses
         self._ballot = Ballot(self._seen_round, self.me, 0)
         self._promises = Promises()
@@ -169,9 +189,28 @@ class Coordinator:
         batch, refusals = self._clients.next_batch(self.register, now)
         self._out += refusals
         if batch.change is not None:
+            if (handover := batch.change.requests[0].handover) and not self._ready(batch.taken[0], handover.new, now):
+                return
             deadline_at = min(pending.submitted.deadline_at for pending in batch.taken)
             proposal = self._issue(ProposalKind.NEW, batch.change.base, batch.change, deadline_at, now)
             self._clients.on_proposed(batch.change, batch.taken, proposal)
+
+    def _ready(self, pending: Pending, new: VoterSet, now: float) -> bool:
+        """P3: whether a majority of the new voters stands at the base. Until then the handover keeps its turn, for a moment."""
+        readiness, base = self._readiness, self.register.position
+        if readiness is None or (readiness.txn, readiness.base) != (pending.txn, base):
+            readiness = self._readiness = Readiness(pending.txn, base, new, now + self._timing.ready_s)
+            self._out.append(AskReady(new, base, self._timing.ready_s))
+        if readiness.reached:
+            return True
+        if now < readiness.deadline_at:
+            self._clients.put_back(pending)
+        else:
+            self._readiness = None
+            reason = f"too few of the new voters have caught up ({len(readiness.ready)}/{new.majority}); nothing was sent"
+            self._out.append(self._clients.refuse(pending, reason))
+            self._issue_next(now)
+        return False
 
     def _issue(self, kind: ProposalKind, base: Position, change: Change | None, deadline_at: float, now: float) -> Proposal:
         """C4: this ends the counting for the previous attempt; late votes for it are dropped."""
@@ -179,7 +218,10 @@ class Coordinator:
         self._move(Trigger.ISSUE)
         position = change.position if change else base
         resend_at = now + self._timing.resend_s
-        self._proposal = Proposal(kind, self._ballot, base, change, self._reach.quorum, deadline_at, resend_at, position)
+        voters = self.register.voters
+        quorum = voters.majority if change and change.kind is ChangeKind.HANDOVER else self._reach.quorum  # P10
+        self._readiness = None
+        self._proposal = Proposal(kind, self._ballot, base, change, quorum, deadline_at, resend_at, position, voters=voters)
         self._out.append(Write(AcceptOp(self.register.repository, self._ballot, base, change)))
         return self._proposal
 
@@ -331,6 +373,11 @@ class Coordinator:
     def _on_refused(self, sender: NodeId, refused: Refused, now: float) -> None:
         if refused.ballot != self._ballot or self.state in _BETWEEN_CLAIMS:
             self._note(f"refusal of {sender} at {refused.ballot} is late")
+        elif (moved := refused.moved) and moved.voters.number > self.register.voters.number:
+            holders = tuple(dict.fromkeys((*moved.voters.others(self.me), sender)))
+            self._out.append(CatchUp(moved.committed.version, holders, known_committed=moved.committed))
+        elif refused.promised.set_number > self.register.voters.number:
+            self._note(f"{sender} has promised for a later set")  # P11: not a round to outbid; a resend gets ``moved``
         elif refused.promised > self._ballot and not refused.promised.owned_by_same(self._ballot):
             self._seen_round = max(self._seen_round, refused.promised.round)
             self._pause(now)
@@ -390,7 +437,9 @@ class Coordinator:
         """Send the claim to peers that have not promised. A repeated claim gets the same promise (V1)."""
         timing = self._timing.of(self.record.in_doubt)  # promises may carry that change
         self._claim_resend_at = now + timing.resend_s
-        claim = Claim(self.register.repository, self.register.voters.digest, self._ballot, timing.prepare_s)
+        register = self.register
+        committed = register.position if register.voters.number else UNSET
+        claim = Claim(register.repository, register.voters.digest, self._ballot, timing.prepare_s, committed)
         self._out += (Send(peer, claim) for peer in self._reach.peers if peer not in self._promises)
 
     def _on_own_acceptance(self, event: Written, proposal: Proposal, now: float) -> None:
@@ -422,7 +471,7 @@ class Coordinator:
         self._out += (Send(peer, message) for peer in peers)
 
     def _on_committed(self, event: Committed, now: float) -> None:
-        self.register = event.register
+        before, self.register = self.register.voters, event.register
         self._reach.voters = event.register.voters
         self.record = self.record.at(event.register.position)
         if self.record.in_doubt is None:
@@ -432,25 +481,39 @@ class Coordinator:
             self._proposal = None
             if proposal.position == event.change.position and self.state is State.DECIDING:
                 counted = proposal
-                self._decided(proposal, event.certificate)
+                self._decided(proposal, event.certificate, before)
             else:
                 self._pause(now)
         elif self.state is State.OWNING:
             self._pause(now)  # another node got a change decided: it owns a higher round
         self._out += self._clients.on_committed(event, counted, now)
+        if event.register.voters != before:
+            self._on_other_voters(now)
         if self.state is State.LEARNING and event.register.position.version >= self._learn_to:
             self._examine(now)
         elif self.state is State.STAGING and self._found is not None and self._found.base != event.register.position:
             self._pause(now)
 
-    def _decided(self, proposal: Proposal, certificate: Certificate | None) -> None:
+    def _on_other_voters(self, now: float) -> None:
+        """P1, P2: promises of the old voters are void, and so is the round that they gave."""
+        if self.state not in _BETWEEN_CLAIMS:
+            self._pause(now)
+            self._resume_at = now
+        self._abstains = abstention(self.me, self.register.voters, self._departed)
+        if self._abstains is not None:
+            self._settling = False
+            self._out += self._clients.refuse_queue(self._abstains.value)
+
+    def _decided(self, proposal: Proposal, certificate: Certificate | None, voters: VoterSet) -> None:
         """C4: send the commit to the peers. The clients wait neither for them nor for this node's journal (J1)."""
         self._move(Trigger.DECIDED)
         self._pauses = 0
         if certificate is not None:
-            register = self.register
-            commit = Commit(register.repository, register.voters.digest, proposal.position, certificate)
-            self._out += (Send(peer, commit) for peer in self._reach.peers)
+            commit = Commit(self.register.repository, voters.digest, proposal.position, certificate)
+            peers = self._reach.peers
+            if voters != self.register.voters:
+                peers += (node for node in voters.others(self.me) if node not in self.register.voters.nodes)
+            self._out += (Send(peer, commit) for peer in peers)
 
     # ------------------------------------------------------------ time
 
@@ -500,6 +563,8 @@ class Coordinator:
             wishes.append(self._claim_deadline_at + self._timing.prepare_s)
         if self.state is State.WAITING:
             wishes.append(self._pause_end())
+        if self._readiness is not None and self._clients.queued:
+            wishes.append(self._readiness.deadline_at)
         if wishes:
             self._out.append(Wake(max(now, min(wishes))))
 
@@ -507,6 +572,7 @@ class Coordinator:
         """C6, C7: ownership was lost, or not won. Pause, longer each time; the preferred voter pauses less."""
         self._move(Trigger.LOST)
         self._proposal = None
+        self._readiness = None
         self._found = None
         self._promises = Promises()
         longest_s = min(self._timing.backoff_s * 2**self._pauses, self._timing.backoff_max_s)

@@ -13,6 +13,7 @@ from node.protocol.events import Decided
 from node.protocol.ids import Ballot, NodeId, Position, TxnId
 from node.protocol.messages import InlinePack, TransportReply, TransportRequest
 from node.protocol.outcome import Outcome
+from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.protocol.set_aside import SetAside
 
@@ -89,6 +90,16 @@ class CatchUp:
     known_committed: Position | None = None
     """A position that a verified message named as committed. Like the base in V2, it proves the chain up to it, even if the
     certificate of the last change was lost with its coordinator (``catch_up.steps``)."""
+
+
+@dataclass(frozen=True, slots=True)
+class AskReady:
+    """P3: ask each of ``voters``, this node too, to catch up to ``base``. Feed ``events.Ready`` for each that has it all.
+    The repository's other requests wait meanwhile, for at most ``within_s``."""
+
+    voters: VoterSet
+    base: Position
+    within_s: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,6 +189,7 @@ Effect = (
     | Apply
     | CheckHistory
     | CatchUp
+    | AskReady
     | Discard
     | Aborted
     | Answer

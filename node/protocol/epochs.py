@@ -11,7 +11,7 @@ this journal among its founders. If the cluster was founded without this journal
 Not guaranteed: a rolled-back disk is noticed only if a reachable node remembers something newer from it.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
 from functools import reduce
@@ -110,6 +110,15 @@ def _both(known: JournalEpoch, heard: JournalEpoch) -> JournalEpoch:
     if twice and known.boot_id != heard.boot_id:
         return replace(newest, writes=max(known.writes, heard.writes), lost=True)
     return newest
+
+
+def outdated(answered: Mapping[NodeId, JournalEpoch], seen: Iterable[tuple[NodeId, JournalEpoch]]) -> frozenset[NodeId]:
+    """The nodes that answered from an older epoch than others have ``seen`` of them."""
+    known = {node: [epoch] for node, epoch in answered.items()}
+    for node, epoch in seen:
+        if node in known:
+            known[node].append(epoch)
+    return frozenset(node for node, epoch in answered.items() if not merge_epochs(together(*known[node]), epoch)[0])
 
 
 class MemberState(Enum):

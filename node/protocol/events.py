@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from node.protocol.acceptor import AcceptorRecord, Op, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import Change, ChangeKind, Request
-from node.protocol.ids import Digest, NodeId, RefName
+from node.protocol.ids import Digest, NodeId, Position, RefName
 from node.protocol.incarnations import Incarnations
 from node.protocol.messages import TransportReply, TransportRequest
 from node.protocol.register import Register
@@ -90,6 +90,18 @@ class Submitted:
     repository; a push would link to its objects."""
     judged_head: RefName | None = None
     """The default branch when the push was checked against its protection. If it is another by now, that one is refused."""
+    listed: int | None = None
+    """N5: the version of the list of repositories by which it was judged. It is rejected if the label is newer."""
+    tries: int = 1
+    """C6: the number of its next try, if another node has proposed it before."""
+
+
+@dataclass(frozen=True, slots=True)
+class Ready:
+    """P3: ``node`` has everything up to ``base`` on its disk: history, objects and large files."""
+
+    node: NodeId
+    base: Position
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,6 +140,7 @@ Event = (
     | Committed
     | ObjectsStaged
     | Submitted
+    | Ready
     | SettleNow
     | Enrolled
     | Suspected

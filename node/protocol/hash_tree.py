@@ -76,7 +76,7 @@ class Cells(Protocol):
 
     def below(self, prefix: str) -> Mapping[RepoId, Position]: ...
 
-    def set_leaf(self, path: str, repository: RepoId, position: Position) -> None: ...
+    def set_leaf(self, path: str, repository: RepoId, position: Position | None) -> None: ...
 
 
 class MemoryCells:
@@ -97,8 +97,11 @@ class MemoryCells:
             return self._buckets.get(prefix, {})
         return {name: at for digit in DIGITS for name, at in self.below(prefix + digit).items()}
 
-    def set_leaf(self, path: str, repository: RepoId, position: Position) -> None:
-        self._buckets.setdefault(path, {})[repository] = position
+    def set_leaf(self, path: str, repository: RepoId, position: Position | None) -> None:
+        if position is None:
+            del self._buckets[path][repository]
+        else:
+            self._buckets.setdefault(path, {})[repository] = position
 
 
 class HashTree:
@@ -112,16 +115,16 @@ class HashTree:
     def __len__(self) -> int:
         return self._cells.sum("").leaves
 
-    def put(self, repository: RepoId, position: Position) -> None:
-        """``repository`` is now at ``position``."""
+    def put(self, repository: RepoId, position: Position | None) -> None:
+        """``repository`` is now at ``position``. ``None`` removes it."""
         path, before = _path(repository), self.get(repository)
         if before == position:
             return
         self._cells.set_leaf(path, repository, position)
-        change = _hash(repository, position) ^ (_hash(repository, before) if before is not None else 0)
+        change = reduce(xor, (_hash(repository, at) for at in (before, position) if at is not None))
         for depth in range(DEPTH + 1):
             count, total = self._cells.sum(path[:depth])
-            self._cells.set_sum(path[:depth], Sum(count + (before is None), total ^ change))
+            self._cells.set_sum(path[:depth], Sum(count + (before is None) - (position is None), total ^ change))
 
     def get(self, repository: RepoId) -> Position | None:
         return self._cells.below(_path(repository)).get(repository)

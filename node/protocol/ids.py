@@ -32,6 +32,9 @@ Digest = NewType("Digest", str)
 ZERO_OID = Oid("0" * 40)
 """Git's word for "no object": the old value of a ref that is created, the new value of one that is deleted."""
 
+ROUNDS_PER_SET = 10**12
+"""P11: the rounds of voter set n begin at n times this, so a ballot tells its set and a later set has higher ballots."""
+
 
 @dataclass(frozen=True, slots=True, order=True)
 class Ballot:
@@ -47,6 +50,10 @@ class Ballot:
     def __post_init__(self) -> None:
         if self.round < 0 or self.attempt < 0:
             raise ValueError(f"ballot {self.round}.{self.node}.{self.attempt} is negative")
+
+    @property
+    def set_number(self) -> int:
+        return self.round // ROUNDS_PER_SET
 
     def owned_by_same(self, other: "Ballot") -> bool:
         """Whether both belong to the same round of the same node, and differ at most in the attempt."""

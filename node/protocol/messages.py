@@ -13,22 +13,29 @@ from enum import Enum
 
 from node.protocol.acceptor import Accepted
 from node.protocol.certificate import Certificate, Statement, StatementKind
-from node.protocol.change import Change, PackRef
+from node.protocol.change import Change, ChangeKind, PackRef, Request
 from node.protocol.epochs import JournalEpoch, MemberRecord
 from node.protocol.hash_tree import PREFIXES_MAX, Subtree, check_prefix
 from node.protocol.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.incarnations import Incarnations
 from node.protocol.levels import UNAWARE, Levels
 from node.protocol.lfs import LargeFile, ListedFile, Lock
+from node.protocol.locations import Latest, LatestPage, Locate, Locations
 from node.protocol.names import check_repo_id, check_txn_id
+from node.protocol.outcome import Outcome
+from node.protocol.progress import Progress
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Listed
+from node.protocol.unset import UNSET, Unset
 
 INLINE_PACK_BYTES_MAX = 64 * 1024
 """Above this, a pack travels by claim check: 8 MB took 77 ms by AMQP and 32 ms by HTTP; RabbitMQ 4 refuses > 16 MB."""
 
 INLINE_TOTAL_BYTES_MAX = 1024 * 1024
 """Total size of the packs in one message; a batch that would exceed it is split."""
+
+Seen = tuple[tuple[NodeId, JournalEpoch], ...]
+"""The newest epoch that the sender has seen of each of these nodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +70,8 @@ class Claim:
     voters: Digest
     ballot: Ballot
     deadline_s: float
+    committed: Position | Unset = UNSET
+    """P1: after a handover, the sender's position. A voter that has missed the handover catches up to it."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -82,6 +91,16 @@ class Promise:
     """Whether this voter has the objects of the accepted change."""
     packs: tuple[InlinePack, ...] = ()
     """Its small packs."""
+    seen: Seen | Unset = UNSET
+    """R4: of the voters, the sender included. It exposes a voter whose disk was rolled back."""
+
+
+@dataclass(frozen=True, slots=True)
+class Moved:
+    """P1: the request was for an earlier set. These voters are in force at ``committed``."""
+
+    committed: Position
+    voters: VoterSet
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +111,7 @@ class Refused:
     ballot: Ballot
     promised: Ballot
     reason: str = ""
+    moved: Moved | Unset = UNSET
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,6 +228,83 @@ class StageFile:
 
 
 @dataclass(frozen=True, slots=True)
+class Lost:
+    """What the sender lacks itself, and has failed to get from any node. Another copy is complete without it."""
+
+    versions: tuple[int, int] = (0, 0)
+    """A range of skipped history."""
+    files: tuple[Digest, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class MakeCopy:
+    """Asks a future voter to copy the repository up to ``committed``. It is repeated until the copy is complete."""
+
+    repository: RepoId
+    committed: Position
+    holders: tuple[NodeId, ...]
+    size_bytes: int
+    urgent: bool
+    """False for a move that only improves the balance."""
+    lost: Lost = Lost()
+
+    def __post_init__(self) -> None:
+        check_repo_id(self.repository)
+
+
+@dataclass(frozen=True, slots=True)
+class CheckCopy:
+    """P3: asks whether the receiver has history, objects and large files up to ``committed``."""
+
+    repository: RepoId
+    committed: Position
+    thorough: bool = False
+    """P13: the sender wants to delete its own copy, so the receiver also looks for its pack files."""
+    lost: Lost = Lost()
+
+    def __post_init__(self) -> None:
+        check_repo_id(self.repository)
+
+
+@dataclass(frozen=True, slots=True)
+class CopyState:
+    """The answer. ``missing`` is empty if the copy is complete."""
+
+    voters: VoterSet
+    committed: Position
+    missing: str
+    copying: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Delegate:
+    """P15: asks a voter to coordinate a request that the sender has validated at ``committed``."""
+
+    repository: RepoId
+    committed: Position
+    kind: ChangeKind
+    request: Request
+    packs: tuple[InlinePack, ...] = ()
+    tries: int = 1
+    atomic: bool = False
+    name: str = ""
+    after: int | None = None
+    judged_head: RefName | None = None
+    listed: int | None = None
+
+    def __post_init__(self) -> None:
+        check_repo_id(self.repository)
+
+
+@dataclass(frozen=True, slots=True)
+class Delegated:
+    """The answer. Without an outcome nothing was submitted, and another voter may be asked."""
+
+    outcome: Outcome | None
+    refusal: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class Staged:
     """The answer to a stage: ``ok``, or why not."""
 
@@ -231,6 +328,14 @@ class Ping:
     levels: Levels = UNAWARE
     members: tuple[NodeId, ...] = ()
     """The sender's ``members`` setting. Earlier releases do not send it."""
+    nodes_version: int = 0
+    """Of the sender's list of nodes."""
+    nodes: bytes = b""
+    """That list, unless the receiver is known to have it."""
+    unreached: tuple[NodeId, ...] | Unset = UNSET
+    """R4: peers that did not answer the starting sender. The receiver asks what they have seen of it, and then answers."""
+    about: NodeId | Unset = UNSET
+    """The node for which the sender asks that."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -265,6 +370,15 @@ class Pong:
     levels: Levels = UNAWARE
     members: tuple[NodeId, ...] = ()
     """The sender's ``members`` setting. Earlier releases do not send it."""
+    nodes_version: int = 0
+    nodes: bytes = b""
+    """As in ``Ping``."""
+    unheard: tuple[NodeId, ...] = ()
+    """The peers that do not answer the sender's heartbeats."""
+    progress: Progress | None = None
+    """Of its moves, once there is a list of nodes."""
+    others: Seen | Unset = UNSET
+    """R4: of those peers, and of ``Ping.about``. The sender cannot tell them itself if their disks were rolled back."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -297,6 +411,8 @@ class AcceptorRecords:
     incarnation: int
     life: str
     after: str = ""
+    repositories: tuple[RepoId, ...] | Unset = UNSET
+    """P14: only these."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -325,9 +441,13 @@ class AcceptorPage:
     """Of other nodes, as stored by the answering one."""
     life: JournalEpoch | None = None
     """Where its journal stood."""
-    seen: tuple[tuple[NodeId, JournalEpoch], ...] = ()
+    seen: Seen = ()
     """The newest epoch that it has seen of each other node. A node that answers from an older epoch is no source, and the
     asking node must know that from now on."""
+    unrestored: tuple[RepoId, ...] | Unset = UNSET
+    """P6: the answering node has not restored these yet, and is no source for them."""
+    by_repository: bool | Unset = UNSET
+    """The cluster lists its repositories, so they are restored one by one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -335,6 +455,8 @@ class Query:
     """R5: asks what the receiver has committed and accepted. Sent after the read's request arrived."""
 
     repository: RepoId
+    committed: Position | Unset = UNSET
+    """As in ``Claim``."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -355,6 +477,8 @@ class Status:
     applied: int
     set_aside: str = ""
     """Why this replica neither votes nor serves reads. Its answer is then for people only, and does not count (R3)."""
+    in_force: VoterSet | Unset = UNSET
+    """P1: after a handover, the set whose digest is ``voters``. It tells a node that is behind whom to ask."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -426,6 +550,7 @@ class Outline:
     deleted_at_version: int
     marked: int = 0
     dropped: int = 0
+    labeled: int | Unset = UNSET
 
 
 @dataclass(frozen=True, slots=True)
@@ -565,6 +690,9 @@ class UploadPage:
     """The answer: ``LargeFile.upload`` of each."""
 
     named: tuple[str, ...]
+    nodes_version: int | Unset = UNSET
+    generation: str | Unset = UNSET
+    """Changes when the node restarts, or ceases to name a file with this prefix."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -573,6 +701,7 @@ class HookMarks:
 
     run: str = ""
     since: int = 0
+    with_waiting: bool | Unset = UNSET
 
 
 @dataclass(frozen=True, slots=True)
@@ -614,6 +743,8 @@ class HookMarkPage:
     troubles: tuple[tuple[str, str], ...] = ()
     """For people: (hook, why its events fail on the answering node)."""
     pauses: tuple[HookPause, ...] = ()
+    waiting: tuple[tuple[str, RepoId, float], ...] | Unset = UNSET
+    """For people: (hook, repository, seconds) of the oldest events that wait on the answering node."""
 
 
 AnyDownload = Download | DownloadFile
@@ -622,8 +753,13 @@ TransportReply = Promise | Refused | Vote
 DirectRequest = (
     Stage
     | StageFile
+    | MakeCopy
+    | CheckCopy
+    | Delegate
     | Ping
     | Query
+    | Locate
+    | Latest
     | History
     | SnapshotWanted
     | Summaries
@@ -638,8 +774,12 @@ DirectRequest = (
 )
 DirectReply = (
     Staged
+    | CopyState
+    | Delegated
     | Pong
     | Status
+    | Locations
+    | LatestPage
     | HistoryPage
     | SnapshotPage
     | SummaryPage

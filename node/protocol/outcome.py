@@ -5,6 +5,7 @@ from enum import Enum
 
 from node.protocol.certificate import Certificate
 from node.protocol.change import Change
+from node.protocol.handover import Abstention
 from node.protocol.ids import NodeId, Position, RefName, RepoId, TxnId
 
 
@@ -76,6 +77,11 @@ class Outcome:
     def confirmed(self) -> int:
         """Voters known to hold the change durably."""
         return sum(vote.vote == "yes" for vote in self.votes)
+
+    @property
+    def moved(self) -> bool:
+        """It is certainly aborted because this node does not vote on the repository, so a voter may take the request."""
+        return not self.sent and self.reason in (Abstention.NO_VOTER.value, Abstention.SUPERSEDED.value)
 
     @property
     def settled(self) -> bool:

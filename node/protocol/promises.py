@@ -5,6 +5,7 @@ They count only once there is a majority. The coordinator checks that; this modu
 
 from node.protocol.acceptor import Accepted
 from node.protocol.change import Change
+from node.protocol.epochs import outdated
 from node.protocol.ids import Digest, NodeId, Position
 from node.protocol.incarnations import Incarnations, older
 from node.protocol.messages import InlinePack, Promise
@@ -17,7 +18,13 @@ class Promises:
         self._of: dict[NodeId, Promise] = {}
 
     def add(self, node: NodeId, promise: Promise) -> None:
+        """R4: a promise does not count once another one has told of a newer epoch of its sender."""
         self._of[node] = promise
+        if promise.seen:
+            told = [(sender, each) for sender, held in self._of.items() for each in held.seen or ()]
+            answered = {sender: epoch for sender, (about, epoch) in told if about == sender}
+            for sender in outdated(answered, (each for _, each in told)):
+                del self._of[sender]
 
     def drop_older(self, table: Incarnations) -> None:
         """R4: a promise from an older incarnation does not count once ``table`` has a newer one."""

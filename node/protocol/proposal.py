@@ -46,6 +46,8 @@ class Proposal:
     noes: dict[NodeId, str] = field(default_factory=dict)
     others: dict[NodeId, str] = field(default_factory=dict)
     """Neither yes nor no: lagging, behind-coordinator, already-committed."""
+    voters: VoterSet | None = None
+    """Those who were asked. Clients may get their answer after a handover."""
 
     def verdict(self, reach: Reach) -> Verdict:
         """An abort needs a blocking set, whatever the configured quorum (docs/rules.md, Terms)."""
@@ -67,7 +69,7 @@ class Proposal:
 
     def reports(self, reach: Reach) -> tuple[VoterReport, ...]:
         """Each voter's part, for people."""
-        return tuple(self._report(node, reach.suspected) for node in reach.voters.nodes)
+        return tuple(self._report(node, reach.suspected) for node in (self.voters or reach.voters).nodes)
 
     def _report(self, node: NodeId, suspected: frozenset[NodeId]) -> VoterReport:
         if node in self.yes:
@@ -110,7 +112,7 @@ def outcome(
         kind,
         pending.txn,
         proposal.quorum,
-        len(reach.voters.nodes),
+        len((proposal.voters or reach.voters).nodes),
         proposal.reports(reach),
         position=change.position if committed and change else None,
         change=change if committed else None,

@@ -6,12 +6,12 @@ both commit. ``docs/protocol.md`` has the table for N = 1…7, generated from th
 """
 
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass
 from enum import Enum
 from functools import lru_cache
 
-from node.protocol.ids import Digest, NodeId, digest_of
+from node.protocol.ids import ROUNDS_PER_SET, Digest, NodeId, digest_of
 from node.protocol.names import check_node_id
+from node.protocol.unset import Struct
 
 
 class QuorumRefused(ValueError):
@@ -29,31 +29,49 @@ class Verdict(Enum):
     """Too many noes (or voters that cannot answer) for a quorum of yes votes."""
 
 
-@dataclass(frozen=True, slots=True)
-class VoterSet:
-    """The voters of one repository, written in its creation change; down nodes never shrink it.
+class VoterSet(Struct, frozen=True, omit_defaults=True):
+    """The voters of one repository, as its creation or last handover names them; down nodes never shrink it.
 
     Invariant: sorted, without duplicates, not empty.
     """
 
     nodes: tuple[NodeId, ...]
+    number: int = 0
+    """How many handovers have led to it."""
+    listed: int = 0
+    """P16: the version of the node list that it was computed from."""
 
     def __post_init__(self) -> None:
         if not self.nodes or list(self.nodes) != sorted(set(self.nodes)):
             raise ValueError("a voter set is sorted, without duplicates and not empty")
         for node in self.nodes:
             check_node_id(node)
+        if self.number < 0 or self.listed < 0:
+            raise ValueError("a voter set has no negative numbers")
 
     @classmethod
     def of(cls, nodes: Iterable[NodeId]) -> "VoterSet":
         return cls(tuple(sorted(set(nodes))))
+
+    def successor(self, nodes: Iterable[NodeId], listed: int) -> "VoterSet":
+        """The set that a handover to these nodes names."""
+        return VoterSet(tuple(sorted(set(nodes))), self.number + 1, listed)
+
+    def may_follow(self, earlier: "VoterSet") -> bool:
+        """P12: whether a later version of a repository with the ``earlier`` voters can have these."""
+        return self == earlier or self.number > earlier.number
+
+    @property
+    def first_round(self) -> int:
+        """P11: its claims are above this round."""
+        return self.number * ROUNDS_PER_SET
 
     def others(self, me: NodeId) -> tuple[NodeId, ...]:
         return _others(self.nodes, me)
 
     @property
     def digest(self) -> Digest:
-        return _digest(self.nodes)
+        return _digest(self)
 
     @property
     def majority(self) -> int:
@@ -66,16 +84,20 @@ class VoterSet:
     def quorum(self, rule: str = "majority") -> int:
         """Yes votes that a change needs under ``rule``: ``majority``, ``all`` or a number of voters.
 
-        Raises:
-            QuorumRefused: if the rule names fewer than a majority or more than all.
+        The setting is validated against all members. A repository may have another number of voters, so a number is kept
+        between their majority and all of them.
         """
+        if rule.isdecimal():
+            return min(max(int(rule), self.majority), len(self.nodes))
         return quorum(len(self.nodes), rule)
 
 
-@lru_cache(maxsize=256)
-def _digest(nodes: tuple[NodeId, ...]) -> Digest:
+@lru_cache(maxsize=4096)
+def _digest(voters: VoterSet) -> Digest:
     """Cached, because every message has it."""
-    return digest_of("gitquorum-voters-v1", *nodes)
+    if voters == VoterSet(voters.nodes):
+        return digest_of("gitquorum-voters-v1", *voters.nodes)
+    return digest_of("gitquorum-voters-v2", f"{voters.number} {voters.listed}", *voters.nodes)
 
 
 @lru_cache(maxsize=256)
@@ -94,7 +116,7 @@ def blocking(voters: int) -> int:
 
 
 def quorum(voters: int, rule: str) -> int:
-    """See ``VoterSet.quorum``."""
+    """Raises ``QuorumRefused`` if the rule names fewer than a majority or more than all."""
     least = majority(voters)
     if rule == "majority":
         return least

@@ -25,22 +25,26 @@ class Ref:
 
 
 class RefTable(Table[RefName, Ref]):
-    """``folders`` has the number of refs below each folder."""
+    """``folders`` has the number of refs below each folder, and ``branches`` of those below ``refs/heads``."""
 
-    __slots__ = ("folders",)
+    __slots__ = ("branches", "folders")
 
     def __init__(self, refs: Mapping[RefName, Ref] | None = None) -> None:
         super().__init__(refs)
+        self.branches = sum(ref.startswith("refs/heads/") for ref in self)
         self.folders = Table[RefName, int](Counter(parent for ref in self for parent in _parents(ref)))
 
     def changed(self, changes: Mapping[RefName, Ref | None]) -> Self:
         counts: dict[RefName, int] = {}
+        branches = self.branches
         for ref, value in changes.items():
             if more := (value is not None) - (ref in self):
+                branches += more * ref.startswith("refs/heads/")
                 for parent in _parents(ref):
                     counts[parent] = counts.get(parent, self.folders.get(parent, 0)) + more
         twin = super().changed(changes)
         twin.folders = self.folders.changed({name: count or None for name, count in counts.items()}) if counts else self.folders
+        twin.branches = branches
         return twin
 
 
@@ -90,7 +94,7 @@ class Draft:
 
     def head_after(self) -> RefName | None:
         """What HEAD should become if it names no branch while branches exist (a first push of ``master``)."""
-        if self._get(self.head):
+        if self._get(self.head) or not (self._refs.branches or any(ref.startswith("refs/heads/") for ref in self._changes)):
             return None
         usual = (RefName("refs/heads/main"), RefName("refs/heads/master"))
         return next(filter(self._get, usual), None) or min(self._below("refs/heads"), default=None)

@@ -17,6 +17,8 @@ from node.protocol.table import Table
 DEFAULT_HEAD = RefName("refs/heads/main")
 
 MARKED_MEANWHILE = "a sweep of the repository has begun meanwhile: try again"
+LABELED_MEANWHILE = "the repository was renamed, deleted or undeleted meanwhile: try again"
+LABELED_ALREADY = "the repository has this label or a newer one"
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +42,7 @@ class Register:
 
     repository: RepoId
     voters: VoterSet
-    """From the creation change; before that, the configured members."""
+    """From the last handover or the creation; before that, the first voters."""
     position: Position = ORIGIN
     exists: bool = False
     name: str = ""
@@ -58,6 +60,8 @@ class Register:
     """L5: the version of the last change that dropped some."""
     locks: Table[str, Lock] = field(default_factory=lambda: NO_LOCKS)
     """By path."""
+    labeled: int = 0
+    """N5: ``Label.version`` of the last label. It outlasts a deletion."""
 
     @property
     def value(self) -> Digest:
@@ -65,6 +69,8 @@ class Register:
         facts = f"{self.exists} {self.name} {self.head} {self.deleted_at_version} {self.refs.sum:x} {self.packs.sum:x}"
         if self.files.count or self.dropped or self.locks.count:
             facts += f" lfs {self.files.sum:x} {self.dropped} {self.locks.sum:x}"
+        if self.labeled:
+            facts += f" labeled {self.labeled}"
         return digest_of(
             "gitquorum-value-v1", self.repository, self.voters.digest, f"{facts} {self.marked}" if self.marked else facts
         )
@@ -94,9 +100,23 @@ class Register:
         if change.kind is ChangeKind.CREATE:
             assert change.voters is not None
             head = change.requests[0].head or DEFAULT_HEAD
-            return Register(self.repository, change.voters, at, True, change.name, head, EMPTY, self.deleted_at_version)
+            return Register(
+                self.repository,
+                change.voters,
+                at,
+                True,
+                change.name,
+                head,
+                EMPTY,
+                self.deleted_at_version,
+                labeled=self.labeled,
+            )
         if change.kind is ChangeKind.DELETE:
-            return Register(self.repository, self.voters, at, False, self.name, self.head, EMPTY, version)
+            return Register(self.repository, self.voters, at, False, self.name, self.head, EMPTY, version, labeled=self.labeled)
+        if handover := change.requests[0].handover:
+            return replace(self, position=at, voters=handover.new)
+        if label := change.requests[0].label:
+            return replace(self, position=at, labeled=label.version)
         if change.kind is ChangeKind.MARK:
             return replace(self, position=at, marked=version)
         if change.kind in LFS:
@@ -113,7 +133,7 @@ class Register:
             for pack in request.packs:
                 packs[pack.name] = Listed(pack, version)
         table, listed = self.refs.changed(refs), self.packs.changed(packs)
-        rest = self.marked, self.files, self.dropped, self.locks
+        rest = self.marked, self.files, self.dropped, self.locks, self.labeled
         return Register(
             self.repository, self.voters, at, self.exists, self.name, head, table, self.deleted_at_version, listed, *rest
         )
@@ -129,7 +149,11 @@ class Register:
             if self.exists:
                 return f"{self.name} exists"
             known = self.position.version > 0
-            return "the voter set of a repository never changes" if known and change.voters != self.voters else None
+            return "a creation never changes the voter set" if known and change.voters != self.voters else None
+        if handover := change.requests[0].handover:
+            return handover.objection(self.voters)
+        if (label := change.requests[0].label) and self.position.version:
+            return None if label.version > self.labeled else LABELED_ALREADY
         if not self.exists:
             return "repository does not exist"
         if lfs := change.requests[0].lfs:

@@ -25,12 +25,12 @@ none of them knows a newer incarnation of another (``incarnations.py``), or has 
 the latter case that member's disk was rolled back, and it does not know that yet.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from node.protocol.acceptor import Accepted
 from node.protocol.effects import Note, Wake
-from node.protocol.epochs import JournalEpoch, merge_epochs, together
+from node.protocol.epochs import outdated
 from node.protocol.events import Tick
 from node.protocol.ids import NO_BALLOT, Ballot, NodeId, Position, RepoId
 from node.protocol.incarnations import FIRST, Incarnations, merged, older
@@ -44,6 +44,7 @@ RESEND_S = 0.5
 PAUSE_S = 0.2
 PAUSE_S_MAX = 5.0
 """Pause between attempts; doubles up to this. Two processes with one identity must not stay in step."""
+RECORDS_PAGE = 64
 RESTORES_MAX = 4
 """Repositories that are learned at the same time."""
 TRIES_MAX = 8
@@ -113,6 +114,8 @@ class Clear:
     incarnation: int
     incarnations: Incarnations
     """Of other nodes, as the sources know them. They include what this node had granted before its loss."""
+    by_repository: bool = False
+    """The cluster has lists, so nothing was restored. The host must fence each repository first (``rejoin_repository.py``)."""
 
 
 RejoinEvent = Begin | Answered | Kept | Restored | Cleared | Tick
@@ -305,7 +308,7 @@ class Rejoin:
         if self._sources is None and (behind := self._behind()):
             self._again(f"{', '.join(sorted(behind))} answered in an older life than another member has seen", now)
             return
-        restores = [self._gathered(repository) for repository in self._repositories()]
+        restores = [] if self._by_repository else [self._gathered(repository) for repository in self._repositories()]
         if missing := self._uncovered(restores):
             self._wanted = missing
             self._again(f"a majority of some repository's voters needs {', '.join(sorted(missing))} too", now)
@@ -315,45 +318,21 @@ class Rejoin:
         self._restore_more()
 
     def _stale(self) -> frozenset[NodeId]:
-        """Sources that answered in an older incarnation than another source knows."""
-        table = merged(*(page.incarnations for page in self._pages.values()))
-        return older(((node, page.incarnation) for node, page in self._pages.items()), table)
+        return superseded_sources(self._pages)
 
     def _behind(self) -> frozenset[NodeId]:
-        """Sources whose disk was rolled back, by what the other sources have seen of them."""
-        told: dict[NodeId, list[JournalEpoch]] = {}
-        for node, page in self._pages.items():
-            for seen, epoch in (*page.seen, *([(node, page.life)] if page.life is not None else ())):
-                told.setdefault(seen, []).append(epoch)
-        epochs = ((node, page.life) for node, page in self._pages.items() if page.life is not None)
-        return frozenset(node for node, epoch in epochs if not merge_epochs(together(*told[node]), epoch)[0])
+        return rolled_back_sources(self._pages)
+
+    @property
+    def _by_repository(self) -> bool:
+        return any(page.by_repository for page in self._pages.values())
 
     def _repositories(self) -> list[RepoId]:
         return sorted({repository for records in self._held.values() for repository in records})
 
     def _gathered(self, repository: RepoId) -> Restore:
-        """Combine what the sources hold of one repository.
-
-        History comes only from replicas that are not set aside. What a replica that is set aside calls committed may be wrong,
-        and must not keep this node out. No decided change is missed. Of the quorum that had accepted it, at least one source is
-        not this node. That source reports this change or a later one as accepted, even if it is set aside. An accepted record
-        whose base no source can provide is not taken (``RejoinOp``).
-        """
         held = {node: records[repository] for node, records in self._held.items() if repository in records}
-        giving = {node: record for node, record in held.items() if not record.set_aside} or held
-        committed = max((record.committed for record in giving.values()), key=lambda position: position.version)
-        accepted = max(
-            (record.accepted for record in held.values() if record.accepted is not None),
-            key=lambda record: record.ballot,
-            default=None,
-        )
-        promised = max((record.promised for record in held.values()), default=NO_BALLOT)
-        # Only a created register names its voters. For others, each node reports the members that it knows.
-        voters = max(giving.values(), key=lambda record: record.committed.version).voters
-        first = [node for node, record in giving.items() if record.committed == committed]
-        second = [node for node, record in held.items() if record.accepted == accepted]
-        holders = tuple(dict.fromkeys((*first, *second, *held)))
-        return Restore(repository, voters, promised, accepted, committed, holders)
+        return combined(repository, held)
 
     def _uncovered(self, restores: Iterable[Restore]) -> frozenset[NodeId]:
         """Voters that are missing from the sources, if the sources are no majority of a repository's voters."""
@@ -378,7 +357,7 @@ class Rejoin:
             self._move(RejoinTrigger.LEARNED)
             known = merged(*(page.incarnations for page in self._pages.values()))
             others = tuple((node, number) for node, number in known if node != self.me)
-            self._out.append(Clear(self.incarnation, others))
+            self._out.append(Clear(self.incarnation, others, self._by_repository))
 
     def _on_restored(self, restored: Restored, now: float) -> None:
         restore = self._restoring.pop(restored.repository, None)
@@ -441,3 +420,39 @@ class Rejoin:
 
     def _note(self, reason: str) -> None:
         self._out.append(Note(reason))
+
+
+def combined(repository: RepoId, held: Mapping[NodeId, HeldRecord]) -> Restore:
+    """Combine what the sources hold of one repository.
+
+    History comes only from replicas that are not set aside. What a replica that is set aside calls committed may be wrong,
+    and must not keep this node out. No decided change is missed. Of the quorum that had accepted it, at least one source is
+    not this node. That source reports this change or a later one as accepted, even if it is set aside. An accepted record
+    whose base no source can provide is not taken (``RejoinOp``).
+    """
+    giving = {node: record for node, record in held.items() if not record.set_aside} or held
+    committed = max((record.committed for record in giving.values()), key=lambda position: position.version)
+    accepted = max(
+        (record.accepted for record in held.values() if record.accepted is not None),
+        key=lambda record: record.ballot,
+        default=None,
+    )
+    promised = max((record.promised for record in held.values()), default=NO_BALLOT)
+    # Only a created register names its voters. For others, each node reports the members that it knows.
+    voters = max(giving.values(), key=lambda record: record.committed.version).voters
+    first = [node for node, record in giving.items() if record.committed == committed]
+    second = [node for node, record in held.items() if record.accepted == accepted]
+    holders = tuple(dict.fromkeys((*first, *second, *held)))
+    return Restore(repository, voters, promised, accepted, committed, holders)
+
+
+def superseded_sources(pages: Mapping[NodeId, AcceptorPage]) -> frozenset[NodeId]:
+    """Sources that answered in an older incarnation than another source knows."""
+    table = merged(*(page.incarnations for page in pages.values()))
+    return older(((node, page.incarnation) for node, page in pages.items()), table)
+
+
+def rolled_back_sources(pages: Mapping[NodeId, AcceptorPage]) -> frozenset[NodeId]:
+    """Sources whose disk was rolled back, by what the other sources have seen of them."""
+    answered = {node: page.life for node, page in pages.items() if page.life is not None}
+    return outdated(answered, (each for page in pages.values() for each in page.seen))

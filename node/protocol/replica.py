@@ -21,7 +21,7 @@ from node.protocol.certificate import Certificate
 from node.protocol.change import Change
 from node.protocol.coordinator import Coordinator
 from node.protocol.effects import Alarm, Apply, Broke, CheckHistory, Effect, KeepAside, Wake, WriteLater
-from node.protocol.events import Committed, Decided, Event, Received, Requested, SettleNow, Submitted, Tick, Written
+from node.protocol.events import Committed, Decided, Event, Ready, Received, Requested, SettleNow, Submitted, Tick, Written
 from node.protocol.ids import NodeId
 from node.protocol.incarnations import FIRST, Incarnations
 from node.protocol.register import Register
@@ -65,7 +65,7 @@ class Replica:
         match event:
             case Requested():
                 self._tell(voter, event, now)
-            case Submitted() | Received() | SettleNow():
+            case Submitted() | Received() | SettleNow() | Ready():
                 self._tell(coordinator, event, now)
             case Tick():
                 self._wakes_at = math.inf
@@ -178,9 +178,11 @@ def machines(
     aside: SetAside | None = None,
     incarnation: int = FIRST,
     incarnations: Incarnations = (),
+    departed: int = 0,
 ) -> tuple[Voter, Coordinator]:
-    """The halves of a replica, as the journal has it. ``spread`` in [0, 1) makes its pauses differ from other nodes'."""
-    voter = Voter(me, incarnation, record, register, timing, now=now, spread=spread, aside=aside)
+    """The halves of a replica, as the journal has it. ``spread`` in [0, 1) makes its pauses differ from other nodes'.
+    For ``departed``, see ``handover.abstention``."""
+    voter = Voter(me, incarnation, record, register, timing, now=now, spread=spread, aside=aside, departed=departed)
     coordinator = Coordinator(
         me,
         record,
@@ -191,5 +193,6 @@ def machines(
         aside=aside,
         incarnation=incarnation,
         incarnations=incarnations,
+        departed=departed,
     )
     return voter, coordinator

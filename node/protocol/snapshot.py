@@ -18,6 +18,7 @@ from node.protocol.quorum import VoterSet
 from node.protocol.refs import Ref, RefTable
 from node.protocol.register import Register
 from node.protocol.table import Table
+from node.protocol.unset import UNSET
 
 REFS_PER_PAGE = 5000
 PACKS_PER_PAGE = 128
@@ -52,6 +53,7 @@ class Snapshot:
             value.deleted_at_version,
             value.marked,
             value.dropped,
+            value.labeled or UNSET,
         )
         rows = tuple((name, ref.oid, ref.peeled) for name, ref in refs)
         return SnapshotPage(value.position.version, None if number else outline, rows, tuple(listed), more, (), files, locks)
@@ -87,7 +89,7 @@ def proved(
         raise HistoryRefused(f"nothing proves version {position.version}")
     if certificate is not None:
         foreign = (certificate.repository, certificate.position) != (repository, position)
-        if reason := "it is of another change" if foreign else flaw(outline.voters, certificate):
+        if reason := "it is of another change" if foreign else flaw(change.voters_before(outline.voters), certificate):
             raise HistoryRefused(f"the certificate of version {position.version} is worthless: {reason}")
     try:
         refs = RefTable({check_writable_ref(name): Ref(oid, peeled) for page in pages for name, oid, peeled in page.refs})
@@ -108,6 +110,7 @@ def proved(
         FileTable({each.file.sha256: each for page in pages for each in page.files}),
         outline.dropped,
         Table({lock.path: lock for page in pages for lock in page.locks}),
+        outline.labeled or 0,
     )
     if register.value != change.value:
         raise HistoryRefused(f"the snapshot is not the value of version {position.version}")

@@ -46,6 +46,16 @@ class Table(Mapping[Key, Value]):
             twin._large, twin._small = twin._whole(), {}
         return twin
 
+    def keys_changed_since(self, earlier: Self) -> set[Key]:
+        """Looks at all entries only if the layers have been merged in between."""
+        if self._large is earlier._large:
+            ours, theirs = self._small, earlier._small
+            keys = {key for key, value in ours.items() if theirs.get(key, self) is not value} | (theirs.keys() - ours.keys())
+            return {key for key in keys if self.get(key) != earlier.get(key)}
+        before, after = earlier._whole(), self._whole()
+        moved = {key for key, value in after.items() if (old := before.get(key)) is not value and old != value}
+        return moved | (before.keys() - after.keys())
+
     def get(self, key: Key, default: Any = None) -> Any:
         if key in self._small:
             return default if self._small[key] is None else self._small[key]

@@ -26,6 +26,8 @@ class Timing:
     """Interval between identical resends of what must not be given up."""
     grace_s: float = 0.1
     """After a decision: how long the answer waits for the other live voters, so that it can name them."""
+    ready_s: float = 0.5
+    """P3: how long a handover holds up other requests while the new voters catch up."""
     updates_in_time: int = 2_500
     """These times are for a change of at most so many ref updates."""
 

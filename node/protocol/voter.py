@@ -1,4 +1,4 @@
-"""The voter: how this node answers claims, prepares, aborts and commits for one repository (V1–V6, C7, R1).
+"""The voter: how this node answers claims, prepares, aborts and commits for one repository (V1–V6, C7, R1, P1).
 
 Each request is a session with its own phase; ``session.py`` has the transition table. The journal's transaction decides what
 becomes durable (``acceptor.py``): this machine asks for a conditional write and acts on the result. So if a claim overtakes a
@@ -26,12 +26,27 @@ from node.protocol.effects import (
     Write,
 )
 from node.protocol.events import Committed, Decided, Event, ObjectsStaged, Requested, Suspected, Written
-from node.protocol.ids import Ballot, Digest, NodeId, Position
-from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Refused, TransportReply, Vote, VoteKind
+from node.protocol.handover import Abstention, abstention
+from node.protocol.ids import ORIGIN, Ballot, Digest, NodeId, Position
+from node.protocol.messages import (
+    Abort,
+    Claim,
+    Commit,
+    Moved,
+    Prepare,
+    Promise,
+    Refused,
+    Status,
+    TransportReply,
+    TransportRequest,
+    Vote,
+    VoteKind,
+)
 from node.protocol.register import Register
 from node.protocol.session import Phase, VoterSession, VoterTrigger
 from node.protocol.set_aside import Cause, SetAside
 from node.protocol.timing import Timing
+from node.protocol.unset import UNSET
 
 SESSIONS_MAX = 256
 """Requests held for one repository at a time. Further ones get ``lagging`` at once; they are resent."""
@@ -53,11 +68,14 @@ class Voter:
         now: float,
         spread: float = 0.0,
         aside: SetAside | None = None,
+        departed: int = 0,
     ) -> None:
         self.me = me
         self.record = record
         self.register = register
         self.aside = aside
+        self.abstains = abstention(me, register.voters, departed)
+        self._departed = departed
         self._incarnation = incarnation
         self._timing = timing
         self._spread = spread
@@ -97,6 +115,24 @@ class Voter:
         out, self._out = self._out, []
         return out
 
+    def status(self, applied: int, set_aside: str = "") -> Status:
+        """The answer to R5's question. P7: one for a set that this node has left does not count."""
+        record, voters = self.record, self.register.voters
+        if self.abstains is Abstention.SUPERSEDED:
+            set_aside = set_aside or self.abstains.value
+        return Status(
+            self.register.repository,
+            voters.digest,
+            self._incarnation,
+            record.committed,
+            record.accepted_ballot,
+            record.accepted.base if record.accepted else record.committed,
+            record.accepted is not None and record.accepted.change is not None,
+            applied,
+            set_aside,
+            voters if voters.number else UNSET,
+        )
+
     def __repr__(self) -> str:
         doubt = "in doubt" if self.record.in_doubt else "settled"
         return f"<Voter {self.register.repository} {self.register.position} promised {self.record.promised} {doubt}>"
@@ -112,15 +148,18 @@ class Voter:
         self._sessions[session.request] = session
         if self.aside:
             self._refuse(session, f"set aside: {self.aside}")
-        elif message.voters != self.register.voters.digest:
-            self._out.append(Alarm(f"{event.sender} names another voter set"))
-            self._refuse(session, "the voter set differs")
         elif len(self._sessions) > SESSIONS_MAX and not isinstance(message, Claim):
             self._too_late(session, "too many requests wait here")
         else:
             self._look(session, now)
 
     def _look(self, session: VoterSession, now: float) -> None:
+        if session.message.voters != self.register.voters.digest:
+            self._check_other_set(session)
+            return
+        if self.abstains is not None and not isinstance(session.message, Commit):
+            self._refuse(session, self.abstains.value)
+            return
         match session.message:
             case Claim():
                 self._check_claim(session, session.message, now)
@@ -128,6 +167,28 @@ class Voter:
                 self._check_prepare(session, session.message)
             case Commit():
                 self._check_commit(session, session.message)
+
+    def _check_other_set(self, session: VoterSession) -> None:
+        """P1: a voter that is ahead answers ``moved``, and one that is behind catches up first."""
+        message, register = session.message, self.register
+        ballot = message.certificate.ballot if isinstance(message, Commit) else message.ballot
+        committed = _committed_by(message)
+        if ballot.set_number < register.voters.number:
+            if isinstance(message, Commit):
+                self._end(session)
+            else:
+                moved = Moved(register.position, register.voters)
+                self._answer(session, Refused(message.repository, ballot, ballot, "the voters have changed", moved))
+        elif ballot.set_number == register.voters.number or committed.version <= register.position.version:
+            self._out.append(Alarm(f"{session.sender} names another voter set"))
+            self._refuse(session, "the voter set differs")
+        elif isinstance(message, Commit):  # its certificate could not be checked, so it must not be kept
+            self._lag(session, committed)
+            self._end(session)
+        elif len(self._sessions) > SESSIONS_MAX:
+            self._too_late(session, "too many requests wait here")
+        else:
+            self._grow(session, committed)
 
     def _check_claim(self, session: VoterSession, claim: Claim, now: float) -> None:
         """V1, and C7's delay."""
@@ -298,6 +359,8 @@ class Voter:
 
     def _on_committed(self, event: Committed, now: float) -> None:
         self.record = self.record.at(event.register.position)
+        if event.register.voters != self.register.voters:
+            self.abstains = abstention(self.me, event.register.voters, self._departed)
         self.register = event.register
         self._staged.pop(event.change.position.digest, None)
         own = self.record.accepted.change if self.record.accepted else None
@@ -373,12 +436,12 @@ class Voter:
         del self._sessions[session.request]
 
     def _promise(self, session: VoterSession, ballot: Ballot, record: AcceptorRecord) -> None:
-        register = self.register
+        """P1: it names the claim's set, even if a handover was committed while it was written."""
         self._answer(
             session,
             Promise(
-                register.repository,
-                register.voters.digest,
+                self.register.repository,
+                session.message.voters,
                 ballot,
                 self._incarnation,
                 record.accepted,
@@ -424,3 +487,16 @@ class Voter:
     def _alarm(self, reason: str) -> None:
         self.aside = SetAside(Cause.HISTORY, reason)
         self._out.append(Alarm(reason, set_aside=True))
+
+
+def _committed_by(message: TransportRequest) -> Position:
+    """The position that a request proves committed."""
+    match message:
+        case Claim():
+            return message.committed or ORIGIN
+        case Prepare():
+            return message.change.base
+        case Abort():
+            return message.base
+        case Commit():
+            return message.position

@@ -26,7 +26,7 @@ from node.common.tasks import Tasks
 from node.ports.errors import DiskFailed, DiskFull, NodeError, OutOfResources, PermissionDenied, StorageError
 from node.ports.journal import Loaded
 from node.protocol.acceptor import AcceptorRecord, WriteVerdict
-from node.protocol.change import LFS, REPLACING, Change, ChangeKind
+from node.protocol.change import ADMINISTRATIVE, LFS, REPLACING, Change, ChangeKind
 from node.protocol.ids import Digest, RepoId
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
@@ -144,7 +144,7 @@ class Applier:
         self._waiting.append((change, after))
         if change.kind is ChangeKind.UPDATE:
             self.recent.extendleft([pack.sha256 for pack in change.packs])
-        elif change.kind not in REPLACING and change.kind not in LFS:
+        elif change.kind not in REPLACING | LFS | ADMINISTRATIVE:
             self.recent.clear()
         version = after.position.version
         accepted_here = self._unwritten and self._unwritten[-1][0] == version
@@ -393,6 +393,8 @@ class Applier:
         changes, after = [change for change, _ in run], run[-1][1]
         supervisor = (ChangeKind.CREATE, ChangeKind.DELETE)
         wanted = [change for change in changes if change.kind in supervisor or not self._gone(after)]
+        if not after.exists:  # a handover or a label must not bring the folder back
+            wanted = [change for change in wanted if change.kind not in ADMINISTRATIVE]
         if wanted:
             packs = [pack for change in wanted for pack in (await self._packs.small(change)).values()]
             await context.store.apply(wanted, after, packs)

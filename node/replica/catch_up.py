@@ -8,18 +8,19 @@ snapshot (``snapshots.py``).
 
 import asyncio
 from collections.abc import AsyncGenerator, Collection, Iterator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import Protocol
 
 import structlog
 
 from node.common.tasks import Tasks
+from node.peers.peers import Peers
 from node.ports.errors import Busy, NodeError, PackRefused, StorageError, TransportError
-from node.protocol.catch_up import HistoryRefused, Step, steps
+from node.protocol.catch_up import HistoryRefused, Step, deciders, steps
 from node.protocol.change import Change
-from node.protocol.ids import NodeId, Position
-from node.protocol.messages import History, HistoryPage
+from node.protocol.ids import NodeId, Position, RepoId
+from node.protocol.messages import History, HistoryPage, Query
 from node.protocol.register import Register
 from node.protocol.set_aside import SetAside
 from node.replica.applier import Applier
@@ -45,6 +46,7 @@ APPLY_BEHIND_MAX = 256
 """Changes that are committed and not yet placed. Each is kept in memory, with the value after it."""
 
 APPLY_WAIT_S = 60.0
+DIGEST_TIMEOUT_S = 5.0
 
 DOWNLOADS_AT_ONCE = 4
 """Changes of one page whose packs are downloaded in parallel."""
@@ -134,7 +136,7 @@ class CatchingUp:
             failures = 0
             while self._here < self._target and self._replica.aside is None:
                 here = self._here
-                await self._once()
+                await self._once(anywhere=failures > 1 and self._context.nodes.listed)
                 await self._applier.place(self._here - APPLY_BEHIND_MAX, APPLY_WAIT_S, patient=True)
                 failures = 0 if self._here > here else failures + 1
                 if failures:
@@ -146,10 +148,13 @@ class CatchingUp:
             self._holders = ()
             self._known_committed.clear()
 
-    async def _once(self) -> None:
+    async def _once(self, *, anywhere: bool) -> None:
+        """``anywhere``: the repository may have moved on from all holders that are known here."""
         replica, suspected = self._replica, self._context.peers.suspected
-        known = dict.fromkeys((*self._holders, *(peer for peer in replica.peers if peer not in suspected)))
-        holders = tuple(sorted(known, key=lambda peer: peer in suspected))
+        members = self._context.peers.others
+        peers = (*replica.peers, *(sorted(members) if anywhere else ()))
+        known = dict.fromkeys((*self._holders, *(peer for peer in peers if peer not in suspected)))
+        holders = tuple(sorted((peer for peer in known if peer in members), key=lambda peer: peer in suspected))
         try:
             try:
                 await self._learn(holders)
@@ -160,9 +165,19 @@ class CatchingUp:
                     await staged_snapshot(self._context, self._packs, here, holders, self._known_committed)
                 )
         except HistoryRefused as error:
-            replica.alarm(str(error), set_aside=error.divergent)
+            outvoted = error.divergent and self._context.nodes.listed and await self._majority_agrees()
+            if outvoted:
+                self._target = self._here
+            replica.alarm(str(error), set_aside=error.divergent and not outvoted)
         except (CatchUpFailed, NoSnapshot, TransportError, StorageError, PackRefused, Busy) as error:
             log.info("catch-up moves to another peer", repository=replica.register.repository, error=str(error))
+
+    async def _majority_agrees(self) -> bool:
+        """Whether a majority has this node's history. A disk that returns after an accepted loss must not set them aside."""
+        here, peers = self._replica.register, self._context.peers
+        asked = peers.others.intersection(here.voters.nodes)
+        digests = await asyncio.gather(*(digest_at(peers, node, here.repository, here.position.version) for node in asked))
+        return digests.count(here.position.digest) + (self._context.config.me in here.voters.nodes) >= here.voters.majority
 
     async def _learn(self, holders: tuple[NodeId, ...]) -> None:
         history = staged_history(self._context, self._packs, self._replica.register, holders, self._known_committed)
@@ -170,6 +185,19 @@ class CatchingUp:
             async for part in parts:
                 self._applier.deleted_at_version = max(self._applier.deleted_at_version, part.deleted_at_version)
                 await self._writer.learn(part.steps)
+
+
+async def digest_at(peers: Peers, node: NodeId, repository: RepoId, version: int) -> str:
+    """The digest of that version on that node; empty if the node does not answer."""
+    with suppress(TransportError):
+        status = await peers.ask(node, Query(repository), timeout_s=DIGEST_TIMEOUT_S)
+        if not status.set_aside:
+            if status.committed.version == version:
+                return status.committed.digest
+            page = await peers.ask(node, History(repository, version - 1, 1), timeout_s=DIGEST_TIMEOUT_S)
+            if page.entries:
+                return page.entries[0].change.position.digest
+    return ""
 
 
 async def staged_history(
@@ -250,11 +278,8 @@ async def _pages(
 
 
 def _proved(context: Context, here: Register, page: HistoryPage, known_committed: Collection[Position]) -> list[Step]:
-    voters = next((entry.change.voters for entry in page.entries if entry.change.voters is not None), here.voters)
-    if here.position.version > 0:
-        voters = here.voters
-    verify = context.signer.verify_history
-    proved = steps(here.position, page, lambda _, certificate: certificate.flaw(voters, verify), known_committed)
+    voters, verify = deciders(here, page.entries), context.signer.verify_history
+    proved = steps(here.position, page, lambda change, proof: proof.flaw(voters[change.base], verify), known_committed)
     if not proved:
         raise CatchUpFailed("the page holds no certified change")
     return proved

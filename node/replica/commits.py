@@ -3,6 +3,7 @@
 from contextlib import suppress
 from typing import Protocol
 
+from node.access.records import REGISTER
 from node.common.fault_points import FaultPoint
 from node.common.tasks import Tasks
 from node.ports.errors import HistorySkipped, NodeError
@@ -11,8 +12,8 @@ from node.protocol.change import REPLACING, Change, ChangeKind
 from node.protocol.effects import (
     Apply,
 )
-from node.protocol.ids import Position, RepoId
-from node.protocol.messages import HistoryEntry
+from node.protocol.ids import NodeId, Position, RepoId
+from node.protocol.messages import Commit, HistoryEntry
 from node.protocol.outcome import OutcomeKind
 from node.replica.applier import Applier
 from node.replica.context import Context
@@ -50,8 +51,14 @@ class Commits:
             self.certified = certificate.position
             if certificate.ballot.node == me:
                 context.faults.hit(FaultPoint.BEFORE_COMMIT_SENT)
+                if change.repository == REGISTER.key:
+                    self._tell_followers(certificate, effect.register.voters.nodes)
         if effect.snapshot or change.kind is not ChangeKind.UPDATE:
             self._tell_files(effect)
+            if effect.snapshot or change.kind in (ChangeKind.CREATE, ChangeKind.DELETE, ChangeKind.HANDOVER):
+                context.transfers.changed.set()
+            if change.kind is ChangeKind.HANDOVER:
+                context.transfers.touch(change.repository)
         if effect.snapshot:
             self._applier.skip_to(effect.register)
             context.skipped.set()
@@ -77,6 +84,20 @@ class Commits:
             )
         elif entries[0].certificate is None:
             await self._context.journal.add_certificate(certificate)
+
+    async def check_handover(self, certificate: Certificate) -> None:
+        """P12: keeps the certificate of a handover that this node has inferred from the new voters' first claim."""
+        with suppress(NodeError):
+            for entry in await self._context.journal.history(self._host.repository, certificate.position.version - 1, 1):
+                handover = entry.change.handover if entry.certificate is None else None
+                if handover and not certificate.flaw(handover.old, self._context.signer.verify_history):
+                    await self.check_history(certificate)
+
+    def _tell_followers(self, certificate: Certificate, voters: tuple[NodeId, ...]) -> None:
+        """Every node enforces access rights, so a lockout must not wait for the next heartbeat."""
+        peers = self._context.peers
+        for node in sorted(peers.others.difference(voters, peers.silent)):
+            peers.outbox.tell(node, Commit(REGISTER.key, certificate.voters, certificate.position, certificate))
 
     def _tell_files(self, effect: Apply) -> None:
         before, after = self._applier.register.files, effect.register.files

@@ -3,20 +3,27 @@
 import asyncio
 from dataclasses import dataclass, field
 
+from node.access.records import REGISTER
 from node.common.fault_points import Faults
 from node.config import Config
+from node.peers.catalog import Catalog
 from node.peers.fencing import Fence
+from node.peers.locator import Locator
 from node.peers.majority import Majority
+from node.peers.nodes import Nodes
 from node.peers.peers import Peers
 from node.ports.journal import Journal
 from node.ports.objects import ObjectStore
 from node.ports.system import Clock, Entropy, Signer
+from node.protocol.ids import RepoId
+from node.protocol.quorum import VoterSet
 from node.replica.alarms import Alarms
 from node.replica.damage_signs import DamageSigns
 from node.replica.dirty_set import DirtySet
 from node.replica.file_copies import FileCopies
 from node.replica.report import Report
 from node.replica.transactions import Transactions
+from node.replica.transfers import Transfers
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +36,7 @@ class Context:
     signer: Signer
     journal: Journal
     store: ObjectStore
+    nodes: Nodes
     peers: Peers
     majority: Majority
     fence: Fence
@@ -37,7 +45,17 @@ class Context:
     faults: Faults
     damage_signs: DamageSigns
     report: Report
+    transfers: Transfers
     moves: DirtySet
     files: FileCopies
+    catalog: Catalog
+    locator: Locator
     skipped: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when a snapshot has skipped history, for ``maintenance/backfill.py``."""
+
+    def quorum_rule(self, repository: RepoId) -> str:
+        """Access rights need only a majority, so that one dead node keeps no token alive."""
+        return "majority" if repository == REGISTER.key else self.config.quorum
+
+    def quorum(self, repository: RepoId, voters: VoterSet) -> int:
+        return voters.quorum(self.quorum_rule(repository))

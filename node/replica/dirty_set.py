@@ -48,6 +48,7 @@ class DirtySet:
         if kind is not ChangeKind.UPDATE:
             if kind is None or kind in REPLACING:
                 move.replaced, move.filled = True, None
+            move.checked |= kind is ChangeKind.HANDOVER  # a new voter continues a sweep
             if kind is ChangeKind.MARK:
                 move.marked = mine
             move.swept |= kind is ChangeKind.SWEEP or (kind is None and register.marked > 0)

@@ -12,7 +12,7 @@ from node.ports.errors import TransportError
 from node.protocol.change import PackRef
 from node.protocol.ids import NodeId
 from node.protocol.messages import Stage
-from node.protocol.names import RepositoryName
+from node.protocol.register import Register
 from node.replica.context import Context
 
 TRANSFER_TIMEOUT_S = 3600.0
@@ -35,6 +35,7 @@ class Distributor:
     """Asks peers to stage packs, and watches their progress."""
 
     def __init__(self, context: Context) -> None:
+        self._context = context
         self._config = context.config
         self._clock = context.clock
         self._peers = context.peers
@@ -49,7 +50,7 @@ class Distributor:
 
     async def on_peers(
         self,
-        name: RepositoryName,
+        register: Register,
         packs: tuple[PackRef, ...],
         progress: Callable[[str], None],
         *,
@@ -61,13 +62,15 @@ class Distributor:
     ) -> str:
         """O3: copy large packs to a quorum, before the vote. Returns empty, or what went wrong. See also ``Stage``, and
         ``Staged`` for what ``copied`` gets."""
-        message = Stage(name.key, packs, (self._config.me,), replaces, version, marked, parent)
-        suspected = self._peers.suspected
-        peers = [node for node in self._config.voters.others(self._config.me) if node not in suspected]
-        needed = self._config.write_quorum - 1
+        message = Stage(register.repository, packs, (self._config.me,), replaces, version, marked, parent)
+        voters, quorum = register.voters, self._context.quorum(register.repository, register.voters)
+        suspected = self._peers.suspected.intersection(voters.nodes)
+        peers = [node for node in voters.others(self._config.me) if node not in suspected]
+        own = int(self._config.me in voters.nodes)  # P15
+        needed = quorum - own
         problems: list[str] = [self._peers.explain(f"{node} unreachable") for node in sorted(suspected)]
         if len(peers) < needed:
-            return f"quorum not reachable ({1 + len(peers)}/{needed + 1}): {', '.join(problems)}; nothing was sent"
+            return f"quorum not reachable ({own + len(peers)}/{quorum}): {', '.join(problems)}; nothing was sent"
         size = sum(pack.size_bytes for pack in packs) / 1e6
         progress(f"gitquorum: staging {size:.1f} MB on {', '.join(peers) or 'no peer'}")
         tasks = {asyncio.create_task(self._stage_on(peer, message, copied)): peer for peer in peers}
@@ -85,7 +88,7 @@ class Distributor:
             await asyncio.gather(*tasks, return_exceptions=True)
         if staged >= needed:
             return ""
-        return f"quorum not reached ({1 + staged}/{needed + 1}): {', '.join(problems)}; nothing was voted on"
+        return f"quorum not reached ({own + staged}/{quorum}): {', '.join(problems)}; nothing was voted on"
 
     async def _stragglers(self, tasks: dict[asyncio.Task[str], NodeId]) -> bool:
         """A quorum has the objects: give the others a moment, so that they need not download them while they vote."""

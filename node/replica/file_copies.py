@@ -19,6 +19,7 @@ from node.protocol.change import Change, Request
 from node.protocol.ids import NodeId
 from node.protocol.lfs import LargeFile
 from node.protocol.messages import DownloadFile, StageFile
+from node.replica.transfers import Transfers
 
 VOTE_S = 0.5
 """How long a vote waits for a file. A voter that lacks one says no, and is asked again if the change needs it (C3)."""
@@ -35,7 +36,7 @@ log = structlog.get_logger()
 class FileCopies:
     """Of one node; ended by ``close``."""
 
-    def __init__(self, config: Config, peers: Peers, store: FileStore) -> None:
+    def __init__(self, config: Config, peers: Peers, store: FileStore, transfers: Transfers) -> None:
         self.wanted: dict[LargeFile, None] = {}
         """Listed files that may be lacking here, in their order."""
         self.lost: set[LargeFile] = set()
@@ -45,6 +46,7 @@ class FileCopies:
         self._config = config
         self._peers = peers
         self._store = store
+        self._transfers = transfers
         self._fetches: dict[LargeFile, asyncio.Task[str]] = {}
         self._following: dict[str, asyncio.Task[str]] = {}
         self._keeping: dict[str, asyncio.Task[None]] = {}
@@ -79,11 +81,13 @@ class FileCopies:
         finally:
             self.came.set()
 
-    async def for_vote(self, change: Change) -> str:
+    async def for_vote(self, change: Change, holders: tuple[NodeId, ...] = ()) -> str:
         """L1: empty if the files of ``change`` are durable here. Else they are on their way. Raises ``StorageError``."""
         if lacking := await self._store.lacking(change.files, durably=True):
             self._rely_on_uploads(change)
-            coming = [self._fetch(file) for file in lacking if file in self._fetches or len(self._fetches) < FETCHES_MAX]
+            coming = [
+                self._fetch(file, holders) for file in lacking if file in self._fetches or len(self._fetches) < FETCHES_MAX
+            ]
             if coming:
                 await asyncio.wait(coming, timeout=VOTE_S)
             lacking = await self._store.lacking(change.files, durably=True)
@@ -115,21 +119,25 @@ class FileCopies:
 
     # ------------------------------------------------------------ fetching
 
-    async def fetch(self, file: LargeFile) -> str:
-        """From any peer. Returns empty, or what went wrong. Callers that want the same file share the work."""
-        return await asyncio.shield(self._fetch(file))
+    async def fetch(self, file: LargeFile, first: tuple[NodeId, ...] = ()) -> str:
+        """From ``first``, else any peer. Returns empty, or what went wrong. Callers that want the same file share the work."""
+        return await asyncio.shield(self._fetch(file, first))
 
-    def _fetch(self, file: LargeFile) -> asyncio.Task[str]:
-        return self._fetches.get(file) or self._share(file, self._tasks.spawn(self._from_anybody(file)))
+    def _fetch(self, file: LargeFile, first: tuple[NodeId, ...]) -> asyncio.Task[str]:
+        return self._fetches.get(file) or self._share(file, self._tasks.spawn(self._from_anybody(file, first=first)))
 
     def _share(self, file: LargeFile, task: asyncio.Task[str]) -> asyncio.Task[str]:
         self._fetches[file] = task
         task.add_done_callback(lambda _: self._fetches.pop(file))
         return task
 
-    async def _from_anybody(self, file: LargeFile, uploader: NodeId | None = None, upload: str = "") -> str:
+    async def _from_anybody(
+        self, file: LargeFile, uploader: NodeId | None = None, upload: str = "", first: tuple[NodeId, ...] = ()
+    ) -> str:
         """A broken transfer goes on from the next peer. If the result is wrong, that peer may still have the right bytes."""
-        holders, failures = list(dict.fromkeys(filter(None, (uploader, *self._holders)))), dict[NodeId, str]()
+        first += incoming.holders if (incoming := self._transfers.bringing(file)) else ()
+        others = sorted(self._holders, key=lambda node: node not in first)
+        holders, failures = list(dict.fromkeys(filter(None, (uploader, *others)))), dict[NodeId, str]()
         arriving: IncomingFile | None = None
         try:
             for holder in islice(holders, 2 * len(holders)):
@@ -161,7 +169,10 @@ class FileCopies:
         """An upload is silent as long as its client is. So heartbeats say whether its node is still there."""
         stall_s = self._config.stage_stall_timeout_s
         stall_s += self._config.body_timeout_s + stall_s if question.upload else 0
-        async with aclosing(self._peers.download(holder, question, stall_s=stall_s)) as pieces:
+        pieces = self._peers.download(holder, question, stall_s=stall_s)
+        if not question.upload and (incoming := self._transfers.bringing(question.file)):
+            pieces = self._transfers.throttled(incoming, pieces)
+        async with aclosing(pieces):
             larger = gathered(pieces)
             while piece := await self._unless_silent(holder, larger):
                 await arriving.append(piece)

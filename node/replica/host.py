@@ -5,7 +5,8 @@ caller that needs a version waits until it is applied, git until it is placed (`
 
     messaging.py         requests and replies of voters     journal_writer.py   writes to the journal
     staging.py         objects for a vote                 commits.py          what follows a commit
-    catch_up.py        missed changes                     waiting_clients.py  clients that wait for an outcomepy`` the clients.
+    catch_up.py        missed changes                     waiting_clients.py  clients that wait for an outcome
+    readiness.py       whether new voters are complete    delegation.py       requests on a node without a vote
 """
 
 import asyncio
@@ -13,19 +14,23 @@ import math
 from collections import deque
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
+from dataclasses import replace
 
 import structlog
 
 from node.access.records import REGISTER
 from node.common.fault_points import FaultPoint
 from node.common.tasks import Tasks
+from node.peers.majority import VotersChanged
 from node.ports.errors import NodeError, NotAMember, ReadUnavailable
 from node.ports.journal import Loaded
+from node.protocol.change import MAINTENANCE, ChangeKind
 from node.protocol.effects import (
     Aborted,
     Alarm,
     Answer,
     Apply,
+    AskReady,
     Broke,
     CatchUp,
     CheckHistory,
@@ -53,9 +58,10 @@ from node.protocol.events import (
     Suspected,
     Tick,
 )
-from node.protocol.ids import Digest, NodeId, Oid, Position, RepoId
-from node.protocol.messages import Commit, Promise, Status, TransportReply, TransportRequest, refused
+from node.protocol.ids import Digest, NodeId, Oid, Position, RepoId, TxnId
+from node.protocol.messages import Commit, Moved, Promise, Refused, Status, TransportReply, TransportRequest, refused
 from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.protocol.replica import Replica, machines
 from node.protocol.set_aside import Cause, SetAside
@@ -63,9 +69,11 @@ from node.replica.applier import Applier
 from node.replica.catch_up import CatchingUp
 from node.replica.commits import Commits
 from node.replica.context import Context
+from node.replica.delegation import delegate
 from node.replica.journal_writer import JournalWriter
 from node.replica.messaging import Messaging
 from node.replica.packs import Packs
+from node.replica.readiness import ask_ready
 from node.replica.staging import Staging
 from node.replica.times import Stopwatch
 from node.replica.waiting_clients import WaitingClients
@@ -95,12 +103,14 @@ class ReplicaHost:
             loaded.register,
             config.timing,
             now=context.clock.now(),
-            quorum_rule="majority" if repository == REGISTER.key else config.quorum,  # one dead node keeps no token alive
+            quorum_rule=context.quorum_rule(repository),
             spread=context.entropy.uniform(1.0),
             aside=loaded.aside,
             incarnation=context.journal.identity.incarnation,
             incarnations=context.journal.epochs.incarnations,
+            departed=loaded.record.promised.set_number,
         )
+        self._departure = loaded.departure
         self._machine = Replica(self.voter, self.coordinator, loaded.register, loaded.aside)
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
@@ -111,7 +121,7 @@ class ReplicaHost:
         """Writes of alarms to the journal. Closing this object waits for them instead of cancelling them."""
         self._closed: SetAside | None = None
         self._settling = False
-        self.packs = Packs(context, repository)
+        self.packs = Packs(context, repository, lambda: self.peers)
         self._messaging = Messaging(context, repository, self.packs, self._tasks)
         self._applier = Applier(context, self, loaded, self.packs, self._tasks)
         self._answers = WaitingClients(context, self._applier, self._tasks)
@@ -128,6 +138,28 @@ class ReplicaHost:
     def register(self) -> Register:
         """The last committed value; ``applied_register`` may be older."""
         return self._machine.register
+
+    @property
+    def voters(self) -> VoterSet:
+        return self._machine.register.voters
+
+    @property
+    def votes(self) -> bool:
+        """Whether this node is a voter, as far as it knows."""
+        return self.voter.abstains is None
+
+    @property
+    def has_copy(self) -> bool:
+        return self._machine.register.position.version > 0
+
+    @property
+    def has_clients(self) -> bool:
+        return bool(self._answers)
+
+    def departed_after(self, version: int) -> bool:
+        """P7: whether this node has deleted its copy of that version. A peer that still offers it has missed a handover."""
+        departure, copying = self._departure, self.repository in self._context.transfers.incoming
+        return departure is not None and version <= departure.committed.version and not (self.has_copy or copying)
 
     @property
     def aside(self) -> SetAside | None:
@@ -155,26 +187,15 @@ class ReplicaHost:
 
     def status(self) -> Status:
         """This node's answer to R5's question."""
-        record = self.voter.record
-        return Status(
-            self.repository,
-            self.register.voters.digest,
-            self._context.journal.identity.incarnation,
-            record.committed,
-            record.accepted_ballot,
-            record.accepted.base if record.accepted else record.committed,
-            record.accepted is not None and record.accepted.change is not None,
-            self.applied,
-            set_aside=str(self.aside or "")[:REASON_SHOWN_MAX],
-        )
+        status = self.voter.status(self.applied, str(self.aside or "")[:REASON_SHOWN_MAX])
+        return replace(status, committed=self._departure.committed) if self._departure and not self.has_copy else status
 
     def request(self, sender: NodeId, number: str, message: TransportRequest, obstacle: str = "") -> None:
         """Handle a peer's verified claim, prepare, abort or commit. The reply is sent once its effects are durable."""
         if self._closed:
             self._context.peers.outbox.refuse(sender, number, message, str(self.aside))
             return
-        verify = self._context.signer.verify_history
-        if isinstance(message, Commit) and (flaw := message.certificate.flaw(self.register.voters, verify)):
+        if isinstance(message, Commit) and (flaw := self._flaw(message)):
             self.alarm(f"a commit of {sender} carries a worthless certificate: {flaw}", set_aside=False)
             return
         request = self._messaging.receive(sender, number, message)
@@ -184,6 +205,14 @@ class ReplicaHost:
             if not isinstance(message, Commit):
                 self._messaging.reply(request, refused(message, str(error)))
 
+    def _flaw(self, commit: Commit) -> str | None:
+        """P12: a commit of another set is checked against history. The machine takes it only as a reason to catch up."""
+        voters = self._machine.register.voters
+        if commit.voters == voters.digest:
+            return commit.certificate.flaw(voters, self._context.signer.verify_history)
+        self._tasks.spawn(self._commits.check_handover(commit.certificate))
+        return None
+
     def reply(self, sender: NodeId, message: TransportReply) -> None:
         """Handle a peer's verified reply."""
         if not self._messaging.genuine(sender, message):
@@ -191,6 +220,8 @@ class ReplicaHost:
             return
         if not isinstance(message, Promise):
             self._context.transactions.heard(sender, message)
+        elif message.seen:
+            self._context.peers.epochs.learn(each for each in message.seen if each[0] != self._context.config.me)
         self.feed(Received(sender, message, self._context.peers.epochs.incarnations))
 
     async def submit(self, submitted: Submitted, watch: Stopwatch | None = None) -> Outcome:
@@ -202,7 +233,7 @@ class ReplicaHost:
         if self._closed:  # its machine gets no events: a request would wait forever
             raise NotAMember(str(self.aside))
         txn = submitted.request.txn
-        answer = self._answers.expect(txn)
+        answer = self._answers.expect(submitted)
         try:
             self._context.transactions.begin(self.repository, submitted.kind, submitted.request, watch)
             self.feed(submitted)
@@ -257,8 +288,12 @@ class ReplicaHost:
 
     def catch_up(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None) -> None:
         """Learn history up to ``version`` in the background; calls are merged. See ``effects.CatchUp``."""
-        if not self._closed:
+        if not self._closed and not (self._departure and self.departed_after(version)):
             self._catching_up.to(version, holders, known_committed)
+
+    def follow(self, later: Moved) -> None:
+        """P1: learn the handovers that have led to this set."""
+        self.catch_up(later.committed.version, later.voters.others(self._context.config.me), later.committed)
 
     @property
     def applied(self) -> int:
@@ -372,7 +407,11 @@ class ReplicaHost:
                 self._decide(effect)
             case Send(to, message):
                 self._messaging.send(to, message)
+            case Reply(number, Promise() as promise):
+                self._messaging.reply(number, self._messaging.with_epochs(promise, self.peers))
             case Reply(number, message):
+                if self._departure and not self.has_copy and isinstance(message, Refused) and message.moved:
+                    message = replace(message, moved=self._departure)
                 self._messaging.reply(number, message)
             case StageObjects(change, holders, packs):
                 if staged := self._staging.stage(change, holders, packs):
@@ -387,12 +426,16 @@ class ReplicaHost:
                 self._tasks.spawn(self._context.store.discard(change))
             case Aborted(change, reason):
                 self._tasks.spawn(self._context.transactions.settle(change, OutcomeKind.ABORTED, reason))
+            case Answer(submitted, outcome) if not outcome.sent and outcome.moved and self._context.nodes.listed:
+                self._tasks.spawn(self._delegate(submitted, outcome))
             case Answer(submitted, outcome):
                 self._answers.tell(submitted, outcome)
             case Settle():
                 self._settle()
             case Wake(at):
                 self._wake(at)
+            case AskReady():
+                self._tasks.spawn(ask_ready(self._context, self, effect, self.feed))
             case Alarm(reason):
                 self.alarm(reason, set_aside=False)
             case KeepAside(aside):
@@ -401,6 +444,18 @@ class ReplicaHost:
                 self._broke(error)
             case Note(reason):
                 log.debug("nothing done", repository=self.repository, reason=reason)
+
+    async def _delegate(self, txn: TxnId, outcome: Outcome) -> None:
+        """P15. The voters do their own maintenance."""
+        submitted = self._answers.submitted(txn)
+        if submitted is not None and submitted.kind not in MAINTENANCE - {ChangeKind.LABEL, ChangeKind.MARK}:
+            self._context.transactions.delegated(txn)
+            outcome = await delegate(self._context, self.register, submitted, outcome)
+        if outcome.position is not None and (self.has_copy or self.repository == REGISTER.key):
+            self.catch_up(outcome.position.version, tuple(vote.node for vote in outcome.votes), outcome.position)
+            self._answers.tell(txn, outcome)
+        else:
+            self._answers.answer(txn, outcome)
 
     def _wake(self, at: float) -> None:
         """A timer that rings earlier stays: the machine then asks again."""
@@ -438,6 +493,8 @@ class ReplicaHost:
                 log.info("settling a doubt", repository=self.repository, accepted=str(self.voter.record.accepted_ballot))
                 self.feed(SettleNow())
         except NodeError as error:
+            if isinstance(error, VotersChanged) and error.later:
+                self.follow(error.later)
             log.info("doubt not settled yet", repository=self.repository, reason=str(error))
         finally:
             self._settling = False

@@ -17,6 +17,7 @@ from node.protocol.certificate import Certificate, SignedVote, Statement, Statem
 from node.protocol.change import Change
 from node.protocol.effects import Decide
 from node.protocol.ids import Ballot, Digest, NodeId, RepoId
+from node.protocol.levels import LOWEST
 from node.protocol.messages import (
     Abort,
     Claim,
@@ -123,6 +124,13 @@ class Messaging:
         if isinstance(message, Vote) and (waiting := self._requests.get(request)) is not None:
             message = self._complete_vote(message, waiting)
         self._post(request, message)
+
+    def with_epochs(self, promise: Promise, peers: tuple[NodeId, ...]) -> Promise:
+        """R4: this node may be the only one to know that another voter's disk was rolled back."""
+        context = self._context
+        if context.journal.levels.current.active == LOWEST:
+            return promise
+        return replace(promise, seen=((context.config.me, context.journal.epochs.epoch), *context.peers.epochs.among(peers)))
 
     def accepted(self, ballot: Ballot, disk_s: float) -> None:
         """The journal took so long for a peer's proposal."""

@@ -21,7 +21,9 @@ class NobodyHasIt(NodeError):
 class Packs:
     """Used by the repository's replica, and by a node that restores it."""
 
-    def __init__(self, context: Context, repository: RepoId) -> None:
+    def __init__(self, context: Context, repository: RepoId, voters: Callable[[], Iterable[NodeId]] | None = None) -> None:
+        """``voters`` are asked for packs that no named holder has. By default all nodes are."""
+        self._voters = voters or (lambda: context.nodes.others)
         self._context = context
         self._repository = repository
         self._swept = 0
@@ -61,8 +63,7 @@ class Packs:
                     along[pack.sha256] = kept
             await context.store.stage_inline([(pack, along[pack.sha256]) for pack in packs if pack.sha256 in along])
             if others := tuple(pack for pack in packs if pack.sha256 not in along):
-                members = context.config.voters.others(context.config.me)
-                live = tuple(peer for peer in members if peer not in context.peers.suspected)
+                live = tuple(peer for peer in self._voters() if peer not in context.peers.suspected)
                 await self._download(others, tuple(dict.fromkeys((*holders, *live))), source or self._repository)
         except NodeError as error:
             return str(error) or type(error).__name__
@@ -75,7 +76,7 @@ class Packs:
         known = {pack.sha256 for pack in inline}
         along = tuple(pack for pack in change.packs if pack.sha256 in known)
         missing = await self._context.store.missing(change) if along != change.packs else ()
-        if missing and isinstance(change, Change) and (parent := change.requests[0].parent):
+        if missing and (parent := self._parent(change)):
             missing = await self.link(missing, RepoId(parent))
             missing = missing or await self._context.store.missing(change)
         wanted = tuple(dict.fromkeys((*along, *missing)))
@@ -83,6 +84,13 @@ class Packs:
             return problem
         missing = await self._context.store.missing(change) if wanted else ()
         return f"{missing[0].name} was staged and is gone" if missing else ""
+
+    def _parent(self, change: Change | Needs) -> str:
+        """The repository whose packs a fork may share. A snapshot does not name it, but the list does."""
+        if isinstance(change, Change):
+            return change.requests[0].parent
+        family = self._context.catalog.placement_id(self._repository)
+        return family if family != self._repository else ""
 
     async def hold(self, changes: Iterable[Change], inline: tuple[InlinePack, ...]) -> None:
         """Check those of ``inline`` that ``changes`` name, and hold them in memory until the journal has them.
@@ -106,7 +114,7 @@ class Packs:
 
     async def _download(self, packs: tuple[PackRef, ...], holders: tuple[NodeId, ...], source: RepoId) -> None:
         """Raises ``NobodyHasIt``, and ``PackRefused`` or ``StorageError`` if a pack is wrong or cannot be stored."""
-        others = [node for node in holders if node != self._context.config.me]
+        others = [node for node in holders if node in self._context.peers.others]
         for pack in packs:
             await self._download_one(pack, others, source)
 
@@ -116,7 +124,9 @@ class Packs:
 
             def read(index: bool, offset: int, holder: NodeId = holder) -> AsyncIterator[bytes]:
                 message = Download(source, pack, index, offset)
-                return self._context.peers.download(holder, message, stall_s=self._context.config.stage_stall_timeout_s)
+                chunks = self._context.peers.download(holder, message, stall_s=self._context.config.stage_stall_timeout_s)
+                incoming = self._context.transfers.incoming.get(self._repository)
+                return self._context.transfers.throttled(incoming, chunks) if incoming else chunks
 
             try:
                 await self._context.store.stage_downloaded(pack, read)

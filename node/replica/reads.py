@@ -11,9 +11,12 @@ ones.
 A replica that is set aside serves no reads: its data may be wrong, not only old.
 """
 
+import asyncio
 from collections.abc import Mapping
 
-from node.ports.errors import ReadUnavailable, VersionNotReached
+from node.access.records import REGISTER
+from node.peers.majority import VotersChanged
+from node.ports.errors import NotAVoter, ReadUnavailable, VersionNotReached
 from node.protocol.barrier import Barrier, barrier
 from node.protocol.ids import NodeId
 from node.protocol.messages import Status
@@ -36,6 +39,7 @@ class Reader:
     def __init__(self, context: Context) -> None:
         self._majority = context.majority
         self._peers = context.peers
+        self._nodes = context.nodes
         self._clock = context.clock
         self._timeout_s = context.config.read_timeout_s
         self._doubt_s = context.config.prepare_timeout_s
@@ -106,6 +110,20 @@ class _Read:
                 wait_s = min(self._left_s, max(wait_s, BUDGET_PAUSE_S))
         return await self._replica.wait_applied(version, wait_s)
 
+    async def _follow(self, changed: VotersChanged) -> None:
+        """P1: learns the handover, or gives a voter time to learn it."""
+        if changed.later is None:
+            await asyncio.sleep(PAUSE_S)
+        else:
+            self._replica.follow(changed.later)
+            await self._applied(changed.later.committed.version, ask_again=False)
+        if not self._left_s:
+            raise changed
+
+    def _beyond(self, wall: Barrier) -> bool:
+        """Whether the wanted version cannot exist. A change in doubt may be a handover, which others have continued (P4)."""
+        return wall.applied < self._at_least and not (wall.doubtful and self._reader._nodes.listed)
+
     def _unknown(self, wall: Barrier) -> VersionNotReached:
         return VersionNotReached(
             f"version {self._at_least} of this repository is not known to a majority, {wall.applied} is the newest; "
@@ -127,19 +145,25 @@ class _Linearizable(_Read):
         reader, replica = self._reader, self._replica
         while True:
             refuse_if_set_aside(replica)
-            answers = await reader._majority.answers(replica.register.voters, replica.status())
+            asked = replica.register.voters
+            try:
+                answers = await reader._majority.answers(asked, replica.status())
+            except VotersChanged as changed:
+                await self._follow(changed)
+                continue
             refuse_if_set_aside(replica)  # it may have been closed meanwhile: this node rejoins
             wall = barrier(answers.values())
-            if wall.applied < self._at_least:
+            if self._beyond(wall):
                 raise self._unknown(wall)
-            if replica.applied >= wall.applied:
+            if replica.applied >= max(wall.applied, self._at_least) and wall.holds(asked, replica.applied_register.voters):
                 return replica.applied_register
             self._prefetch(wall, answers)
             if wall.doubtful and self._waited_s > reader._doubt_s:
                 replica.settle(wall.applied - 1)
             if await self._applied(wall.applied, ask_again=wall.doubtful):
                 refuse_if_set_aside(replica)
-                return replica.applied_register
+                if replica.applied >= self._at_least and wall.holds(asked, replica.applied_register.voters):  # P4
+                    return replica.applied_register
             if not self._left_s:
                 doubt = (
                     "a change in doubt is not settled yet"
@@ -156,11 +180,16 @@ class _LocalRead(_Read):
         reader, replica = self._reader, self._replica
         while True:
             refuse_if_set_aside(replica)
-            answers = await reader._majority.gather(replica.register.voters, replica.status())
+            asked = replica.register.voters
+            try:
+                answers = await reader._majority.gather(asked, replica.status())
+            except VotersChanged as changed:
+                await self._follow(changed)
+                continue
             known = 0
             if answers:
                 wall = barrier(answers.values())
-                if len(answers) >= replica.register.voters.majority and wall.applied < self._at_least:
+                if len(answers) >= asked.majority and self._beyond(wall):
                     raise self._unknown(wall)
                 known = wall.applied - wall.doubtful
                 self._prefetch(wall, answers)
@@ -174,6 +203,8 @@ class _LocalRead(_Read):
 
 
 def refuse_if_set_aside(replica: ReplicaHost) -> None:
-    """Raise ``ReadUnavailable`` if this replica's data may be wrong."""
+    """Raise ``ReadUnavailable`` if this replica's data may be wrong, or if this node has none."""
+    if replica.voter.abstains and not replica.has_copy and replica.repository != REGISTER.key:
+        raise NotAVoter(replica.voters)
     if replica.aside:
         raise ReadUnavailable(f"this replica is set aside ({replica.aside}); another node can serve the read")

@@ -4,14 +4,18 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Coroutine
 from contextlib import suppress
+from dataclasses import replace
 from itertools import islice
 
 import structlog
 
 from node.common.tasks import Tasks
-from node.ports.errors import NodeError, StorageError
+from node.ports.errors import NodeError, RepositoryAbsent, StorageError
+from node.ports.journal import Loaded
 from node.protocol.ids import NodeId, RepoId
+from node.protocol.messages import Moved
 from node.protocol.names import check_name_level
+from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
 from node.replica.context import Context
 from node.replica.host import ReplicaHost
@@ -37,11 +41,14 @@ class Registry:
         self._drops = 0
         self._tasks = Tasks()
         self._placed = False
+        self._provisional: set[RepoId] = set()
+        """Loaded at version 0 before the list of repositories was complete, so their first voters may be others (N2)."""
 
     async def get(self, repository: RepoId) -> ReplicaHost:
-        """The one object for this repository, even for concurrent callers.
+        """The one object for this repository, even for concurrent callers. Loading it copies nothing.
 
         Raises:
+            RepositoryAbsent: the list of repositories is complete, and lacks it.
             NotAMember: this node serves no repository now.
             StorageError: it cannot be loaded.
             BadRepositoryName: older programs would refuse any message or row with this name (U2).
@@ -49,6 +56,8 @@ class Registry:
         self.check()
         if (known := self.at_hand(repository)) is not None:
             return known
+        if repository in self._replicas:
+            return await self.reload(repository, "its voters are read from the list of repositories")
         check_name_level(repository, self._journal.levels.current.sending)
         loading = self._loading.get(repository) or self._load_by(repository, self._load(repository))
         return await asyncio.shield(loading)
@@ -57,6 +66,10 @@ class Registry:
         """The replica, if it is in memory and this node serves repositories. It is used now, so it stays in memory."""
         known = self._replicas.get(repository) if self.open else None
         if known is not None:
+            if repository in self._provisional and self._context.catalog.complete and not known.has_copy:
+                listing = self._context.catalog.get(repository)
+                if listing is None or listing.voters != known.voters:
+                    return None
             self._replicas.move_to_end(repository)
         return known
 
@@ -131,8 +144,27 @@ class Registry:
         work = self._reload_state(repository, self._replicas.pop(repository, None), self._loading.get(repository), reason)
         return await asyncio.shield(self._load_by(repository, work))
 
+    async def drop(self, repository: RepoId, moved: Moved) -> bool:
+        """P7, P13: delete this node's copy, unless it has learned of a later set than ``moved``. Raises as ``get``."""
+        old = self._replicas.get(repository)
+        if old is None or old.voters != moved.voters or self._context.config.me in moved.voters.nodes:
+            return False
+        del self._replicas[repository]
+        return not (await asyncio.shield(self._load_by(repository, self._drop(old, moved)))).has_copy
+
+    async def _drop(self, old: ReplicaHost, moved: Moved) -> ReplicaHost:
+        await old.place()
+        await old.close("the repository has moved to other nodes")
+        self.check()
+        if await self._journal.depart(old.repository, moved):
+            self._context.alarms.tell(old.repository, "")
+            if old.register.files:
+                self._context.files.activity.set()
+        return await self._load(old.repository)
+
     def suspect(self, nodes: frozenset[NodeId]) -> None:
         """The set of suspected nodes has changed."""
+        self._context.transfers.changed.set()
         for replica in list(self._replicas.values()):
             try:
                 replica.suspect(nodes)
@@ -180,7 +212,11 @@ class Registry:
         drops = None
         while drops != self._drops:  # rows that were read before a drop may have been learned again since
             drops = self._drops
+            await self._context.fence.restored(repository)
             loaded = await self._journal.load(repository, self._members)
+            self._provisional.discard(repository)
+            if not loaded.register.position.version:
+                loaded = await self._without_copy(loaded)
             self.check()
         replica = ReplicaHost(repository, self._context, loaded)
         self._replicas[repository] = replica
@@ -188,12 +224,26 @@ class Registry:
             self._forget_idle(spare=replica)
         return replica
 
+    async def _without_copy(self, loaded: Loaded) -> Loaded:
+        """N2: the list names the first voters. After a departure this deletes the folder, so a crash only delays that."""
+        repository, catalog, store = loaded.register.repository, self._context.catalog, self._context.store
+        if loaded.departure:
+            for name in await store.cleanup.namesakes(repository):
+                await store.clear(replace(loaded.register, name=name))
+            return loaded
+        if not catalog.complete:
+            self._provisional.add(repository)
+        if (voters := await catalog.first_voters(repository)) is None:
+            raise RepositoryAbsent(f"{repository} does not exist")
+        return replace(loaded, register=Register(repository, voters))
+
     def _forget_idle(self, spare: ReplicaHost) -> None:
         """The least recently used first. ``spare`` was just loaded, and its caller has not used it yet."""
         surplus = len(self._replicas) - REPLICAS_MAX
         idle = (known for known in self._replicas.items() if known[1] is not spare and not known[1].busy)
         for repository, replica in list(islice(idle, surplus)):
             del self._replicas[repository]
+            self._provisional.discard(repository)
             closing = asyncio.create_task(replica.close())
             self._closing.add(closing)
             closing.add_done_callback(self._closing.discard)

@@ -11,9 +11,10 @@ from contextlib import closing, suppress
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError, TransportError
 from node.ports.large_files import SYNC_BYTES, IncomingFile
-from node.protocol.ids import NodeId, RepoId, TxnId
+from node.protocol.ids import NodeId, TxnId
 from node.protocol.lfs import LargeFile
 from node.protocol.messages import DownloadFile, StageFile
+from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.distribute import CHECKED_BYTES_PER_S, STRAGGLERS_S
 from node.replica.file_copies import gathered
@@ -29,7 +30,8 @@ class NoQuorum(NodeError):
 class _Relay:
     """One upload."""
 
-    def __init__(self, file: LargeFile, arriving: IncomingFile, peers: list[NodeId]) -> None:
+    def __init__(self, file: LargeFile, arriving: IncomingFile, peers: list[NodeId], own: int, quorum: int) -> None:
+        self.own, self.quorum = own, quorum
         self.file = file
         self.arriving = arriving
         self.sent = dict.fromkeys(peers, 0)
@@ -55,28 +57,30 @@ class Relays:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._needed = context.config.write_quorum - 1
         self._relays: dict[str, _Relay] = {}
 
-    def obstacle(self) -> str:
+    def obstacle(self, register: Register) -> str:
         """Why no quorum can take a file now, or empty."""
-        peers = self._context.peers
-        if (alive := len(peers.others - peers.suspected)) >= self._needed:
+        peers, voters = self._context.peers, set(register.voters.nodes)
+        quorum = self._context.quorum(register.repository, register.voters)
+        if (alive := len(voters - peers.suspected)) >= quorum:
             return ""
-        gone = ", ".join(peers.explain(f"{node} unreachable") for node in sorted(peers.suspected))
-        return f"quorum not reachable ({1 + alive}/{self._needed + 1}): {gone}; nothing was sent"
+        gone = ", ".join(peers.explain(f"{node} unreachable") for node in sorted(voters & peers.suspected))
+        return f"quorum not reachable ({alive}/{quorum}): {gone}; nothing was sent"
 
-    async def on_quorum(self, repository: RepoId, file: LargeFile, upload: TxnId, pieces: AsyncIterator[bytes]) -> None:
+    async def on_quorum(self, register: Register, file: LargeFile, upload: TxnId, pieces: AsyncIterator[bytes]) -> None:
         """Returns when the file is durable here and on enough peers.
 
         Raises:
             NoQuorum, FileRefused, StorageError. An exception of ``pieces`` is passed on.
         """
         context, asking = self._context, Tasks()
-        if obstacle := self.obstacle():
+        if obstacle := self.obstacle(register):
             raise NoQuorum(obstacle)
+        repository, voters, me = register.repository, register.voters, context.config.me
+        peers = [node for node in voters.others(me) if node not in context.peers.suspected]
         with closing(await context.store.files.begin(file)) as arriving:
-            relay = self._relays[upload] = _Relay(file, arriving, sorted(context.peers.others - context.peers.suspected))
+            relay = self._relays[upload] = _Relay(file, arriving, peers, me in voters.nodes, context.quorum(repository, voters))
             try:
                 for peer in relay.sent:
                     asking.spawn(self._ask(relay, peer, StageFile(repository, file, upload)))
@@ -105,12 +109,13 @@ class Relays:
     async def _enough(self, relay: _Relay, holds: Callable[[NodeId], bool]) -> None:
         """Waits until it holds for enough peers. Raises ``NoQuorum``."""
         stall_s = self._context.config.stage_stall_timeout_s + SYNC_BYTES / CHECKED_BYTES_PER_S
+        needed = relay.quorum - relay.own
         try:
-            await relay.until(lambda: not sum(map(holds, relay.sent)) < self._needed <= len(relay.sent), stall_s)
+            await relay.until(lambda: not sum(map(holds, relay.sent)) < needed <= len(relay.sent), stall_s)
         except TimeoutError:
             relay.problems += (f"{peer} took nothing for {stall_s:.0f} s" for peer in relay.sent if not holds(peer))
-        if (count := sum(map(holds, relay.sent))) < self._needed:
-            raise NoQuorum(f"quorum not reached ({1 + count}/{self._needed + 1}): {', '.join(relay.problems)}")
+        if (count := sum(map(holds, relay.sent))) < needed:
+            raise NoQuorum(f"quorum not reached ({relay.own + count}/{relay.quorum}): {', '.join(relay.problems)}")
 
     async def _ask(self, relay: _Relay, peer: NodeId, message: StageFile) -> None:
         try:

@@ -38,7 +38,7 @@ log = structlog.get_logger()
 async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
     """Runs under the data directory's lock, before anything is served. Raises ``StorageError``."""
     unsynced, in_doubt = await journal.unsynced(), await journal.in_doubt()
-    lost = journal.epochs.member_record.state is MemberState.REJOINING
+    lost = journal.epochs.member_record.state is MemberState.REJOINING and not journal.epochs.unrestored
     swept = await _sweep_all(config, journal, store) if lost else Counter[str]()
     for repository in dict.fromkeys((*dict(unsynced), *in_doubt)):
         with suppress(JournalDamaged, WrongKind, PermissionDenied):  # met again below, and reported there

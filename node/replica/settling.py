@@ -14,10 +14,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from node.common.bounded_dict import BoundedDict
+from node.peers.majority import VotersChanged
 from node.ports.errors import ReadUnavailable, VersionNotReached
 from node.protocol.ids import Ballot, NodeId, Position, RepoId, TxnId
 from node.protocol.messages import Status
 from node.protocol.outcome import OutcomeKind
+from node.protocol.quorum import VoterSet
 from node.replica.context import Context
 from node.replica.host import ReplicaHost
 from node.replica.reads import Reader, refuse_if_set_aside
@@ -73,14 +75,18 @@ class Settling:
                 break
             if not may_settle:
                 return Fate(OutcomeKind.UNKNOWN, f"version {base} is still the last one; ask with a token that may write")
-            answers = await self._context.majority.answers(replica.register.voters, replica.status())
-            if ballot := self._blocked(replica, answers, base, promised):
+            voters = replica.voters
+            try:
+                answers = await self._context.majority.answers(voters, replica.status())
+            except VotersChanged:
+                continue  # the next read follows the handover
+            if ballot := self._blocked(voters, answers, base, promised):
                 return Fate(OutcomeKind.ABORTED, f"no change was accepted on version {base} by a blocking set at {ballot}")
             self._settle(replica, base)
             await replica.wait_applied(base + 1, PAUSE_S)
         return await self._from_history(replica, txn, base)
 
-    def _blocked(self, replica: ReplicaHost, answers: Mapping[NodeId, Status], base: int, above: Ballot) -> Ballot | None:
+    def _blocked(self, voters: VoterSet, answers: Mapping[NodeId, Status], base: int, above: Ballot) -> Ballot | None:
         """The ballot at which a blocking set has accepted this node's "no change" on that base, if it is a new one."""
         me = self._context.config.me
         own = answers.get(me)
@@ -88,7 +94,7 @@ class Settling:
             return None
         ballot = own.accepted_ballot
         alike = sum(status.accepted_ballot == ballot for status in answers.values())  # a ballot has one value
-        return ballot if ballot.node == me and ballot > above and alike >= replica.register.voters.blocking else None
+        return ballot if ballot.node == me and ballot > above and alike >= voters.blocking else None
 
     def _settle(self, replica: ReplicaHost, base: int) -> None:
         now, last_at = self._context.clock.now(), self._settled_at.get(replica.repository)

@@ -83,7 +83,7 @@ async def _proved(context: Context, here: Register, pages: Sequence[SnapshotPage
     snapshot = await asyncio.to_thread(work) if len(pages) > 1 and (pages[1].refs or pages[1].files) else work()
     if snapshot.register.position.version <= here.position.version:
         raise NoSnapshot("it knows no more")
-    if here.position.version and snapshot.register.voters != here.voters:
+    if here.position.version and not snapshot.register.voters.may_follow(here.voters):
         raise HistoryRefused("its snapshot has other voters")
     return snapshot
 

@@ -42,7 +42,9 @@ class Staging:
         problem = "staging broke off"
         try:
             async with lock:
-                problem = await self._packs.stage_change(change, holders, packs) or await self._context.files.for_vote(change)
+                problem = await self._packs.stage_change(change, holders, packs) or await self._context.files.for_vote(
+                    change, holders
+                )
         except NodeError as error:
             problem = str(error) or type(error).__name__
         finally:

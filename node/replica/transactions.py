@@ -40,6 +40,7 @@ class _Running:
     """Of the last ballot that had it."""
     last_try: tuple[TxnId, int] | None = None
     """Its id in that ballot, and the version of its base."""
+    delegated: bool = False
 
 
 class Transactions:
@@ -59,6 +60,12 @@ class Transactions:
         self._ballots: BoundedDict[tuple[RepoId, int, int], BallotTimes] = BoundedDict(BALLOTS_MAX)
         """By repository, round and attempt."""
 
+    @property
+    def clients_wait(self) -> bool:
+        """Whether a client's write is under way, or was submitted within the last second."""
+        recent = bool(self.taken) and self._clock.wall_ms() - self.taken[-1][1] < 1000
+        return recent or any(each.record.kind not in _MAINTENANCE for each in self._running.values())
+
     def running(self, txn: TxnId) -> TransactionRecord | None:
         running = self._running.get(txn)
         return replace(running.record, phases_ms=dict(running.watch.phases_ms)) if running else None
@@ -71,6 +78,11 @@ class Transactions:
         self._journal.keep_transaction(record)
         if len(self._running) < RUNNING_MAX:
             self._running[request.txn] = _Running(record, watch or Stopwatch("queue", self._clock.now()))
+
+    def delegated(self, txn: TxnId) -> None:
+        """P15: a voter takes it over, and counts it in its metrics."""
+        if (running := self._running.get(txn)) is not None:
+            running.delegated, running.times = True, None
 
     def proposed(self, op: AcceptOp) -> None:
         """This node begins to write its own proposal. "No change" gives up the attempt before it."""
@@ -116,9 +128,9 @@ class Transactions:
 
     def last_try(self, submitted: TxnId) -> tuple[TxnId, int | None] | None:
         """The id under which it was last proposed, and the version of that base; earlier tries are certainly aborted (C6). No
-        version: it was never proposed. ``None``: it is not running."""
+        version: it was never proposed. ``None``: it is not running, or another node proposes it."""
         running = self._running.get(submitted)
-        return (running.last_try or (submitted, None)) if running else None
+        return (running.last_try or (submitted, None)) if running and not running.delegated else None
 
     def end(self, submitted: TxnId, outcome: Outcome) -> TransactionRecord | None:
         """The client gets ``outcome``: every record ends here, once. ``None`` if the transaction is not running any more: then
@@ -131,8 +143,8 @@ class Transactions:
         record = self._end(running.record, dict(running.watch.phases_ms), times.heard if times else {}, outcome)
         if times and len(times.heard) < outcome.voters and _awaits_a_vote(record):
             times.incomplete.append(record)
-        if record.kind in _MAINTENANCE:
-            return record  # no client's write
+        if record.kind in _MAINTENANCE or (running.delegated and outcome.votes):
+            return record  # no client's write, or another node reports it
         self._report.ended(record.repository, outcome, running.watch.phases_ms)
         if outcome.kind is OutcomeKind.COMMITTED:
             self.taken.append((record.txn, record.submitted_at_ms, record.phases_ms))

@@ -8,6 +8,7 @@ import asyncio
 from dataclasses import replace
 
 from node.common.tasks import Tasks
+from node.protocol.events import Submitted
 from node.protocol.ids import TxnId
 from node.protocol.outcome import Base, Outcome, OutcomeKind
 from node.protocol.quorum import VoterSet
@@ -22,7 +23,7 @@ class WaitingClients:
         self._context = context
         self._tasks = tasks
         self._applier = applier
-        self._waiting: dict[TxnId, asyncio.Future[Outcome]] = {}
+        self._waiting: dict[TxnId, tuple[Submitted, asyncio.Future[Outcome]]] = {}
 
     def __contains__(self, txn: TxnId) -> bool:
         return txn in self._waiting
@@ -30,9 +31,13 @@ class WaitingClients:
     def __len__(self) -> int:
         return len(self._waiting)
 
-    def expect(self, txn: TxnId) -> asyncio.Future[Outcome]:
-        self._waiting[txn] = answer = asyncio.get_running_loop().create_future()
+    def expect(self, submitted: Submitted) -> asyncio.Future[Outcome]:
+        answer = asyncio.get_running_loop().create_future()
+        self._waiting[submitted.request.txn] = submitted, answer
         return answer
+
+    def submitted(self, txn: TxnId) -> Submitted | None:
+        return self._waiting[txn][0] if txn in self._waiting else None
 
     def forget(self, txn: TxnId) -> None:
         """Nothing was submitted."""
@@ -44,14 +49,14 @@ class WaitingClients:
         if outcome.position is not None and self._applier.applied < outcome.position.version:
             self._tasks.spawn(self._tell_later(txn, outcome, outcome.position.version))
         else:
-            self._answer(txn, outcome)
+            self.answer(txn, outcome)
 
     async def _tell_later(self, txn: TxnId, outcome: Outcome, version: int) -> None:
         await self._applier.wait(version, self._context.config.abort_timeout_s)
-        self._answer(txn, outcome)
+        self.answer(txn, outcome)
 
-    def _answer(self, txn: TxnId, outcome: Outcome) -> None:
-        answer = self._waiting.pop(txn, None)
+    def answer(self, txn: TxnId, outcome: Outcome) -> None:
+        _, answer = self._waiting.pop(txn, (None, None))
         if outcome.kind is OutcomeKind.UNKNOWN:
             outcome = self._with_base(txn, outcome)
         if answer is not None and not answer.done():
@@ -68,7 +73,7 @@ class WaitingClients:
                 self.tell(txn, self._unknown(txn, reason, voters))
 
     def close(self, reason: str, voters: VoterSet) -> None:
-        for txn, answer in self._waiting.items():
+        for txn, (_, answer) in self._waiting.items():
             outcome = self._with_base(txn, self._unknown(txn, reason, voters))
             self._context.transactions.end(txn, outcome)
             if not answer.done():

@@ -12,20 +12,27 @@ If such a question fails, the node says that it does not know. It never says no 
 
 import asyncio
 from collections.abc import Mapping
-from datetime import UTC, date, datetime
+from contextlib import suppress
+from datetime import UTC, datetime
+from itertools import islice
 
 import structlog
 
 from node.access import logins, operators, rules, sessions
 from node.access import tickets as lfs_tickets
-from node.access.records import REGISTER, Name
-from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who
+from node.access.lists import ENABLED_TAG, ENTRY_PREFIX, LIST_PREFIXES, Resolved
+from node.access.records import REGISTER
+from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Target, Who
 from node.access.snapshot import Snapshot
+from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
 from node.maintenance.read_repair import ReadRepair
-from node.ports.errors import AccessRefused, NodeError
-from node.protocol.ids import RefName, RepoId
-from node.protocol.refs import Ref
+from node.ports.errors import AccessRefused, NodeError, ReadUnavailable
+from node.ports.routing import current
+from node.protocol.ids import Oid, RefName, RepoId
+from node.protocol.names import RepositoryName
+from node.protocol.quorum import VoterSet
+from node.protocol.refs import EMPTY
 from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.reads import Reader, refuse_if_set_aside
@@ -40,10 +47,13 @@ FOLLOW_SHARE = 0.4
 """A majority is asked again after this share of ``access_max_age_s``: this node may have missed a change. If that fails, there
 is time for more tries."""
 
-TODAY_S = 0.05
+NOW_S = 0.05
 
 RECORDS_INLINE_MAX = 1000
 """More are read in a thread, as at the start."""
+
+SHARED_MAX, SHARED_BYTES_MAX = 4096, 512
+"""Recent small entries of the list that are kept as blobs. Most new repositories share one, so no git has to read it."""
 
 EVERYBODY = Who("anonymous", Right.OPERATOR, CLUSTER)
 
@@ -55,7 +65,9 @@ class Access:
 
     def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair) -> None:
         self.snapshot = Snapshot()
-        self.refs: Mapping[RefName, Ref] = {}
+        self.stored = self.snapshot
+        """Also has the rights that an open cluster ignores: they move with a repository's name."""
+        self.refs = EMPTY
         """The tags of these records."""
         self.changed = asyncio.Event()
         """Set when ``snapshot`` has changed. The webhooks wait for it, and clear it."""
@@ -66,8 +78,9 @@ class Access:
         self.open = context.config.access == "open"
         self._tasks = Tasks()
         self._issuers = Issuers(context.config.issuers, context.clock, self._tasks)
-        self._today = float("-inf"), date.min
-        self._version = 0
+        self._now = float("-inf"), datetime.fromtimestamp(0, UTC)
+        self._taken = 0, 0
+        """The incarnation in which the records were read, and their version."""
         self._unread: frozenset[RefName] = frozenset()
         self._started_at = context.clock.now()
         self._known_at = float("-inf")
@@ -75,6 +88,11 @@ class Access:
         self._asking, self._taking = asyncio.Lock(), asyncio.Lock()
         self._next: asyncio.Task[bool] | None = None
         self._told: set[str] = set()
+        self._failure = ""
+        self.shared = BoundedDict[Oid, tuple[RefName, bytes]](SHARED_MAX)
+        """With a tag that has pointed to it."""
+        self._catalog = context.catalog
+        context.catalog.source = self
 
     async def close(self) -> None:
         await self._tasks.end()
@@ -90,7 +108,8 @@ class Access:
             return lfs_tickets.credential(secret, context.config.cluster, self._wall_ms // 1000, context.signer.verify)
         if secret.startswith(operators.PREFIX):
             config, signer = self._context.config, self._context.signer
-            return operators.credential(secret, config.cluster, config.me, self._wall_ms // 1000, signer.verify)
+            called = request.via if (request := current()) and request.via else config.me
+            return operators.credential(secret, config.cluster, called, self._wall_ms // 1000, signer.verify)
         if logins.is_jwt(secret):
             return await self._issuers.credential(secret, self._wall_ms // 1000)
         return Credential.of(secret)
@@ -115,16 +134,34 @@ class Access:
             return Credential()
         return sessions.credential(cookie, self._context.config.cluster, self._wall_ms // 1000, self._context.signer.verify)
 
-    async def require(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Who:
+    async def resolve(self, name: RepositoryName, by: Credential) -> RepositoryName:
+        """See ``ports.AccessControl``. A present name needs no question to others: the label guards it (N5). Any other name may
+        just have been taken. Only a caller who may read there causes that question, so its delay reveals nothing."""
+        catalog = self._catalog
+        if not catalog.loaded:
+            try:
+                await self.load()
+            except NodeError:
+                return Resolved(name.owner, name.name, name.key, name, unconfirmed=True)
+        if not catalog.enabled or name.key == REGISTER.key:
+            return name
+        allowed = (await self.decide(by, Right.FETCH, catalog.lists.id_of(name.key))).answer is Ruling.ALLOWED
+        confirmed = not allowed or catalog.lists.holder(name.key) or await self._ask_briefly()
+        found = catalog.lists.resolve(name)
+        return found if confirmed else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
+
+    async def require(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Who:
         """Who it is. Raises ``AccessRefused``."""
         decision = await self.decide(credential, right, on)
         if decision.answer is not Ruling.ALLOWED:
             raise AccessRefused(decision)
         return decision.who
 
-    async def decide(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Decision:
+    async def decide(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Decision:
         """``rules.decide``, with records that are new enough for the answer."""
         if self.open:
+            if right > Right.READ and self._catalog.enabled and (on if isinstance(on, str) else on.key) == REGISTER.key:
+                return Decision(Ruling.FORBIDDEN, EVERYBODY, f"{REGISTER} is reserved for the lists of nodes and repositories")
             return Decision(Ruling.ALLOWED, EVERYBODY)
         if self.known or credential.operator or credential.flaw:
             decision = self.judge(credential, right, on)
@@ -136,14 +173,20 @@ class Access:
             return Decision(Ruling.UNKNOWN, rules.ANONYMOUS, reason)
         return self.judge(credential, right, on)
 
-    def judge(self, credential: Credential, right: Right, on: Name) -> Decision:
+    def judge(self, credential: Credential, right: Right, on: Target) -> Decision:
         """By the records that are here."""
-        return rules.decide(self.snapshot, credential, self.today, right, on)
+        return rules.decide(self.snapshot, credential, self.now, right, on)
 
     @property
     def known(self) -> bool:
         """Whether the records are new enough to decide by."""
         return self.open or self._context.clock.now() - self._known_at <= self._context.config.access_max_age_s
+
+    @property
+    def voters(self) -> VoterSet | None:
+        """Those of the register, if it is loaded."""
+        replica = self._registry.peek(REGISTER.key)
+        return None if replica is None else replica.voters
 
     @property
     def age_s(self) -> float:
@@ -158,12 +201,12 @@ class Access:
         return "" if self.known else "this node cannot ask the others for access rights"
 
     @property
-    def today(self) -> date:
-        """Looked up once in ``TODAY_S``: a push needs it seven times."""
+    def now(self) -> datetime:
+        """Looked up once in ``NOW_S``: a push needs it seven times."""
         now = self._context.clock.now()
-        if now >= self._today[0]:
-            self._today = now + TODAY_S, datetime.fromtimestamp(self._wall_ms / 1000, UTC).date()
-        return self._today[1]
+        if now >= self._now[0]:
+            self._now = now + NOW_S, datetime.fromtimestamp(self._wall_ms / 1000, UTC)
+        return self._now[1]
 
     @property
     def _wall_ms(self) -> int:
@@ -172,10 +215,16 @@ class Access:
 
     # ------------------------------------------------------------ the records
 
+    @property
+    def _version(self) -> int:
+        """Of the records. Rejoining may replace a divergent history, so versions from before it do not count."""
+        incarnation, version = self._taken
+        return version if incarnation == self._context.journal.identity.incarnation else 0
+
     async def run(self) -> None:
         """Follow the register until cancelled."""
         clock = self._context.clock
-        while not self.open:
+        while True:
             pause_s = FOLLOW_SHARE * self._context.config.access_max_age_s / (1 if await self.ask() else 4)
             tried_at = clock.now()
             while (left_s := max(tried_at, self._known_at) + pause_s - clock.now()) > 0:
@@ -185,21 +234,37 @@ class Access:
                     if await replica.wait_applied(self._version + 1, left_s):
                         await self._take(await self._reader.local(replica))
                 except NodeError as error:
-                    if self._is_new("followed"):
+                    if not self.open and self._is_new("followed"):
                         log.info("access rights not followed", reason=str(error))
                     await asyncio.sleep(min(left_s, 10 * PAUSE_S))
 
     async def ask(self) -> bool:
         """Have the records of now, or of later. False if that fails."""
-        if self.open:
-            return True
+        return self.open or await self._ask_briefly()
+
+    async def refresh(self) -> None:
+        """Like ``ask``, also in an open cluster, and with the patience of any other read. Raises ``ReadUnavailable``."""
+        if not await self._question():
+            raise ReadUnavailable(self._failure)
+
+    async def load(self, at_least: int = 0) -> None:
+        """Have the records that this node has applied. Raises ``NodeError``."""
+        replica = await self._registry.get(REGISTER.key)
+        if at_least or ENABLED_TAG in replica.register.refs:
+            await self._read_repair.back(REGISTER.key)
+            await self._take(await self._reader.local(await self._registry.get(REGISTER.key), at_least))
+        self._catalog.loaded = True
+
+    async def _ask_briefly(self) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(ASK_S):
+                return await self._question()
+        return False
+
+    def _question(self) -> "asyncio.Future[bool]":
         if self._next is None:
             self._next = self._tasks.spawn(self._ask())
-        try:
-            async with asyncio.timeout(ASK_S):
-                return await asyncio.shield(self._next)
-        except TimeoutError:
-            return False
+        return asyncio.shield(self._next)
 
     async def _ask(self) -> bool:
         clock = self._context.clock
@@ -212,6 +277,7 @@ class Access:
                 asked_at = clock.now()
                 await self._take(await self._reader.linearizable(replica))
             except NodeError as error:
+                self._failure = str(error)
                 if self._is_new("known"):
                     log.info("access rights not known", reason=str(error))
                 return False
@@ -227,18 +293,23 @@ class Access:
 
     async def _take(self, register: Register) -> None:
         """Read the records that have changed."""
+        incarnation = self._context.journal.identity.incarnation
         async with self._taking:
             if register.position.version < self._version + (not self._unread):
                 return
             refs = register.refs
-            changed = _changed(self.refs, refs) | self._unread
+            changed = refs.keys_changed_since(self.refs) | self._unread
             if changed:
                 wanted = {refs[ref].oid for ref in changed if ref in refs}
-                blobs = await (await self._registry.get(REGISTER.key)).read_blobs(register, wanted)
+                blobs = {oid: self.shared[oid][1] for oid in wanted if oid in self.shared}
+                blobs |= await (await self._registry.get(REGISTER.key)).read_blobs(register, wanted - blobs.keys())
                 read = {ref: blobs.get(refs[ref].oid, b"") if ref in refs else None for ref in changed}
-                many = len(changed) > RECORDS_INLINE_MAX
-                self.snapshot = await asyncio.to_thread(self.snapshot.updated, read) if many else self.snapshot.updated(read)
+                self.stored = await self._updated(register, read)
+                self.snapshot = Snapshot(lists=self.stored.lists) if self.open else self.stored
                 self.changed.set()
+                for tag, blob in islice(read.items(), SHARED_MAX):
+                    if blob and len(blob) <= SHARED_BYTES_MAX and tag.startswith(ENTRY_PREFIX):
+                        self.shared[refs[tag].oid] = tag, blob
                 self._unread = frozenset(ref for ref in changed if ref in refs and refs[ref].oid not in blobs)
                 for tag, reason in self.snapshot.unreadable.items():
                     if tag in changed:
@@ -247,10 +318,18 @@ class Access:
                     self._context.damage_signs.tell(register, f"records are missing: {min(self._unread)}")
             if register.position.version > self._version:
                 self._asked_at = float("-inf")  # a client that was just locked out is refused without a pause
-            self.refs, self._version = refs, register.position.version
+            version = register.position.version
+            self.refs, self._taken = refs, (incarnation, version)
+            self._catalog.advance(self.stored.lists, version, [tag for tag in changed if tag.startswith(LIST_PREFIXES)])
 
-
-def _changed(before: Mapping[RefName, Ref], after: Mapping[RefName, Ref]) -> set[RefName]:
-    """There may be 100,000; most are the same objects."""
-    moved = {ref for ref, found in after.items() if (old := before.get(ref)) is not found and old != found}
-    return moved | (before.keys() - after.keys())
+    async def _updated(self, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:
+        """An unreadable right can be denied, but a list with a gap would give a name away twice: that version is not taken."""
+        if missing := [tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)]:
+            self._context.damage_signs.tell(register, f"records are missing: {min(missing)}")
+            raise ReadUnavailable(f"the record {min(missing)} is missing on this node; ask another node")
+        try:
+            if len(read) > RECORDS_INLINE_MAX:
+                return await asyncio.to_thread(self.stored.updated, read)
+            return self.stored.updated(read)
+        except ValueError as error:
+            raise ReadUnavailable(f"this node cannot read the list of repositories: {error}") from error

@@ -6,7 +6,7 @@ import secrets
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import partial
 from weakref import WeakValueDictionary
 
@@ -25,22 +25,21 @@ from node.access.edit import (
     takes_cluster_admin,
 )
 from node.access.hooks import Hook
-from node.access.packs import packed
-from node.access.records import KEYS_TAG, REGISTER, Name, RecordRefused, check_level, check_name, encode, tag_of, tokens_of
-from node.access.rules import CLUSTER, Credential, Right, Ruling, Who, client_of, right_of
+from node.access.naming import Tags, touched
+from node.access.records import KEYS_TAG, Name, RecordRefused, check_level, check_name, encode, tag_of, tokens_of
+from node.access.rules import CLUSTER, Credential, Right, Ruling, Target, Who, client_of, right_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
 from node.hooks.exchange import Exchange
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable, RepositoryAbsent
 from node.ports.levels import LevelStore
-from node.ports.service import Command, Consistency, NewToken, TokenRequest
-from node.protocol.ids import ZERO_OID, RefName
+from node.ports.service import Consistency, NewToken, TokenRequest
+from node.protocol.ids import RefName
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.refs import Ref
 from node.service.access import Access
-from node.service.push import Pushes, PushRequest, whole
-from node.service.pusher import InternalPusher
+from node.service.lists import ListWriter
 from node.service.read import Reads
 from node.service.write import Writes
 
@@ -66,7 +65,7 @@ class AccessEdits:
         access: Access,
         reads: Reads,
         writes: Writes,
-        pushes: Pushes,
+        writer: ListWriter,
         issuers: Sequence[str],
         hooks: Exchange,
         levels: LevelStore,
@@ -76,7 +75,7 @@ class AccessEdits:
         self._access = access
         self._reads = reads
         self._writes = writes
-        self._pushes = pushes
+        self._writer = writer
         self._issuers = issuers
         self._turns: WeakValueDictionary[Name, asyncio.Lock] = WeakValueDictionary()
         self._waiting: Counter[str] = Counter()
@@ -102,23 +101,26 @@ class AccessEdits:
             check_issuers(access, changed, self._issuers)
             return changed
 
+        patch = {await self.present_name(by, name): wish for name, wish in patch.items()}
         names = [check_name(name) for name in patch] or [CLUSTER]
         needed = dict.fromkeys(names, right_for(self._access.snapshot, by, patch))
         return await self.change(by, needed, wished)
 
     async def create_token(self, by: Credential, wish: TokenRequest) -> NewToken:
         """See ``ports.Service``."""
-        secret, holder = new_secret(secrets.token_bytes(RANDOM_BYTES)), check_name(wish.holder)
+        secret, holder = new_secret(secrets.token_bytes(RANDOM_BYTES)), check_name(await self.present_name(by, wish.holder))
         made: list[Token] = []
 
         def wished(access: Snapshot, who: Who) -> Changed:
-            old = tokens_of(access.records.get(holder)).get(wish.name)
-            if old is not None and not wish.rotate and not old.ended(self._access.today):
+            tokens, now = tokens_of(access.records.get(holder)), self._access.now
+            old = tokens.get(wish.name)
+            if old is not None and not wish.rotate and not old.ended(now):
                 raise TokenExists(f"{holder} has a token {wish.name} already: choose another name, or replace that one")
-            ends = None if wish.days is None else self._access.today + timedelta(days=wish.days)
-            may = wish.may or (old.may if old and wish.rotate else "write")
-            made[:] = [Token(sha256_of(secret), may, ends, by=who.name)]
-            return edited(access, {holder: {"tokens": added(wish.name, made[0], old, self._access.today)}})
+            made[:] = [_new_token(wish, secret, old if wish.rotate else None, who, now)]
+            # With one token for each job, expired ones would soon fill the record.
+            expired = {name: None for name, token in tokens.items() if token.expires_at and token.ended(now)}
+            new = added(wish.name, made[0], None if wish.name in expired else old, now)
+            return edited(access, {holder: {"tokens": expired | new}})
 
         outcome = await self.change(by, {holder: Right.ADMIN}, wished)
         assert outcome is not None, "a new secret is always a change"
@@ -127,7 +129,7 @@ class AccessEdits:
     async def create(
         self, name: RepositoryName, *, by: Credential, head: RefName | None, key: str | None, parent: str = ""
     ) -> Outcome:
-        """See ``ports.Service``. A new repository inherits nothing from an earlier one of its name."""
+        """Until the lists are enabled. A new repository inherits nothing from an earlier one of its name."""
         await self._access.require(by, Right.ADMIN, name.owner_id)
         create = partial(self._writes.create, name, by=by, head=head, key=key, parent=parent)
         if self._access.open:
@@ -139,7 +141,7 @@ class AccessEdits:
         return await create(after=await self._forget(by, name))
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
-        """See ``ports.Service``. Its tokens and grants go afterwards; if that fails, ``create`` removes them."""
+        """Until the lists are enabled. Its tokens and grants go afterwards; if that fails, ``create`` removes them."""
         outcome = await self._writes.delete(name, by=by, key=key)
         if outcome.kind is OutcomeKind.COMMITTED and not self._access.open:
             try:
@@ -165,7 +167,7 @@ class AccessEdits:
                 return deleted_at
             if (await self._last_deletion(name)) != (False, deleted_at):
                 continue
-            if (await self._write(by, {name.key: Right.ADMIN}, {name.key: None}, old)).kind is OutcomeKind.COMMITTED:
+            if (await self._write(by, {name.key: Right.ADMIN}, {name.key: None}, old, {})).kind is OutcomeKind.COMMITTED:
                 return deleted_at
         raise Busy("others keep changing what was set for an earlier repository of this name")
 
@@ -176,7 +178,7 @@ class AccessEdits:
         except RepositoryAbsent as absent:
             return False, absent.position.version if absent.position else 0
 
-    async def _exists(self, name: RepositoryName) -> bool:
+    async def exists(self, name: RepositoryName) -> bool:
         try:
             await self._reads.look(name, Consistency.LINEARIZABLE)
         except RepositoryAbsent:
@@ -190,7 +192,7 @@ class AccessEdits:
         record busy to avoid being locked out."""
         client = ""
         for name, right in sorted(needed.items()):
-            client = client_of((await self._access.require(by, right, name)).name)
+            client = client_of((await self._access.require(by, right, self._target(name))).name)
         if by.operator is None and self._waiting[client] >= WAITING_MAX:
             raise Busy(f"{WAITING_MAX} changes of access rights by {client} are under way: try again in a moment")
         self._waiting[client] += 1
@@ -212,43 +214,49 @@ class AccessEdits:
             changed = wished(self._access.snapshot, self._judge_all(by, needed))
             if not changed:
                 return None
-            adds_keys = bool(new_keys(self._access.snapshot, changed))
+            lists = self._access.snapshot.lists
+            guards = {tag: blob for name in changed for tag, blob in touched(lists, name).items()}
+            if new_keys(self._access.snapshot, changed):  # S3: of two additions at once, one is validated again
+                guards[KEYS_TAG] = secrets.token_hex().encode()
             for name, record in changed.items():
                 if "/" in name and name.endswith("."):
                     raise RecordRefused(f"{name} ends in a dot, so it cannot have settings of its own; fork it to another name")
                 check_level(record, self._levels.current.active)
                 if isinstance(record, Hook):
                     self._hooks.check_all_able()
-                if "/" in name and record is not None and not await self._exists(RepositoryName.parse(name)):
+                if "/" not in name or record is None:
+                    continue
+                if (lists.complete and not lists.holder(name)) or not await self.exists(
+                    lists.resolve(RepositoryName.parse(name))
+                ):
                     if tag_of(name) not in old:
                         raise RepositoryAbsent(f"repository {name} does not exist")
                     self._judge(by, check_name(name.partition("/")[0]))  # what a deleted one granted counts no more
-            outcome = await self._write(by, needed, changed, old, adds_keys=adds_keys)
+            outcome = await self._write(by, needed, changed, old, guards)
             if outcome.kind is not OutcomeKind.REJECTED:
                 return outcome
         raise Busy("others keep changing the same access records")
 
     async def _write(
-        self, by: Credential, needed: Needed, changed: Changed, old: Mapping[RefName, Ref], *, adds_keys: bool = False
+        self, by: Credential, needed: Needed, changed: Changed, old: Mapping[RefName, Ref], guards: Tags
     ) -> Outcome:
         async def admit() -> None:
             for name, right in needed.items():
-                await self._access.require(by, right, name)
+                await self._access.require(by, right, self._target(name))
 
-        contents = {tag_of(name): encode(record) for name, record in changed.items() if record is not None}
-        tags = list(map(tag_of, changed))
-        if adds_keys:  # S3: of two additions at once, one finds this tag moved, and is validated again
-            contents[KEYS_TAG] = secrets.token_hex().encode()
-            tags.append(KEYS_TAG)
-        pack, oids = packed(list(contents.values()))
-        commands = [
-            Command(tag, old[tag].oid if tag in old else ZERO_OID, oids[contents[tag]] if tag in contents else ZERO_OID)
-            for tag in tags
-        ]
-        actor = self._judge_all(by, needed).name
-        if not old:
-            await self._writes.make(REGISTER, actor, admit)  # REJECTED: it exists
-        return await self._pushes.take(PushRequest(REGISTER, commands, whole(pack), atomic=True), InternalPusher(actor, admit))
+        tags: Tags = {tag_of(name): None if record is None else encode(record) for name, record in changed.items()}
+        return await self._writer.write(self._judge_all(by, needed).name, admit, tags | guards, old)
+
+    def _target(self, name: Name) -> Target:
+        """Records go by name, and decisions by id."""
+        return self._access.snapshot.lists.resolve(RepositoryName.parse(name)) if "/" in name else name
+
+    async def present_name(self, by: Credential, name: str) -> str:
+        """The record that a client means: a former name stands for the present one, for those who may know that."""
+        if "/" not in name or name.endswith("*") or not self._access.snapshot.lists.enabled:
+            return name
+        found = await self._access.resolve(RepositoryName.parse(check_name(name)), by)
+        return str(found).lower() if self._access.judge(by, Right.FETCH, found).answer is Ruling.ALLOWED else name
 
     def _judge_all(self, by: Credential, needed: Needed) -> Who:
         """Whether all of them may be changed. Raises ``AccessRefused``."""
@@ -256,7 +264,23 @@ class AccessEdits:
         return who
 
     def _judge(self, by: Credential, name: Name, right: Right = Right.ADMIN) -> Who:
-        decision = self._access.judge(by, right, name)
+        decision = self._access.judge(by, right, self._target(name))
         if decision.answer is not Ruling.ALLOWED:
             raise AccessRefused(decision)
         return decision.who
+
+
+def _new_token(wish: TokenRequest, secret: str, replaced: Token | None, maker: Who, now: datetime) -> Token:
+    """Raises ``RecordRefused``."""
+    ends, expires_at = None if wish.days is None else now.date() + timedelta(days=wish.days), None
+    if wish.minutes is not None:
+        expires_at = now.replace(microsecond=0) + timedelta(minutes=wish.minutes)
+        ends = expires_at.date()
+    elif replaced and replaced.expires_at and wish.default_lifetime:
+        raise RecordRefused(f"the token {wish.name} has a lifetime in minutes: give minutes or days for the new one")
+    may = wish.may or (replaced.may if replaced else "write")
+    refs = replaced.refs if replaced and wish.refs is None and may != "read" else wish.refs or ()
+    try:
+        return Token(sha256_of(secret), may, ends, maker.name, expires_at, refs)
+    except ValueError as error:
+        raise RecordRefused(str(error)) from error

@@ -11,10 +11,11 @@ from node.maintenance.read_repair import HEAL_S, ReadRepair
 from node.ports.errors import FetchBroke, ReadUnavailable, RepositoryAbsent, TransportError
 from node.ports.large_files import Bucket
 from node.ports.levels import Upgrades
+from node.ports.nodes import NodeAdministration
 from node.ports.objects import Stored
 from node.ports.service import ReplicaView, Waiting, Wanted
 from node.protocol.ids import NodeId, RepoId
-from node.protocol.messages import HistoryEntry, Query, Status
+from node.protocol.messages import History, HistoryEntry, Query, Status
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
 from node.replica.context import Context
@@ -26,15 +27,21 @@ from node.service.access import Access
 from node.service.access_edits import AccessEdits
 from node.service.access_log import AccessLogReader
 from node.service.contents import RepositoryContents
+from node.service.directory import Directory
 from node.service.disk import Disk
 from node.service.fork import Forks
 from node.service.hooks import HookService
 from node.service.lfs.files import LargeFileService
 from node.service.lfs.locks import LockService
+from node.service.lists import ListWriter
+from node.service.names import NameService
 from node.service.outcomes import Outcomes
 from node.service.overview import NodeOverview
 from node.service.push import Pushes
+from node.service.quotas import QuotaService
 from node.service.read import Reads
+from node.service.recovery import RecoveryService
+from node.service.routing import NodeRouting
 from node.service.shared_fetches import Fetches
 from node.service.snapshots import NodeSnapshots
 from node.service.status import NodeStatus
@@ -62,6 +69,7 @@ class ClientService:
         relays: Relays,
         bucket: Bucket | None,
         upgrade: Upgrades,
+        nodes: NodeAdministration,
     ) -> None:
         config, store = context.config, context.store
         self._context = context
@@ -72,24 +80,32 @@ class ClientService:
         self.state = status.state
         self.overview = overview
         self.upgrade = upgrade
+        self.nodes = nodes
         self.reads = reads = Reads(context, registry, read_repair)
         self.read, self.look = reads.read, reads.look
         self.writes = writes = Writes(context, registry, records, disk, read_repair, reads, access)
+        self.routing = NodeRouting(context, registry, writes.limiter, disk)
+        directory = Directory(context, registry)
+        self.repositories, self.where, context.locator.answer = directory.repositories, directory.where, directory.locations
         self.snapshots = NodeSnapshots(context, registry, reads, writes)
         self.set_head, self.mark, self.check_push = writes.set_head, writes.mark, writes.check
-        pushes = Pushes(context, registry, distributor, disk, read_repair, reads, writes, access)
-        self.push = pushes.push
+        self.quotas = quotas = QuotaService(context, access)
+        pushes = Pushes(context, registry, distributor, disk, read_repair, reads, writes, access, quotas)
+        self.push, self.pushed_with = pushes.push, writes.pushed_with
         self.access = access
+        writer = ListWriter(context, access, reads, writes, pushes)
         edits = AccessEdits(
-            access, reads, writes, pushes, [issuer.name for issuer in config.issuers], sender.exchange, context.journal.levels
+            access, reads, writes, writer, [issuer.name for issuer in config.issuers], sender.exchange, context.journal.levels
         )
         outcomes = Outcomes(context, registry, records, access, reads.limiter)
         self.transaction, self.outcome_at = outcomes.transaction, outcomes.at
-        self.create, self.delete = edits.create, edits.delete
+        self.names = names = NameService(context, access, reads, writes, edits, writer, quotas)
+        self.recovery = RecoveryService(context, registry, writes, writer)
+        self.create, self.delete = names.create, names.delete
         self.edit_access, self.create_token = edits.edit, edits.create_token
-        self.files = LargeFileService(context, relays, bucket, disk, writes, access)
+        self.files = LargeFileService(context, relays, bucket, disk, writes, access, quotas)
         self.locks = LockService(context, reads, writes, access)
-        self.fork = Forks(context, registry, distributor, reads, writes, access, edits).fork
+        self.fork = Forks(context, registry, distributor, reads, writes, access, names, quotas).fork
         self.hooks = HookService(context, access, edits, sender)
         self.access_log = AccessLogReader(context, registry, reads).page
 
@@ -141,17 +157,25 @@ class ClientService:
         return None
 
     async def history(self, name: RepositoryName, since: int, limit: int, *, earlier: bool = False) -> Sequence[HistoryEntry]:
-        self._registry.check()
+        replica = await self._registry.get(name.key)
+        if not (replica.has_copy or replica.votes):
+            return await self._history_of_voter(name.key, since, limit, earlier)
         since = since if earlier else max(since, await self._deleted_at(name.key))
         return await self._context.journal.history(name.key, since, limit)
+
+    async def _history_of_voter(self, repository: RepoId, since: int, limit: int, earlier: bool) -> Sequence[HistoryEntry]:
+        """For requests about several repositories, which cannot be forwarded."""
+        locator = self._context.locator
+        found = await locator.find(repository)
+        question = History(repository, since if earlier else max(since, found.deleted_at_version), limit, with_packs=False)
+        for voter in locator.ranked(repository, found.voters.others(self._context.config.me)):
+            with suppress(TransportError):
+                return (await self._context.peers.ask(voter, question, timeout_s=2.0)).entries
+        raise ReadUnavailable("no node that stores this repository answers; try again")
 
     async def _deleted_at(self, repository: RepoId) -> int:
         """The version of its last deletion: what came before is another repository's."""
         return (await self._registry.get(repository)).register.deleted_at_version
-
-    async def repositories(self, after: str, limit: int) -> Sequence[Register]:
-        self._registry.check()
-        return await self._context.journal.repositories(after, limit)
 
     def upload_pack(self, register: Register, wanted: Wanted, *, client: str = "") -> AsyncIterator[bytes | Stored | Waiting]:
         repository = register.repository

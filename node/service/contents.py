@@ -1,18 +1,18 @@
 """``ports.Contents``: folders for the processes that make pages, and files and archives for downloads."""
 
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator
 from contextlib import aclosing
 
 from node.maintenance.read_repair import HEAL_S, ReadRepair
 from node.ports.contents import Folder
 from node.ports.errors import FetchBroke, FetchRefused, ReadUnavailable, RepositoryAbsent
-from node.ports.journal import Changed
 from node.ports.object_reader import Export, RemoteArchive
 from node.ports.objects import Stored
 from node.ports.service import Waiting
 from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.registry import Registry
+from node.service.directory import Directory
 from node.service.shared_fetches import Fetches
 
 
@@ -24,14 +24,11 @@ class RepositoryContents:
         self._registry = registry
         self._read_repair = read_repair
         self._fetches = fetches
+        self.latest = Directory(context, registry).latest
 
     @property
     def alone_s(self) -> float:
-        return self._context.peers.heartbeats.unheard_s(self._context.config.voters.majority - 1)
-
-    async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
-        self._registry.check()
-        return await self._context.journal.latest(before, limit)
+        return self._context.peers.heartbeats.unheard_s(len(self._context.nodes.members) // 2)
 
     async def folder(self, register: Register) -> Folder:
         replica = await self._registry.get(register.repository)

@@ -50,7 +50,9 @@ class Disk:
     def refuses(self, repository: RepoId, kind: ChangeKind) -> str:
         """Why such a change is not taken, or empty. A disk that is short of room has room for a deletion, which makes some, and
         for a change of access rights: locking a user out must always work."""
-        return self.failed or ("" if kind is ChangeKind.DELETE or repository == REGISTER.key else self.short)
+        return self.failed or (
+            "" if kind in (ChangeKind.DELETE, ChangeKind.LABEL) or repository == REGISTER.key else self.short
+        )
 
     def __repr__(self) -> str:
         return f"<Disk {self.problem or 'good'}>"

@@ -9,12 +9,15 @@ It takes ``WRITE`` on the parent: packs also hold commits that no ref reaches an
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from typing import Any
 
+from node.access.lists import Resolved
 from node.access.rules import Credential, Right, Who, client_of
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.ports.lfs import Forked
+from node.ports.routing import require_local
 from node.ports.service import Consistency
 from node.protocol.batch import CHANGE_BYTES_MAX, UPDATE_BYTES
 from node.protocol.change import MAINTENANCE, PACKS_PER_REQUEST_MAX, ChangeKind, PackRef, RefUpdate, Request
@@ -29,8 +32,9 @@ from node.replica.context import Context
 from node.replica.distribute import Distributor
 from node.replica.registry import Registry
 from node.service.access import Access
-from node.service.access_edits import AccessEdits
 from node.service.concurrency_limiter import ConcurrencyLimiter
+from node.service.names import NameService
+from node.service.quotas import QuotaService, stored_bytes
 from node.service.read import Reads
 from node.service.write import Writes
 
@@ -59,11 +63,13 @@ class Forks:
         reads: Reads,
         writes: Writes,
         access: Access,
-        edits: AccessEdits,
+        names: NameService,
+        quotas: QuotaService,
     ) -> None:
         self.context, self.registry, self.distributor, self.reads, self.writes = context, registry, distributor, reads, writes
         self._access = access
-        self._edits = edits
+        self._names = names
+        self._quotas = quotas
         self._limiter = ConcurrencyLimiter(
             "forks", at_once=FORKS_MAX, at_once_each=1, waiting=FORKS_WAITING_MAX, wait_s=FORK_WAIT_S
         )
@@ -73,18 +79,28 @@ class Forks:
 
         async def admit() -> Who:
             archived = self._access.snapshot.repository(source.key).archived  # then nobody has WRITE
-            await self._access.require(by, Right.ADMIN if archived else Right.WRITE, source.key)
+            await self._access.require(by, Right.ADMIN if archived else Right.WRITE, source)
+            if self.context.catalog.enabled and not isinstance(name, Resolved):
+                return await self._names.admit_name(by, name)
             return await self._access.require(by, Right.ADMIN, name.key)
 
-        async with self._limiter.turn(name.key, client_of((await admit()).name)):
+        source = await self._access.resolve(source, by)
+        async with self._limiter.turn(name.key, client_of((await admit()).name)), AsyncExitStack() as stack:
+            await require_local(source.key)
             parent = await self.reads.read(source, Consistency.LINEARIZABLE)
             if len(parent.packs) > PACKS_PER_REQUEST_MAX:
                 raise ReadUnavailable(f"{source} has too many packs for a fork; try again after the next repack")
             if await self.context.store.files.lacking([each.file for each in parent.files.values() if not each.file.upload]):
                 raise ReadUnavailable(f"this node lacks large files of {source}; ask another node, or see: gitquorum doctor")
-            created = await self._edits.create(name, by=by, head=parent.head, key=key, parent=source.key)
+            if self._quotas.limits(name.owner_id):  # an earlier try may have stored a part
+                lacking_bytes = max(0, stored_bytes(parent) - await self._quotas.count(name.key))
+                stack.enter_context(await self._quotas.reserve(name.owner_id, lacking_bytes))
+            created = await self._names.create(name, by=by, head=parent.head, key=key, parent=parent)
             if created.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
                 return Forked(created, parent)
+            name = self.context.catalog.lists.resolve(name)
+            if created.kind is OutcomeKind.REJECTED and not (await self.registry.get(name.key)).votes:
+                return Forked(created, parent)  # a fork of this parent would be stored here
             for _ in range(TRIES):
                 fork, finished = await self._unfinished(name, parent)
                 if finished:  # a repeated Idempotency-Key gets its first answer; else it exists
@@ -148,7 +164,7 @@ class _Filling:
         packs = parent.needs(0).packs if refs else ()
         if packs:
             await self._stage(packs)
-        for portion in _portions(refs):
+        for portion in portions(refs):
             updates = tuple(RefUpdate(ref, ZERO_OID, parent.refs[ref].oid, parent.refs[ref].peeled) for ref in portion)
             head = parent.head if portion[-1] == parent.head else None
             last, packs = await self._submit(ChangeKind.UPDATE, updates=updates, head=head, packs=packs), ()
@@ -173,7 +189,7 @@ class _Filling:
         copied(sum(map(size_of, unlinked)))
         problem = await replica.packs.stage(unlinked, (), source=parent.repository)
         if problem := problem or await self._forks.distributor.on_peers(
-            self._name, packs, lambda _: None, parent=self._parent.repository, copied=copied
+            replica.register, packs, lambda _: None, parent=self._parent.repository, copied=copied
         ):
             self._fail(problem)
 
@@ -196,7 +212,7 @@ class _Filling:
         )
 
 
-def _portions(refs: Sequence[RefName]) -> Iterator[Sequence[RefName]]:
+def portions(refs: Sequence[RefName]) -> Iterator[Sequence[RefName]]:
     """Each fits into one change."""
     first = size = 0
     for number, ref in enumerate(refs):

@@ -1,15 +1,16 @@
 """Adds, lists, tests and removes webhooks. A hook is an access record; ``node/hooks`` sends its events."""
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 
 from node.access.edit import Changed, HookAbsent, new_hook
-from node.access.hooks import OPERATOR, PREFIX, Hook, HookName, check_pattern, hook_name
+from node.access.hooks import OPERATOR, PREFIX, Format, Hook, HookName, check_pattern, hook_name
 from node.access.records import Name, RecordRefused
 from node.access.rules import CLUSTER, SELF, Credential, Right, Ruling, Who, right_of
 from node.access.snapshot import Snapshot
 from node.hooks.backlog import id_of
-from node.hooks.sender import Sender
+from node.hooks.sender import COUNTED_MAX, Sender
 from node.ports.errors import AccessRefused, Busy
 from node.ports.hooks import HookState, NewHook, Reception
 from node.protocol.ids import OwnerId, RepoId
@@ -20,8 +21,6 @@ from node.service.access_edits import AccessEdits
 
 TESTS_MAX = 8
 """At once on a node, and one for each maker."""
-COUNTED_MAX = 100
-"""Waiting repositories of one hook that a list counts."""
 
 
 class HookService:
@@ -34,15 +33,16 @@ class HookService:
         self._sender = sender
         self._testing: set[str] = set()
 
-    async def add(self, by: Credential, name: str, url: str, repos: Sequence[str]) -> NewHook:
+    async def add(self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None) -> NewHook:
         if self._access.open:
             raise RecordRefused('hooks are access records, and this cluster has none: set access = "tokens"')
         record, made = hook_name(name), list[Hook]()
+        repos = [await self._edits.present_name(by, each) if "/" in check_pattern(each) else each for each in repos]
 
         def wished(access: Snapshot, who: Who) -> Changed:
             maker = OPERATOR if who.holder == CLUSTER else who.holder
             now_ms = min(self._context.clock.wall_ms(), self._context.peers.heartbeats.wall_ms())  # ours may be ahead
-            made[:] = [new_hook(access, record, url, repos, maker, now_ms)]
+            made[:] = [new_hook(access, record, url, repos, maker, now_ms, format_)]
             if obstacle := self._sender.delivery.obstacle(made[0]):
                 raise RecordRefused(f"{obstacle}: ask an operator to list it in node.toml on every node")
             return {record: made[0]}
@@ -54,12 +54,17 @@ class HookService:
 
     async def states(self, by: Credential) -> Sequence[HookState]:
         await self._access.ask()  # without a majority, what this node knows is still of use
-        return self.states_of(await self._access.require(by, Right.ADMIN, SELF))
+        who = await self._access.require(by, Right.ADMIN, SELF)
+        placed = self._context.catalog.enabled and self._access.snapshot.hooks
+        return self.states_of(who, await self._sender.exchange.waiting() if placed else ())
 
-    def states_of(self, who: Who) -> Sequence[HookState]:
+    def states_of(self, who: Who, elsewhere: Iterable[tuple[str, RepoId, float]] = ()) -> Sequence[HookState]:
+        waiting = defaultdict[str, dict[RepoId, float]](dict)
+        for hook_id, repository, waited_s in (*elsewhere, *self._sender.waiting()):
+            waiting[hook_id][repository] = max(waited_s, waiting[hook_id].get(repository, 0.0))
         snapshot = self._access.snapshot
         own = (name for name in sorted(snapshot.hooks) if right_of(snapshot, who, HookName(name)) >= Right.ADMIN)
-        return [self._state(name, snapshot.hooks[name]) for name in own]
+        return [self._state(name, snapshot.hooks[name], waiting) for name in own]
 
     async def test(self, by: Credential, name: str) -> Reception:
         record, hook = await self._find(by, name)
@@ -88,14 +93,15 @@ class HookService:
             raise HookAbsent(name)
         return record, self._access.snapshot.hooks[record]
 
-    def _state(self, name: str, hook: Hook) -> HookState:
+    def _state(self, name: str, hook: Hook, waiting: Mapping[str, Mapping[RepoId, float]]) -> HookState:
         """It counts no repository that the maker may not read."""
         sender, hook_id = self._sender, id_of(name, hook)
-        backlog, now = sender.backlogs.get(hook_id), self._context.clock.now()
-        waiting = islice(backlog.waiting.items(), COUNTED_MAX) if backlog else ()
-        waited = [now - each.since_at for repository, each in waiting if self._may_read(hook, repository)]
+        backlog, counted = sender.backlogs.get(hook_id), islice(waiting[hook_id].items(), COUNTED_MAX)
+        waited = [waited_s for repository, waited_s in counted if self._may_read(hook, repository)]
         troubles = [backlog.trouble, *(each.get(hook_id, "") for each in sender.exchange.troubles.values())] if backlog else []
-        lost = [pattern for pattern in hook.repos if not self._may_read(hook, check_pattern(pattern))]
+        lost = [
+            pattern for pattern in hook.repos if not self._may_read(hook, self._context.catalog.id_of(check_pattern(pattern)))
+        ]
         problems = [sender.delivery.obstacle(hook), sender.paused(backlog) if backlog else "", *(troubles if waited else ())]
         problems += [f"{hook.by} may no longer read {pattern}" for pattern in lost]
         problem = next(filter(None, problems), "")

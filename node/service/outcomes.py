@@ -13,6 +13,7 @@ from node.access.records import REGISTER, Name
 from node.access.rules import SELF, Credential, Right, Ruling, client_of
 from node.ports.errors import AccessRefused
 from node.ports.journal import TransactionRecord
+from node.ports.routing import require_local
 from node.protocol.ids import NodeId, Position, TxnId
 from node.protocol.outcome import Base, OutcomeKind
 from node.replica.context import Context
@@ -40,7 +41,10 @@ class Outcomes:
     async def transaction(self, txn: TxnId, *, by: Credential, earlier: bool = False) -> TransactionRecord | None:
         """See ``ports.Service``."""
         self._registry.check()
-        return await self._records.find(txn, partial(self._shown, by, earlier=earlier))
+        record = await self._records.find(txn, partial(self._shown, by, earlier=earlier))
+        if record is not None:  # only a voter has its history, and knows whether it belongs to a deleted namesake
+            await require_local(record.repository)
+        return record
 
     async def _shown(self, by: Credential, record: TransactionRecord, *, earlier: bool = False) -> bool:
         """To its repository's readers, and its sender: it may have been a change of access rights. It asks no other node."""
@@ -64,6 +68,7 @@ class Outcomes:
             raise AccessRefused(decision)
         if decision.answer is not Ruling.ALLOWED:
             return None
+        await require_local(base.repository)
         async with self._limiter.turn(base.repository, client_of(decision.who.name)):
             known = await self._records.find(txn, counts)
             if known is None or (known.outcome is OutcomeKind.UNKNOWN and known.repository == base.repository):

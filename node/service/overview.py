@@ -14,10 +14,11 @@ from node.common.bounded_dict import BoundedDict
 from node.maintenance.usage import Usage
 from node.ports.journal import Committed, TransactionRecord
 from node.ports.overview import Activity, Push
-from node.protocol.change import LFS, MAINTENANCE, ChangeKind
-from node.protocol.ids import NodeId, RepoId
+from node.protocol.change import LFS, MAINTENANCE, Change, ChangeKind
+from node.protocol.ids import Digest, NodeId, RepoId
 from node.protocol.messages import HistoryEntry
 from node.protocol.outcome import OutcomeKind
+from node.protocol.quorum import VoterSet
 from node.replica.context import Context
 from node.replica.records import Records
 from node.replica.registry import Registry
@@ -75,7 +76,22 @@ class NodeOverview:
             return "this node has learned of it from a later change, and has no signatures for it"
         if (certificate.repository, certificate.position) != (change.repository, change.position):
             return "the signatures are for another change"
-        return certificate.flaw((await self._registry.get(change.repository)).register.voters, self._context.signer.verify)
+        if (voters := await self._deciders(change, certificate.voters)) is None:
+            return "its voters were replaced long ago; gitquorum audit checks it"
+        return certificate.flaw(voters, self._context.signer.verify_history)
+
+    async def _deciders(self, change: Change, digest: Digest) -> VoterSet | None:
+        """P12: the present voters, or those that the next handover replaced."""
+        present, since = (await self._registry.get(change.repository)).voters, change.base.version
+        if present.digest == digest or not present.number:
+            return present
+        history = self._context.journal.history
+        while since < change.base.version + CHANGES_MAX and (page := await history(change.repository, since, KEPT_MAX)):
+            for entry in page:
+                if entry.change.kind is ChangeKind.HANDOVER:
+                    return entry.change.voters_before(present)
+            since += len(page)
+        return None
 
     async def activity(self, shown: Callable[[RepoId], bool], count: int, *, earlier: bool) -> Activity:
         self._registry.check()
@@ -90,7 +106,11 @@ class NodeOverview:
         taken, now_ms = self._context.transactions.taken, self._context.clock.wall_ms()
         took_ms = {txn: sum(phases_ms.values()) for txn, _, phases_ms in taken}
         lately_ms = [took_ms[txn] for txn, at_ms, _ in taken if now_ms - at_ms < MINUTE_MS]
-        timed = [replace(push, took_ms=took_ms.get(push.txn, push.took_ms)) for push in pushes[:count]]
+        name_of = self._context.catalog.lists.name_of
+        timed = [
+            replace(push, name=name_of(push.repository, push.name), took_ms=took_ms.get(push.txn, push.took_ms))
+            for push in pushes[:count]
+        ]
         return Activity(timed, _per_minute(changes, now_ms), median(lately_ms) if lately_ms else None)
 
     async def _committed(self, changes: Sequence[Committed], count: int, earlier: bool) -> list[Push]:

@@ -1,4 +1,4 @@
-"""Answers a peer that is behind: with pages of history (R2), or of a snapshot (K9)."""
+"""Answers a peer that is behind: with its status, summaries, pages of history (R2), or of a snapshot (K9)."""
 
 from collections.abc import Iterable
 from contextlib import suppress
@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import structlog
 
+from node.access.records import REGISTER
 from node.common.bounded_dict import BoundedDict
 from node.ports.errors import HistorySkipped, NodeError
 from node.protocol.change import PackRef
@@ -13,12 +14,17 @@ from node.protocol.ids import ORIGIN, NodeId, RepoId
 from node.protocol.messages import (
     INLINE_PACK_BYTES_MAX,
     INLINE_TOTAL_BYTES_MAX,
+    SUMMARY_PAGE,
     History,
     HistoryEntry,
     HistoryPage,
     InlinePack,
+    Query,
     SnapshotPage,
     SnapshotWanted,
+    Status,
+    Summary,
+    SummaryPage,
 )
 from node.protocol.register import Register
 from node.protocol.repack import size_of
@@ -26,6 +32,8 @@ from node.protocol.snapshot import PACKS_MAX, Snapshot, is_shorter
 from node.replica.context import Context
 from node.replica.registry import Registry
 
+CATCH_UP_S = 0.5
+"""How long a query waits for a handover that this node has missed."""
 SNAPSHOTS_MAX = 64
 """Snapshots of several pages that are being read. They share their tables with the replicas."""
 
@@ -39,6 +47,23 @@ class PeerHistory:
         self._context = context
         self._registry = registry
         self._being_read = BoundedDict[tuple[NodeId, RepoId], Snapshot](SNAPSHOTS_MAX)
+
+    async def status(self, sender: NodeId, query: Query) -> Status:
+        replica = await self._registry.get(query.repository)
+        if committed := query.committed:
+            replica.catch_up(committed.version, (sender,), committed)
+            await replica.wait_applied(committed.version, CATCH_UP_S)
+        return replica.status()
+
+    async def summaries(self, sender: NodeId, since: int) -> SummaryPage:
+        """Of the repositories that the sender votes on, and of ``gitquorum/access``, which every node follows."""
+        self._registry.check()
+        journal = self._context.journal
+        sequence, page = await journal.changed(since, SUMMARY_PAGE)
+        if self._context.nodes.listed:
+            page = [each for each in page if each.repository == REGISTER.key or (each.voters and sender in each.voters.nodes)]
+        summaries = tuple(Summary(each.repository, each.position) for each in page if each.position.version)
+        return SummaryPage(journal.identity.journal, sequence, summaries)
 
     async def history(self, question: History) -> HistoryPage:
         repository = question.repository

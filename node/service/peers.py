@@ -1,7 +1,6 @@
 """Serves this node's peers: protocol requests, questions by direct HTTP, and pack downloads."""
 
 from collections.abc import AsyncIterator
-from dataclasses import replace
 from hashlib import sha256
 from typing import assert_never
 
@@ -11,27 +10,29 @@ from node.common.tasks import Tasks
 from node.crypto.host_keys import HostKeys
 from node.hooks.sender import Sender
 from node.maintenance.anti_entropy import AntiEntropy
+from node.maintenance.incoming_copies import IncomingCopies
 from node.maintenance.pack_scheduler import PackScheduler
 from node.membership.membership import Membership
+from node.membership.rejoin_source import RejoinSource
+from node.peers.fencing import UNRESTORED
 from node.platform.system import VERSION
 from node.ports.errors import NodeError, StorageError
 from node.ports.large_files import as_far_as_it_goes
 from node.protocol.ids import NodeId, RepoId
-from node.protocol.incarnations import newest
+from node.protocol.locations import Latest, Locate
 from node.protocol.messages import (
-    SUMMARY_PAGE,
-    AcceptorPage,
     AcceptorRecords,
     AnyDownload,
+    CheckCopy,
+    Delegate,
     DirectReply,
     DirectRequest,
     Download,
     DownloadFile,
     Enrol,
-    Enrolment,
-    HeldRecord,
     History,
     HookMarks,
+    MakeCopy,
     Ping,
     Pong,
     Prepare,
@@ -41,13 +42,11 @@ from node.protocol.messages import (
     Staged,
     StageFile,
     Summaries,
-    SummaryPage,
     Transaction,
     TransactionReport,
     TransportReply,
     TransportRequest,
     TreeHashes,
-    UploadPage,
     Uploads,
 )
 from node.protocol.register import Register
@@ -57,13 +56,13 @@ from node.replica.distribute import Distributor
 from node.replica.records import Records
 from node.replica.registry import Registry
 from node.replica.relay import Relays
+from node.service.delegated import DelegatedWrites
+from node.service.directory import Directory
 from node.service.disk import Disk
 from node.service.lfs import in_bucket
 from node.service.peer_history import PeerHistory
 
 log = structlog.get_logger()
-
-RECORDS_PAGE = 64
 
 
 class PeerService:
@@ -94,12 +93,16 @@ class PeerService:
         self._disk = disk
         self._registry = registry
         self._records = records
+        self._directory = Directory(context, registry)
         self._history = PeerHistory(context, registry)
+        self._copies = IncomingCopies(context, registry, hooks.copy_marks, tasks)
+        self._delegated = DelegatedWrites(context, registry, disk, tasks)
         self._distributor = distributor
         self._relays = relays
         self._context = context
         self._packing = packing
         self._membership = membership
+        self._rejoins = RejoinSource(context, registry)
         self._anti_entropy = anti_entropy
         self._hooks = hooks
         self._tasks = tasks
@@ -108,6 +111,9 @@ class PeerService:
         """Claim, prepare, abort, commit. A repository that is in memory needs no task."""
         if (replica := self._registry.at_hand(message.repository)) is not None:
             replica.request(sender, number, message, self._obstacle(message))
+        elif self._context.fence.unrestored(message.repository):
+            self._context.fence.hasten(message.repository)
+            self._peers.outbox.refuse(sender, number, message, UNRESTORED)
         else:
             self._tasks.spawn(self._load_for(sender, number, message))
 
@@ -136,19 +142,25 @@ class PeerService:
         match message:
             case Ping():
                 return await self._pong(sender, message)
-            case Query(repository):
-                return (await self._registry.get(repository)).status()
+            case Query(repository) if self._context.fence.unrestored(repository):
+                return self._rejoins.abstain(repository)
+            case Query():
+                return await self._history.status(sender, message)
+            case MakeCopy():
+                return await self._copies.make(message)
+            case CheckCopy():
+                return await self._copies.check(sender, message)
+            case Delegate():
+                return await self._delegated.take(sender, message)
             case History():
                 return await self._history.history(message)
             case SnapshotWanted():
                 return await self._history.snapshot(sender, message)
             case Summaries(since):
-                self._registry.check()
-                sequence, summaries = await self._journal.summaries(since, SUMMARY_PAGE)
-                return SummaryPage(self._journal.identity.journal, sequence, tuple(summaries))
+                return await self._history.summaries(sender, since)
             case TreeHashes(prefixes):
                 self._registry.check()
-                return await self._anti_entropy.page(prefixes)
+                return await self._anti_entropy.page(prefixes, sender)
             case Stage():
                 return await self._stage(sender, message)
             case StageFile(repository):
@@ -156,14 +168,16 @@ class PeerService:
                 problem = self._disk.failed or await self._context.files.follow(sender, message)
                 return Staged(repository, not problem, problem)
             case Uploads(prefix):
-                return UploadPage(await in_bucket.named(self._context, prefix))
+                return await in_bucket.named(self._context, prefix)
+            case Locate() | Latest():
+                return await self._directory.answer(message)
             case Transaction(txn):
                 self._registry.check()
                 return TransactionReport(txn, await self._records.report(txn))
             case Enrol(incarnation, epoch):
-                return await self._enrol(sender, incarnation, epoch)
+                return await self._rejoins.enrol(sender, incarnation, epoch)
             case AcceptorRecords():
-                return await self._records_page(sender, message)
+                return await self._rejoins.records(sender, message)
             case HookMarks():
                 return self._hooks.page(message)
             case Download() | DownloadFile():
@@ -182,6 +196,9 @@ class PeerService:
 
     async def _pong(self, sender: NodeId, message: Ping) -> Pong:
         """The node answers a heartbeat in any state. The answer reports that state."""
+        await self._peers.nodes.observe(sender, message)
+        if message.unreached:
+            await self._membership.ask_about(sender, message.unreached)
         mine = self._peers.heartbeats.ping(sender)
         self._membership.met(sender, message)
         identity = self._journal.identity
@@ -193,45 +210,21 @@ class PeerService:
             mine.life,
             mine.seen,
             mine.member_record,
-            root=self._anti_entropy.root() if self._registry.open else "",
+            root=self._anti_entropy.root(sender) if self._registry.open else "",
             granted=mine.granted,
+            others=self._membership.seen_of_others(message),
             levels=mine.levels,
             members=mine.members,
+            nodes_version=mine.nodes_version,
+            nodes=mine.nodes,
+            progress=self._context.transfers.progress if mine.nodes_version else None,
+            unheard=tuple(sorted(self._peers.others.difference(self._peers.heartbeats.heard))),
             at_ms=self._clock.wall_ms(),
             version=VERSION,
             http_fallback=self._peers.router.has_fallback,
             free_bytes=self._disk.free_bytes,
             host_keys=self._host_keys.fingerprints if self._host_keys else (),
         )
-
-    async def _enrol(self, node: NodeId, incarnation: int, epoch: str) -> Enrolment:
-        """R4, step 1. Only members grant an enrolment, and only once it is durable and known to every machine."""
-        self._registry.check()
-        epochs = self._journal.epochs
-        known = newest(epochs.incarnations, node)
-        enrolment = await epochs.enrol(node, incarnation, epoch)
-        if enrolment.newest > known:
-            self._registry.enrolled(node, enrolment.newest)
-            log.warning("incarnation granted", peer=node, incarnation=enrolment.newest)
-        self._registry.check()
-        return replace(enrolment, life=epochs.epoch)
-
-    async def _records_page(self, node: NodeId, message: AcceptorRecords) -> AcceptorPage:
-        """R4, step 2. Records go only to an enrolled incarnation. The check is repeated because another process may have
-        enrolled meanwhile."""
-        epochs = self._journal.epochs
-        granted = (await self._enrol(node, message.incarnation, message.life)).granted
-        records, more = await epochs.records(message.after, RECORDS_PAGE, self._config.voters) if granted else ((), False)
-        self._registry.check()
-        seen = self._membership.seen_but(node) if granted else ()
-        incarnation = self._journal.identity.incarnation
-        held = tuple(self._as_it_answers(record) for record in records)
-        return AcceptorPage(granted, held, more, incarnation, epochs.incarnations, epochs.epoch, seen)
-
-    def _as_it_answers(self, record: HeldRecord) -> HeldRecord:
-        """A replica may be set aside in memory only: the disk refused to record it."""
-        replica = self._registry.peek(record.repository)
-        return replace(record, set_aside=True) if replica is not None and replica.aside else record
 
     async def on_download(self, sender: NodeId, message: AnyDownload) -> AsyncIterator[bytes] | None:
         """Bytes of a large file; or of a pack, from memory, journal, stage or repository."""

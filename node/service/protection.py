@@ -62,7 +62,7 @@ class Protector:
         if self._open:
             return None
         access = self._access.snapshot
-        return access.repository(name.key).protect, right_of(access, who, name.key), access.groups.get(who.holder)
+        return access.repository(name.key).protect, right_of(access, who, name.key), access.groups.get(who.holder), who.refs
 
     async def judge(
         self,
@@ -122,7 +122,10 @@ class Protector:
         replica = await self._registry.get(name.key)
         await replica.place()  # F2: the program reads refs
         account = who.name if who.holder == CLUSTER else who.holder
-        environment = {"GITQUORUM_ACCOUNT": account, "GITQUORUM_REPOSITORY": replica.applied_register.name}
+        environment = {
+            "GITQUORUM_ACCOUNT": account,
+            "GITQUORUM_REPOSITORY": self._access.snapshot.lists.shown(replica.applied_register),
+        }
         async with self._judged.turn(name.key, client_of(who.name)):
             return await quarantine.run_pre_receive(self._program, updates, environment, say)
 

@@ -4,6 +4,7 @@
     receive    git checks the pack in a quarantine                          ``storage/git/quarantine.py``
     examine    each new value exists, and its ref may point at it           ``storage/git/ref_targets.py``
     protect    the repository's rules and the operator's program allow it   ``protection.py``
+    reserve    its pack fits into the quotas                                ``quotas.py``
     complete   during a sweep: it brings all that no ref reaches (K3)        ``storage/git/completion.py``
     point      the repository has the large files that it points to (L4)     ``lfs/pointers.py``
     submit     copy large packs to a quorum (O3), let the coordinator decide
@@ -21,9 +22,11 @@ from functools import partial
 
 from node.access.records import REGISTER
 from node.access.rules import Credential
+from node.maintenance.gc_roots import STORED_PREFIX
 from node.maintenance.read_repair import ReadRepair
-from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused
-from node.ports.objects import PushBase, Quarantine
+from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused, QuotaExceeded
+from node.ports.objects import EMPTY_PACK, PushBase, Quarantine
+from node.ports.routing import current
 from node.ports.service import Command
 from node.ports.system import Clock
 from node.protocol.change import ChangeKind, RefUpdate, Request
@@ -32,6 +35,7 @@ from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import MARKED_MEANWHILE, Register
+from node.protocol.repack import size_of
 from node.replica.context import Context
 from node.replica.distribute import Distributor
 from node.replica.host import ReplicaHost
@@ -43,6 +47,7 @@ from node.service.disk import Disk
 from node.service.lfs.pointers import OPTION, lacking_files
 from node.service.protection import Protector, Refusals
 from node.service.pusher import ClientPusher, Pusher
+from node.service.quotas import QuotaService
 from node.service.read import Reads
 from node.service.revalidation import Revalidation
 from node.service.write import Writes
@@ -62,6 +67,8 @@ class PushRequest:
     shallow: Sequence[Oid] = ()
     options: Sequence[bytes] = ()
     progress: Callable[[str], None] = lambda line: None
+    key: str | None = None
+    stores: Oid | None = None
 
 
 @dataclass(slots=True)
@@ -76,6 +83,8 @@ class _Push:
     """The commands that no step has refused."""
     refusals: Refusals
     watch: Stopwatch
+    forwarded: bool = False
+    """The forwarding node may tell the client ``txn``, so a second submission keeps it."""
     head: RefName | None = None
     """The default branch that protection rules were applied with."""
     deleted_at_version: int = 0
@@ -107,7 +116,9 @@ class Pushes:
         reads: Reads,
         writes: Writes,
         access: Access,
+        quotas: QuotaService,
     ) -> None:
+        self._quotas = quotas
         self._access = access
         self._protector = Protector(context, registry, access)
         self._context = context
@@ -130,22 +141,27 @@ class Pushes:
         options: Sequence[bytes] = (),
         progress: Callable[[str], None] = lambda line: None,
         say: Callable[[str], None] = lambda text: None,
+        key: str | None = None,
+        stores: Oid | None = None,
     ) -> Outcome:
         """See ``ports.Service``."""
         pusher = ClientPusher(self._access, self._protector, name, by, say)
         await pusher.admit()
-        return await self.take(PushRequest(name, commands, pack, atomic, shallow, options, progress), pusher)
+        txn = None
+        if (routed := current()) is not None:
+            txn, routed.txn = routed.txn, None
+        return await self.take(PushRequest(name, commands, pack, atomic, shallow, options, progress, key, stores), pusher, txn)
 
-    async def take(self, request: PushRequest, pusher: Pusher) -> Outcome:
+    async def take(self, request: PushRequest, pusher: Pusher, txn: TxnId | None = None) -> Outcome:
         """Runs a push whose ``pusher`` has been admitted once."""
-        txn = self._context.entropy.txn_id()
+        forwarded, txn = txn is not None, txn or self._context.entropy.txn_id()
         updates, refusals = select(request.commands, self._context.journal.levels.current.active)
-        if not updates or (request.atomic and refusals):
+        if not (updates or request.stores) or (request.atomic and refusals):
             return _rejected(txn, refusals)
 
         replica = await self._admit(request.name)
         revalidation = Revalidation(self._reads, self._read_repair, request.name, replica.applied_register)
-        push = _Push(request, pusher, revalidation, txn, updates, refusals, Stopwatch("judge", 0.0))
+        push = _Push(request, pusher, revalidation, txn, updates, refusals, Stopwatch("judge", 0.0), forwarded)
         try:
             quarantine = await self._receive(push)
         except PackRefused:
@@ -159,8 +175,10 @@ class Pushes:
                 if not await revalidation.helped(str(error)):
                     raise
                 await self._examine(push, quarantine)
-            if not push.updates or (request.atomic and push.refusals):
+            if not (push.updates or request.stores) or (request.atomic and push.refusals):
                 return _rejected(txn, push.refusals)
+            if self._quotas.limits(request.name.key):
+                return await self._decide_within_quotas(push, quarantine)
             return await self._decide(push, quarantine)
 
     async def _admit(self, name: RepositoryName) -> ReplicaHost:
@@ -224,6 +242,21 @@ class Pushes:
         push.updates = [update for update in fitting if update.ref not in refusals]
         push.refusals |= refusals
 
+    async def _decide_within_quotas(self, push: _Push, quarantine: Quarantine) -> Outcome:
+        """If the pack does not fit, the push's deletions go on without it."""
+        try:
+            reservation = await self._quotas.reserve(push.request.name.key, sum(map(size_of, quarantine.packs)))
+        except QuotaExceeded as error:
+            push.refusals |= {update.ref: str(error) for update in push.updates if not update.deletes}
+            push.updates = [update for update in push.updates if update.deletes]
+            if not push.updates or (push.request.atomic and push.refusals):
+                return replace(_rejected(push.txn, push.refusals), reason=str(error))
+            await quarantine.discard()
+            async with await self._quarantine(push, EMPTY_PACK, None) as empty:
+                return await self._decide(push, empty)
+        with reservation:
+            return await self._decide(push, quarantine)
+
     async def _decide(self, push: _Push, quarantine: Quarantine) -> Outcome:
         """Submits the push, and again if a sweep began while it waited."""
         for _ in range(MARKS_MAX):
@@ -231,11 +264,12 @@ class Pushes:
                 await self._complete(push, quarantine)
             needs_files = push.has_files and OPTION not in push.request.options
             if needs_files and (lacks := await lacking_files(self._registry, push.request.name, quarantine, push.revalidation)):
-                return _rejected(push.txn, push.refusals | {update.ref: lacks for update in push.updates})
+                rejected = _rejected(push.txn, push.refusals | {update.ref: lacks for update in push.updates})
+                return rejected if push.updates else replace(rejected, reason=lacks)
             outcome = await self._submit(push, quarantine)
             if outcome.kind is not OutcomeKind.REJECTED or outcome.reason != MARKED_MEANWHILE:
                 break
-            push.unswept, push.txn = True, self._context.entropy.txn_id()
+            push.unswept, push.txn = True, push.txn if push.forwarded else self._context.entropy.txn_id()
             push.watch = Stopwatch("judge", self._context.clock.now())
         return replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections)) if push.refusals else outcome
 
@@ -244,14 +278,19 @@ class Pushes:
         replica = await self._registry.get(push.request.name.key)
         register = replica.register
         await replica.place_objects()
+        tips = {update.new for update in push.updates if not update.deletes}
         try:
-            await quarantine.complete({update.new for update in push.updates if not update.deletes}, register.refs)
+            await quarantine.complete({push.request.stores} if push.request.stores else tips, register.refs)
         except PackRefused as error:
             raise PackRefused(f"{error} (the repository is being swept: fetch, and push again)") from error
         push.checked_against(register)
 
     async def _submit(self, push: _Push, quarantine: Quarantine) -> Outcome:
         name, atomic, watch = push.request.name, push.request.atomic, push.watch
+        key = push.request.key
+        # Voters compare the mark only for a request with packs or updates, and older nodes would not find this root.
+        if push.request.stores and quarantine.packs and self._context.journal.levels.current.active >= 2:
+            key = STORED_PREFIX + push.request.stores
         request = Request(
             push.txn,
             push.pusher.actor,
@@ -259,6 +298,7 @@ class Pushes:
             self._context.clock.wall_ms(),
             tuple(push.updates),
             packs=quarantine.packs,
+            key=key,
             marked=push.marked,
             dropped=push.dropped,
         )
@@ -272,7 +312,8 @@ class Pushes:
             await quarantine.promote()
             await self._context.store.stage_inline([(pack, small[pack.sha256]) for pack in request.packs if pack not in large])
             if large:
-                problem = await self._distributor.on_peers(name, large, push.request.progress)
+                register = (await self._registry.get(name.key)).register
+                problem = await self._distributor.on_peers(register, large, push.request.progress)
             if not problem:
                 size = sum(len(pack.pack) + len(pack.index) for pack in small.values())
                 watch.enter("queue", self._context.clock.now())

@@ -2,10 +2,14 @@
 many run at once."""
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import replace
 
+from node.access.lists import Resolved
 from node.maintenance.read_repair import ReadRepair
-from node.ports.errors import ReadUnavailable, RepositoryAbsent
+from node.ports.errors import NodeError, ReadRefused, ReadUnavailable, RepositoryAbsent
 from node.ports.service import Consistency
+from node.protocol.ids import ORIGIN
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
 from node.replica.context import Context
@@ -19,6 +23,8 @@ class Reads:
 
     def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair) -> None:
         self._registry = registry
+        self._catalog = context.catalog
+        self._locator = context.locator
         self._reader = Reader(context)
         self._read_repair = read_repair
         config = context.config
@@ -32,11 +38,42 @@ class Reads:
 
     async def read(self, name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = "") -> Register:
         """See ``ports.Service``."""
-        return await self._patiently(name, lambda: self._read(name, consistency, at_least, client))
+        return await self._confirmed(name, consistency, lambda: self._read(name, consistency, at_least, client), at_least)
 
     async def look(self, name: RepositoryName, consistency: Consistency, *, client: str = "") -> Register:
         """See ``ports.Service``."""
-        return await self._patiently(name, lambda: self._look(name, consistency, client))
+        return await self._confirmed(name, consistency, lambda: self._look(name, consistency, client))
+
+    async def _confirmed(
+        self, name: RepositoryName, consistency: Consistency, read: Callable[[], Awaitable[Register]], at_least: int = 0
+    ) -> Register:
+        """N5: a client's name must still lead to this repository. A read by id also reaches the trash."""
+        if not isinstance(name, Resolved):
+            return await self._patiently(name, read)
+        self._registry.check()
+        if name.unconfirmed and consistency is Consistency.LOCAL and self._catalog.loaded and not at_least:
+            name = replace(name, unconfirmed=False)
+        await self._confirm(name)
+        try:
+            register = await self._patiently(name, read)
+        except RepositoryAbsent:
+            if consistency is Consistency.LINEARIZABLE:  # a later repository may have its name
+                await self._catalog.refresh()
+                await self._confirm(name)
+            raise
+        await self._confirm(name, register.labeled)
+        return register
+
+    async def _confirm(self, name: Resolved, label: int = 0) -> None:
+        """Like every refusal of a read, this one tells the version that this node has."""
+        try:
+            await self._catalog.confirm(name, label)
+        except ReadRefused as error:
+            error.position = ORIGIN
+            if self._catalog.get(name.key):
+                with suppress(NodeError):
+                    error.position = (await self._registry.get(name.key)).applied_register.position
+            raise
 
     async def _patiently(self, name: RepositoryName, read: Callable[[], Awaitable[Register]]) -> Register:
         """Reads again after a repair, if this replica is set aside for one."""
@@ -67,6 +104,9 @@ class Reads:
     async def _look(self, name: RepositoryName, consistency: Consistency, client: str) -> Register:
         replica = await self._registry.get(name.key)
         linearizable = consistency is Consistency.LINEARIZABLE
+        if not replica.votes:
+            at = await self._locator.find(name.key, fresh=linearizable)
+            return _existing(name, Register(name.key, at.voters, at.position, at.exists, at.name, at.head))
         try:
             if linearizable:
                 self._reader.check(replica)

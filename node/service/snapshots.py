@@ -1,14 +1,17 @@
 """``ports.Snapshots``: what a backup reads. It holds no lock and no turn while bytes travel, so no push waits for it."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 
-from node.access.records import SYSTEM
+from node.access.records import REGISTER, SYSTEM
 from node.ports.errors import ReadUnavailable, StorageError, TransportError
+from node.ports.journal import Held
 from node.ports.service import Consistency
+from node.ports.snapshots import LISTED, Copy, CopyPage, Signers
 from node.protocol.change import ChangeKind, PackRef, Request
-from node.protocol.ids import NodeId, RepoId
-from node.protocol.messages import SUMMARY_PAGE, History, HistoryEntry, Summaries, SummaryPage
+from node.protocol.ids import ORIGIN, NodeId, RepoId
+from node.protocol.levels import LOWEST
+from node.protocol.messages import SUMMARY_PAGE, History, HistoryEntry, Summaries, Summary, SummaryPage
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
 from node.protocol.register import Register
@@ -16,9 +19,10 @@ from node.protocol.snapshot import Snapshot
 from node.replica.context import Context
 from node.replica.registry import Registry
 from node.service.read import Reads
-from node.service.write import Writes
+from node.service.write import Writes, always
 
 ASK_S = 2.0
+COPIES_PAGE = 1000
 
 
 class NodeSnapshots:
@@ -30,9 +34,53 @@ class NodeSnapshots:
         self._reads = reads
         self._writes = writes
 
-    async def known(self, node: NodeId, since: int) -> SummaryPage:
-        journal = self._context.journal
+    @property
+    def signers(self) -> Signers:
+        records = self._context.nodes.records
+        return Signers(
+            self._context.config.cluster, {node: (*each.public_keys, *each.retired_keys) for node, each in records.items()}
+        )
+
+    async def copies(self, after: str, *, name: str = "", fresh: bool = False) -> CopyPage | None:
+        context, catalog = self._context, self._context.catalog
         self._registry.check()
+        await (self._refresh() if fresh else catalog.source.load())
+        if not catalog.complete:
+            return None
+        own = [REGISTER.key] if after < REGISTER.key else []
+        ids = [catalog.id_of(name)] if name else sorted(catalog.ids(after, COPIES_PAGE) + own)[:COPIES_PAGE]
+        rows, found = await self._rows(ids), []
+        for key in ids:
+            if (listing := catalog.get(key)) or key == REGISTER.key:
+                state, first = (listing.state, listing.voters) if listing else ("live", catalog.founders)
+                position, voters = (rows[key].position, rows[key].voters) if key in rows else (ORIGIN, None)
+                found.append(Copy(key, catalog.name_of(key), state, position, voters or first, context.fence.unrestored(key)))
+        return CopyPage(tuple(found), ids[-1] if len(ids) == COPIES_PAGE else None)
+
+    async def _rows(self, ids: Sequence[RepoId]) -> dict[RepoId, Held]:
+        """The journal's rows from the first to the last of these sorted ids."""
+        rows, after = dict[RepoId, Held](), ids[0][:-1] if ids else ""
+        while ids and after < ids[-1] and (page := await self._context.journal.held(after, COPIES_PAGE)):
+            rows.update((row.repository, row) for row in page)
+            after = page[-1].repository
+        return rows
+
+    async def _refresh(self) -> None:
+        """This node may not have heard yet of a new repository, or that the lists are enabled."""
+        if self._context.journal.levels.current.sending > LOWEST:
+            await self._context.catalog.refresh()
+
+    async def stored(self, repository: RepoId) -> Register:
+        return (await self._registry.get(repository)).register
+
+    async def known(self, node: NodeId, since: int) -> SummaryPage:
+        journal, catalog = self._context.journal, self._context.catalog
+        self._registry.check()
+        await self._refresh()
+        if catalog.complete:  # ids never leave the list (N1), so paging by offset may repeat one, and skips none
+            ids, reached = catalog.ids_at(since, SUMMARY_PAGE - (not since))
+            listed = tuple(Summary(each, ORIGIN) for each in (ids if since else (REGISTER.key, *ids)))
+            return SummaryPage(LISTED, reached, listed)
         if node == self._context.config.me:
             sequence, summaries = await journal.summaries(since, SUMMARY_PAGE)
             return SummaryPage(journal.identity.journal, sequence, tuple(summaries))
@@ -63,11 +111,8 @@ class NodeSnapshots:
         if not last or last[0].change.value:
             return register
 
-        async def admit() -> None:
-            """The node writes in its own name."""
-
         request = Request(context.entropy.txn_id(), SYSTEM, context.config.me, context.clock.wall_ms())
-        outcome = await self._writes.submit(ChangeKind.UPDATE, RepositoryName.parse(register.name), request, admit)
+        outcome = await self._writes.submit(ChangeKind.UPDATE, RepositoryName.parse(register.name), request, always)
         if outcome.kind is not OutcomeKind.COMMITTED:
             raise ReadUnavailable(f"its first backup after the upgrade needs one write, which failed: {outcome.reason}")
         return await self.present(register.repository)
@@ -80,6 +125,8 @@ class NodeSnapshots:
 
     async def pack(self, repository: RepoId, name: str) -> AsyncIterator[bytes] | None:
         register = (await self._registry.get(repository)).register
+        if register.packs.get(name) is None:  # the snapshot may have come from another voter
+            register = await self.present(repository)
         listed = register.packs.get(name)
         return None if listed is None else self._bytes(register, listed.pack)
 

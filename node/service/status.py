@@ -1,5 +1,6 @@
 """This node's status: for /health, ``gitquorum status``, and readiness checks."""
 
+from node.access.records import REGISTER
 from node.common.tasks import Supervisor
 from node.crypto.host_keys import HostKeys
 from node.crypto.tls import ServerCertificate
@@ -10,6 +11,7 @@ from node.membership.membership import Membership
 from node.peers.clocks import clock_skew_s
 from node.ports.large_files import Bucket
 from node.ports.service import NodeState, SshState
+from node.protocol.quorum import VoterSet
 from node.replica.context import Context
 from node.service.access import Access
 from node.service.disk import Disk
@@ -53,27 +55,47 @@ class NodeStatus:
     def ready(self, role: str) -> bool:
         """Whether this node serves (``read``), or has a reachable quorum as well (``write``)."""
         serves = self.started and not self._context.fence.refusal and not self._disk.failed
-        return serves and (role == "read" or (self._in_reach >= self._context.config.write_quorum and not self._disk.short))
+        return serves and (role == "read" or (self._in_reach >= self._quorum and not self._disk.short))
 
     def takes(self, role: str) -> bool:
-        """The same for a load balancer: a node that does not know who may do what refuses everybody."""
+        """The same for clients: a node that does not know who may do what refuses everybody."""
         return self.ready(role) and self._access.known
+
+    def passes_probe(self, role: str) -> bool:
+        """For /readyz. Whoever replaces disks in turn waits for it, so it also needs every repository to be restored."""
+        return self.takes(role) and not self._context.fence.restoring
 
     @property
     def _in_reach(self) -> int:
-        return len(self._context.config.members) - len(self._context.peers.suspected)
+        context = self._context
+        return len(((context.peers.others - context.peers.suspected) | {context.config.me}).intersection(self._voters.nodes))
+
+    @property
+    def _partial(self) -> bool:
+        return self._context.nodes.copies < len(self._context.nodes.members)
+
+    @property
+    def _voters(self) -> VoterSet:
+        """With more nodes than copies, no quorum speaks for all repositories. Readiness then goes by the one that every
+        request needs."""
+        nodes = self._context.nodes
+        return (self._access.voters or VoterSet.of(nodes.place(REGISTER.key))) if self._partial else VoterSet.of(nodes.members)
+
+    @property
+    def _quorum(self) -> int:
+        return self._voters.majority if self._partial else self._voters.quorum(self._context.config.quorum)
 
     def state(self) -> NodeState:
         context, disk = self._context, self._disk
         config, identity, peers = context.config, context.journal.identity, context.peers
-        view = self._membership.view()
+        view, progress = self._membership.view(), context.transfers.progress
         write_ready = self.ready("write")
         return NodeState(
             config.me,
             config.cluster,
             identity.incarnation,
-            config.write_quorum,
-            config.voters.nodes,
+            self._quorum,
+            self._voters.nodes,
             peers.states(),
             peers.transport.name,
             peers.transport.up,
@@ -94,6 +116,9 @@ class NodeStatus:
             ssh=self.ssh.word,
             host_keys=self._host_keys.public if self._host_keys else (),
             levels=context.journal.levels.current,
+            repositories=progress.voting if progress.version else None,
+            without_quorum=progress.without_quorum,
+            unrestored=context.fence.restoring,
             history_whole=self._backfill.whole,
             clock_skew_s=clock_skew_s(peers, context.clock),
             lfs_missing=self._reconciler.missing,
@@ -116,10 +141,15 @@ class NodeStatus:
             return refusal
         broker = "" if transport.up else f"{transport.name} is unreachable: {transport.detail}"
         if not write_ready:
-            quorum = f"a write needs {context.config.write_quorum} nodes, {self._in_reach} are reachable"
+            of = f"of the voters of {REGISTER}" if self._partial else "nodes"
+            quorum = f"a write needs {self._quorum} {of}, {self._in_reach} are reachable"
             return f"{quorum}; {broker}" if broker else quorum
+        if context.fence.restoring:
+            return f"this node has rejoined, and waits for {self._membership.view().waits_for}"
         if broker and context.peers.on_fallback:
             broker += "; messages go over HTTP"
+        if self._partial and (count := context.transfers.progress.without_quorum):
+            return context.alarms.last or f"no quorum is reachable for {count} of this node's repositories"
         certificate = self._certificate.problem if self._certificate else ""
         bucket = f"lfs_store is not used: {self._bucket.problem}" if self._bucket and self._bucket.problem else ""
         return context.alarms.last or self._access.problem or self.ssh.problem or certificate or bucket or broker

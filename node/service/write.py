@@ -6,11 +6,13 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 
+from node.access.lists import folder_of
 from node.access.rules import Credential, Right, Who, client_of
 from node.maintenance.garbage_collection import obstacle_to_sweep
 from node.maintenance.gc_roots import oldest_kept
 from node.maintenance.read_repair import ReadRepair
-from node.ports.errors import AccessRefused, Busy, NodeError, ReadRefused
+from node.ports.errors import AccessRefused, Busy, HistorySkipped, NodeError, ReadRefused, RepositoryAbsent
+from node.ports.routing import current
 from node.ports.service import Consistency
 from node.protocol.batch import Pending, form
 from node.protocol.change import ChangeKind, Request
@@ -19,6 +21,7 @@ from node.protocol.ids import RefName
 from node.protocol.names import RepositoryName, check_name_level
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.proposal import refusal
+from node.protocol.register import LABELED_MEANWHILE
 from node.replica.context import Context
 from node.replica.records import Records
 from node.replica.registry import Registry
@@ -34,6 +37,10 @@ Admit = Callable[[], Awaitable[object]]
 
 STALE_POLL_S = 1.0
 """How long a large push that looks stale waits for a majority to confirm it."""
+
+
+async def always() -> None:
+    """Admits what the node writes in its own name, whatever the repository's name or state."""
 
 
 class Writes:
@@ -136,36 +143,37 @@ class Writes:
         txn = self._context.entropy.txn_id()
         try:
             self._registry.check()
-            if key is not None and (done := await self._done_before(kind, name, key)) is not None:
+            if key is not None and (done := await self.done_before(kind, name, key)) is not None:
                 return done
             request = Request(
                 txn, actor, self._context.config.me, self._context.clock.wall_ms(), head=head, key=key, parent=parent
             )
             outcome = await self.submit(kind, name, request, admit, after=after)
             if key is not None and outcome.kind is OutcomeKind.REJECTED:
-                return await self._done_before(kind, name, key) or outcome
+                return await self.done_before(kind, name, key) or outcome
         except (Busy, AccessRefused):
             raise
         except NodeError as error:
             return Outcome(OutcomeKind.ABORTED, txn, self._context.config.write_quorum, reason=str(error), sent=False)
         return outcome
 
-    async def _done_before(self, kind: ChangeKind, name: RepositoryName, key: str) -> Outcome | None:
+    async def done_before(self, kind: ChangeKind, name: RepositoryName, key: str) -> Outcome | None:
         """The original outcome of a repeated ``Idempotency-Key``, whichever node decided it."""
         entry = await self._context.journal.find_key(name.key, key)
         if entry is None:
             return None
         txn = next(request.txn for request in entry.change.requests if request.key == key)
-        if entry.change.kind is not kind:
+        if kind is not (ChangeKind.DELETE if entry.change.kind is ChangeKind.LABEL else entry.change.kind):
             return Outcome(OutcomeKind.REJECTED, txn, reason="idempotency key was used for another request", sent=False)
         certificate = entry.certificate
         record = await self._records.find(txn)
         votes = record.votes if record else ()
+        voters = entry.change.voters or (await self._registry.get(name.key)).voters
         return Outcome(
             OutcomeKind.COMMITTED,
             txn,
-            certificate.quorum if certificate else self._context.config.write_quorum,
-            len(self._context.config.voters.nodes),
+            certificate.quorum if certificate else self._context.quorum(name.key, voters),
+            len(voters.nodes),
             votes,
             position=entry.change.position,
             change=entry.change,
@@ -173,6 +181,15 @@ class Writes:
         )
 
     # ------------------------------------------------------------ for pushes too
+
+    async def pushed_with(self, name: RepositoryName, key: str, version: int) -> Outcome | None:
+        """See ``ports.Service``."""
+        journal = self._context.journal
+        written, skipped = await journal.history(name.key, version - 1, 1), await journal.skipped(name.key)
+        done = await self.done_before(ChangeKind.UPDATE, name, key)
+        if done is None and (skipped or not written):
+            raise HistorySkipped(name.key, skipped.start if skipped else version)
+        return done
 
     def check(self, name: RepositoryName) -> None:
         """Raises ``Busy`` if there is no room for another write to wait."""
@@ -190,34 +207,44 @@ class Writes:
         after: int | None = None,
         judged_head: RefName | None = None,
         watch: Stopwatch | None = None,
+        listed: int | None = None,
     ) -> Outcome:
         """``admit`` is called when the turn has come: the client may have lost the right while waiting. ``watch`` has the
         phases of a push, and is in ``queue``. A ``NodeError`` means that nothing was submitted."""
-        config = self._context.config
+        config, catalog = self._context.config, self._context.catalog
         watch = watch or Stopwatch("queue", self._context.clock.now())
         await self._read_repair.back(name.key)
         replica = await self._registry.get(name.key)
         register = replica.register
         if kind is ChangeKind.CREATE:
             check_name_level(name.key, self._context.journal.levels.current.active)
-        if config.me not in register.voters.nodes:
+        if config.me not in register.voters.nodes and not self._context.nodes.listed:
             return Outcome(OutcomeKind.ABORTED, request.txn, reason="this node is no voter of this repository", sent=False)
         if problem := self._disk.refuses(name.key, kind):
             return Outcome(OutcomeKind.ABORTED, request.txn, config.write_quorum, reason=problem, sent=False)
-        created = str(name) if kind is ChangeKind.CREATE else ""
+        created = folder_of(name) if kind is ChangeKind.CREATE else ""
         async with self.limiter.turn(name.key, client_of(request.actor)):
             batch = await self._batcher.join()
             try:
-                await admit()
-                # The deadline starts here: a request that waits for its turn has not been sent to any voter.
-                deadline_at = self._context.clock.now() + config.timing.of(request).prepare_s
-                # Not for longer: meanwhile it keeps a place that others wait for, and what it may do was asked before.
-                patient_until = deadline_at + config.prepare_timeout_s
-                replica = await self._registry.get(name.key)  # again: it may have been closed while the request waited
-                outcome = await replica.submit(
-                    Submitted(kind, request, deadline_at, atomic, created, inline_bytes, patient_until, after, judged_head),
-                    watch,
-                )
+                for stale in (False, True):  # N5: a request that was judged by an older list is judged again
+                    if stale:
+                        await catalog.refresh()
+                        if not ((routed := current()) and routed.via):  # a forwarding node may name the first id
+                            request = replace(request, txn=self._context.entropy.txn_id())
+                    if admit is not always:
+                        listed = await catalog.confirm(name, register.labeled) if catalog.enabled else catalog.version
+                    await admit()
+                    # The deadline starts here: a request that waits for its turn has not been sent to any voter.
+                    deadline_at = self._context.clock.now() + config.timing.of(request).prepare_s
+                    # Not for longer: meanwhile it keeps a place that others wait for, and what it may do was asked before.
+                    patient_until = deadline_at + config.prepare_timeout_s
+                    replica = await self._registry.get(name.key)  # again: it may have been closed while the request waited
+                    details = atomic, created, inline_bytes, patient_until, after, judged_head
+                    outcome = await replica.submit(Submitted(kind, request, deadline_at, *details, listed=listed), watch)
+                    if outcome.reason != LABELED_MEANWHILE or admit is always:
+                        break
+            except RepositoryAbsent:
+                return Outcome(OutcomeKind.REJECTED, request.txn, reason="repository does not exist", sent=False)
             finally:
                 self._batcher.ended(batch)
         return replace(outcome, reason=self._context.peers.explain(outcome.reason)) if outcome.reason else outcome

@@ -45,7 +45,7 @@ def optional(metric: Metric) -> Metric:
     return Metric(metric.name, metric.kind, metric.help, metric.labels, optional=True)
 
 
-GATES = ("writes", "reads", "fetches", "packs", "pages", "connections", "ssh", "lfs")
+GATES = ("writes", "reads", "fetches", "packs", "pages", "connections", "ssh", "lfs", "contents")
 TIMED_ROUTES = ("clone", "push", "rest", "page")
 ROUTES = ("refs", *TIMED_ROUTES, "lfs", "peer", "probe", "unread")
 REFUSALS = (
@@ -58,6 +58,7 @@ GIT_COMMANDS = (
     "multi-pack-index",
     "fsck",
     "merge-base",
+    "log",
     "cat-file",
     "format-patch",
     "archive",
@@ -147,6 +148,12 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
         counter("packs_saved_bytes_total", "Space saved by repacks and sweeps."),
         gauge("history_whole", "1 if this node's disk has all past changes. Take no other disk away while it is 0."),
         optional(gauge("lfs_missing", "Large files that are not on this node's disk yet. Absent until they are counted.")),
+    ),
+    "Placement": (
+        gauge("under_replicated", "Repositories with too few live copies. Each is counted by one node, so add them up."),
+        gauge("moves_pending", "Copies that are still to be made. Each is counted by one node, so add them up."),
+        counter("handovers_total", "Changes of a repository's voters that this node has made."),
+        counter("moved_bytes_total", "Large packs and files that this node has received for repositories that move to it."),
     ),
     "Webhooks, logs and traces": (
         counter("hook_events_total", "Tries to deliver an event, of all hooks together.", told=("ok", "failed")),

@@ -52,7 +52,16 @@ class Readings:
     backfill: Backfill
 
     def __call__(self) -> Iterator[Reading]:
-        for part in (self._writes, self._standing, self._peers, self._trouble, self._disk, self._sizes, self._hooks):
+        for part in (
+            self._writes,
+            self._standing,
+            self._peers,
+            self._trouble,
+            self._disk,
+            self._sizes,
+            self._moves,
+            self._hooks,
+        ):
             yield from part()
 
     def _writes(self) -> Iterator[Reading]:
@@ -66,7 +75,9 @@ class Readings:
     def _standing(self) -> Iterator[Reading]:
         ready = self.status.ready("read")
         yield from each("ready", {"read": ready, "write": self.status.ready("write")})
-        yield Reading("member", 1, (self.membership.view().standing,))
+        yield Reading(
+            "member", 1, ("rejoining" if ready and self.context.fence.restoring else self.membership.view().standing,)
+        )
         levels = self.context.journal.levels.current
         yield from each("level", {"supported": levels.supported, "prepared": levels.prepared, "active": levels.active})
         yield Reading("behind_seconds", self._behind_s() if ready else 0)
@@ -81,7 +92,9 @@ class Readings:
     def _behind_s(self) -> float:
         """A node that is cut off knows of nothing that it lacks. So the time without a majority counts too."""
         config = self.context.config
-        behind_s = max(self.lag_detector.behind_s, self.context.peers.heartbeats.unheard_s(config.voters.majority - 1))
+        behind_s = max(
+            self.lag_detector.behind_s, self.context.peers.heartbeats.unheard_s(len(self.context.nodes.members) // 2)
+        )
         return behind_s if behind_s >= config.suspect_after_s else 0
 
     def _peers(self) -> Iterator[Reading]:
@@ -120,6 +133,13 @@ class Readings:
             yield Reading("repositories_bytes", sizes.bytes)
             if self.context.config.metrics_names:  # W3
                 yield from each("repository_bytes", sizes.largest)
+
+    def _moves(self) -> Iterator[Reading]:
+        transfers = self.context.transfers
+        yield Reading("under_replicated", transfers.progress.under_replicated)
+        yield Reading("moves_pending", sum(transfers.progress.incoming.values()))
+        yield Reading("handovers_total", transfers.handovers)
+        yield Reading("moved_bytes_total", transfers.received_bytes)
 
     def _hooks(self) -> Iterator[Reading]:
         yield from each("hook_events_total", self.hooks.delivery.told)

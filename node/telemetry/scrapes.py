@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from node.common.counts import Histogram
 from node.config import Config
+from node.peers.nodes import Nodes
 from node.telemetry.hardware import hardware
 from node.telemetry.text import Reading, Text
 
@@ -29,7 +30,8 @@ WATCHED_S = 600.0
 class Scrapes:
     """``close`` ends its timer and its threads."""
 
-    def __init__(self, config: Config, sources: Sequence[Source]) -> None:
+    def __init__(self, config: Config, sources: Sequence[Source], nodes: Nodes | None = None) -> None:
+        self._nodes = nodes or Nodes(config)
         self._config = config
         self._loop = asyncio.get_running_loop()
         self._delay = LoopDelay(self._loop)
@@ -62,7 +64,7 @@ class Scrapes:
             self._hardware = looking.result()
 
     def _write(self, readings: list[Reading]) -> bytes:
-        return bytes(Text(readings, self._config.voters.others(self._config.me)))
+        return bytes(Text(readings, self._nodes.others))
 
 
 class LoopDelay:

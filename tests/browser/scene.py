@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.lab import Lab
+from node.command.client import request
 from tests.browser.people import History, Person, edit
 
 SCRIPT = "<img src=x onerror=alert(1)>\"'><script>alert(2)<script>"
@@ -76,8 +77,10 @@ class Scene:
 
 def arrange(cluster: Lab, folder: Path) -> Scene:
     ada, mallory = Person.add(cluster, "ada", admin=True), Person.add(cluster, HOSTILE.partition("/")[0])
-    for name in ("ada/web", "ada/empty", HOSTILE):
+    for name in ("ada/web", "ada/empty", "ada/old", HOSTILE):
         cluster.create(name)
+    assert request(cluster.node(1).url, "PATCH", "/-/trash", body={"days": 7}, timeout_s=60).ok
+    assert request(cluster.node(1).url, "DELETE", "/repos/ada/old").ok
     edit(cluster, {"ada/web": {"public": True, "about": "The shop's front end"}, HOSTILE.lower(): {"about": SCRIPT + "W" * 90}})
     push = ada.push(_ordinary().write(folder / "web"), "ada/web").transaction
     return Scene(cluster, ada, push, mallory.push(_hostile().write(folder / "hostile"), HOSTILE).transaction)

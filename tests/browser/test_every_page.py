@@ -45,6 +45,7 @@ VISITS = {
     "restore": RequestLogEntry(f"/ada/web/restore?ref=refs/heads/topic&to={'1' * 40}", "force push"),
     "push": RequestLogEntry("/-/push/{push}", "committed"),
     "new": RequestLogEntry("/-/new", "Default branch"),
+    "trash": RequestLogEntry("/-/trash", "ada/old"),
     "account": RequestLogEntry("/-/account", "laptop"),
     "settings": RequestLogEntry("/ada/web/settings", "Protected branches"),
     "hostile pushes": RequestLogEntry(f"/{HOSTILE}/pushes", "<script>alert(3)"),

@@ -305,6 +305,7 @@ class Cluster:
         command = [sys.executable, "-P", "-m", "node", "-C", str(self.home), *arguments]
         given = {"COLUMNS": "200", "GITQUORUM_ACCESS": "open", "GITQUORUM_PLAINTEXT": "true"}  # a given broker may be elsewhere
         given["GITQUORUM_JOIN_PACKS"] = "0"  # a join in an earlier test's repository would set off a later test's fault point
+        given["GITQUORUM_TRASH_DAYS"] = "0"  # tests expect a deletion to free the disk
         return run(command, {**kept, **given, **self.settings, **(env or {})}, self.folder, timeout_s, ok)
 
     def status(self) -> dict[str, Any]:

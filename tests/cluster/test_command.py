@@ -75,9 +75,9 @@ def test_up_down_up_and_purge(own: Cluster, work: Work) -> None:
     assert "already up: 3 nodes, no broker: direct transport" in again.err
     assert (again.json()["already_up"], again.json()["started"]) == (True, [])
     assert [own.pid(node) for node in NODES] == pids
-    other = told(_cli(own, "up", "--nodes", "5"), Exit.USAGE)
+    other = told(_cli(own, "up", "--nodes", "2"), Exit.USAGE)
     assert "has 3 nodes" in other
-    assert "only to a new cluster" in other
+    assert "can only grow" in other
     assert "to change its broker" in told(_cli(own, "up", "--broker", "local"), Exit.USAGE)
 
     name = own.create()
@@ -226,7 +226,7 @@ def test_repositories_are_created_listed_shown_and_deleted(rabbitmq: Cluster, wo
     assert "to delete without confirmation use --yes" in told_last(_cli(rabbitmq, "repo", "delete", name), Exit.USAGE)
     assert rabbitmq.agree(name) == 2
     deleted = rabbitmq.cli("repo", "delete", name, "--yes", "--json").json()
-    assert (deleted["deleted"], deleted["version"]) == (True, 3)
+    assert (deleted["deleted"], deleted["version"]) == (True, 4)
     assert name in told(_cli(rabbitmq, "repo", "show", name), Exit.NOT_FOUND)
     assert name in told(_cli(rabbitmq, "repo", "delete", name, "--yes"), Exit.NOT_FOUND)
 
@@ -261,27 +261,29 @@ def test_what_cannot_be_done_is_said_in_one_line_with_its_exit_code(
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_exit_codes_tell_aborted_from_unknown(direct: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_exit_codes_tell_aborted_from_unknown(direct: Cluster, work: Work, capsys: pytest.CaptureFixture[str]) -> None:
     """5: sent, and not known; ``tx show`` tells, once the others are back. 4: certainly not done.
 
     Node 1 owns the ballot of a name that it wrote before (C2): it sends its prepare at once, and hears nothing.
     """
     name = f"command/doubt-{time.monotonic_ns()}"
 
-    def create_here() -> Ran:
+    def edit_here() -> Ran:
         """In this process: a new one may take longer to start than node 1 takes to miss its peers, and then nothing is sent."""
         capsys.readouterr()
         with timed() as seconds:
-            code = main(["-C", str(direct.home), "repo", "create", name, "--node", "1"])
+            code = main(["-C", str(direct.home), "repo", "edit", name, "--default-branch", "main", "--node", "1"])
             said = capsys.readouterr()
             return Ran(code, said.out, said.err, seconds())
 
-    assert create_here().code == Exit.OK
-    direct.cli("repo", "delete", name, "--node", "1", "--yes")
-    direct.agree_on_absence(name)
+    direct.cli("repo", "create", name, "--node", "1")
+    work.commit()
+    work.git("push", direct.url(1, name), "HEAD:main")
+    assert edit_here().code == Exit.OK
+    direct.agree(name)
     direct.pause(2)
     direct.pause(3)
-    doubtful = create_here()
+    doubtful = edit_here()
     line = told(doubtful, Exit.UNKNOWN)
     assert f"gitquorum tx show {doubtful.transaction} --repo {name} --base " in line
     assert doubtful.seconds < 6
@@ -295,7 +297,7 @@ def test_exit_codes_tell_aborted_from_unknown(direct: Cluster, capsys: pytest.Ca
         assert txns_of(direct.history(3, name)[-1]) == [doubtful.transaction]
     else:
         assert shown["outcome"] == "aborted"
-        direct.agree_on_absence(name)
+        assert direct.agree(name) == 3
     direct.agree_on_absence(f"{name}-2")
 
 

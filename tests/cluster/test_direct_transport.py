@@ -194,7 +194,7 @@ async def test_bad_envelopes_are_problems_and_counted(cluster: DirectCluster) ->
     server, receiver = cluster.servers[TWO], cluster.received(TWO)
     good = sealed(claim())
     for kind, body, status in (
-        ("ping", b"[" * 100_000, 413),
+        ("ping", b"[" * 200_000, 413),
         ("mail", b"[" * 100_000, 400),
         ("mail", b"{}", 400),
         ("mail", good.replace(b'"round":1', b'"round":2'), 403),

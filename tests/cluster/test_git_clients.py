@@ -11,6 +11,7 @@ import pytest
 from dulwich import porcelain
 from dulwich.repo import Repo
 
+from node.command.client import request
 from tests.cluster.harness import ABORT_S, DEADLINE_S, NODES, Cluster, Work, git, refs_of, timed, wait
 from tests.kit.wire import ZERO, push
 
@@ -233,10 +234,10 @@ def test_a_repository_is_deleted_and_made_again_with_its_history_kept(direct: Cl
     refused = work.git("push", direct.url(3, name), "HEAD:main", ok=False)
     assert "does not exist" in refused.err
     again = direct.post(3, "/repos", {"repo_id": name})
-    assert (again.status, again.body["version"]) == (201, 4)
+    assert (again.status, again.body["version"]) == (201, 5)
     assert direct.ls_remote(1, name) == {}
     work.git("push", direct.url(2, name), "HEAD:main")
-    assert direct.agree(name) == 5
+    assert direct.agree(name) == 6
     for node in NODES:
         assert direct.disk_refs(node, name) == {"refs/heads/main": oid}
         git("fsck", "--strict", cwd=direct.bare(node, name))
@@ -244,15 +245,16 @@ def test_a_repository_is_deleted_and_made_again_with_its_history_kept(direct: Cl
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_a_creation_without_a_quorum_is_503_and_one_in_doubt_202_with_a_location(direct: Cluster) -> None:
+def test_a_creation_without_a_quorum_is_503_and_a_write_in_doubt_202_with_a_location(direct: Cluster, work: Work) -> None:
     """In doubt is only what was sent: node 1 owns the ballot of a name that it wrote before (C2), so it prepares at once."""
     name = direct.create(1, "doubt")
-    assert direct.cli("repo", "delete", name, "--yes", "--node", "1").code == 0
-    direct.agree_on_absence(name)
+    work.commit()
+    work.git("push", direct.url(1, name), "HEAD:main")
+    direct.agree(name)
     direct.pause(2)
     direct.pause(3)
     with timed() as seconds:
-        unknown = direct.post(1, "/repos", {"repo_id": name})
+        unknown = request(direct.url(1), "PATCH", f"/repos/{name}", body={"head": "refs/heads/main"})
         assert seconds() < DEADLINE_S + ABORT_S + 1
     assert unknown.status == 202, unknown
     assert str(unknown.location).startswith(f"/transactions/{unknown.body['transaction_id']}?repo=")
@@ -271,9 +273,9 @@ def test_a_creation_without_a_quorum_is_503_and_one_in_doubt_202_with_a_location
     direct.resume(3)
     wait(direct.ready, 60, "all well again")
     path = str(unknown.location)
-    wait(lambda: direct.get(2, path).body.get("outcome") in ("committed", "aborted"), 60, "the doubtful creation is settled")
+    wait(lambda: direct.get(2, path).body.get("outcome") in ("committed", "aborted"), 60, "the doubtful write is settled")
     outcome = direct.get(2, path).body["outcome"]
-    assert {direct.get(node, f"/repos/{name}").status for node in NODES} == {200 if outcome == "committed" else 404}
+    assert {direct.get(node, f"/repos/{name}").body["version"] for node in NODES} == {3 if outcome == "committed" else 2}
     assert {direct.get(node, f"/repos/{name}-2").status for node in NODES} == {404}
 
 

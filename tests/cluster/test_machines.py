@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from node.__main__ import main
 from node.command.client import NodeSilent, get, request
 from node.command.local.home import Home
 from node.command.local.machines import init_machines
@@ -17,7 +18,6 @@ from node.command.output import CommandError
 from node.command.status import status
 from node.command.verify import verify
 from tests.cluster.harness import git, wait
-from tests.kit.certificates import certify
 from tests.kit.command_cluster import Recorder, base_port
 
 
@@ -29,17 +29,14 @@ class Machines:
         ports = range(start := base_port(), start + 3)
         self.urls = [f"https://localhost:{port}" for port in ports]
         self.folders = [folder / name for name in init_machines(folder, self.urls, "machines", Recorder())["made"]]
-        files = certify(folder)
-        for each in self.folders:
-            for file in files:
-                shutil.copy(file, each)
+        shutil.copy(self.folders[0] / "ca.pem", folder / "cert.pem")
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
 
-    def start(self, number: int) -> None:
+    def start(self, number: int, **settings: str) -> None:
         folder = self.folders[number]
         command = [sys.executable, "-P", "-m", "node", "serve", "--config", str(folder / "node.toml")]
         with open(folder / "log", "ab") as log:
-            environment = {**os.environ, "GITQUORUM_ACCESS": self._access, "GITQUORUM_HOST": "127.0.0.1"}
+            environment = {**os.environ, "GITQUORUM_ACCESS": self._access, "GITQUORUM_HOST": "127.0.0.1", **settings}
             self._processes[number] = subprocess.Popen(command, stdout=log, stderr=log, cwd=folder, env=environment)
 
     def stop(self, number: int) -> None:
@@ -84,6 +81,17 @@ def test_nodes_on_three_machines_vote_and_catch_up_over_tls(machines: Machines, 
     wait(machines.ready, 60, "the third is back")
     git("clone", "--quiet", f"{machines.urls[2]}/alice/project.git", "clone", cwd=tmp_path, **trusted)
     assert (tmp_path / "clone" / "large").read_bytes() == (work / "large").read_bytes()
+    assert request(machines.urls[0], "POST", "/replicate/ping", body={}).status == 403, "a client is no node"
+
+
+@pytest.mark.slow
+def test_nodes_with_and_without_mutual_tls_work_together_while_none_is_strict(machines: Machines) -> None:
+    machines.close()
+    machines.start(0, GITQUORUM_MUTUAL_TLS="off")
+    machines.start(1, GITQUORUM_MUTUAL_TLS="permissive")
+    wait(machines.ready, 60, "both are ready")
+    for number in (0, 1):
+        assert request(machines.urls[number], "POST", "/repos", body={"repo_id": f"alice/r{number}"}).status == 201
 
 
 @pytest.mark.slow
@@ -96,3 +104,4 @@ def test_a_node_whose_certificate_is_not_accepted_is_not_called_down(
     assert [node["running"] for node in status(home, Recorder())["nodes"]] == [True, True, False]
     with pytest.raises(CommandError, match="its certificate is not accepted"):
         verify(home, None, Recorder())
+    assert main(["-C", str(home.folder), "repo", "create", "alice/project"]) == 0, "the command trusts the folder's own CA"

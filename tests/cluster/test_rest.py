@@ -83,20 +83,20 @@ def test_deletion_is_a_version_and_re_creation_continues_the_history(rabbitmq: C
     work.git("push", "--quiet", rabbitmq.url(2, name), "HEAD:main")
     deleted = call(rabbitmq.url(3), "DELETE", f"/repos/{name}")
     assert deleted.status == 200
-    assert (deleted.json["deleted"], deleted.json["version"]) == (True, 3)
+    assert (deleted.json["deleted"], deleted.json["version"]) == (True, 4)
     for node in NODES:
         problem(get(rabbitmq, node, f"/repos/{name}"), 404, "repository-absent")
         wait(lambda node=node: not rabbitmq.bare(node, name).exists(), 60, "its files are gone")  # type: ignore[misc]
     problem(call(rabbitmq.url(1), "DELETE", f"/repos/{name}"), 404, "repository-absent")
     assert "not found" in work.git("push", rabbitmq.url(1, name), "HEAD:main", ok=False).err
     again = create(rabbitmq, 1, name)
-    assert (again.status, again.json["version"]) == (201, 4)
-    assert rabbitmq.agree(name) == 4
+    assert (again.status, again.json["version"]) == (201, 5)
+    assert rabbitmq.agree(name) == 5
     kinds = [change["kind"] for change in rabbitmq.history(2, name)]
-    assert kinds == ["create", "update", "delete", "create"]
+    assert kinds == ["create", "update", "label", "delete", "create"]
     assert rabbitmq.refs(3, name) == {}
     work.git("push", "--quiet", rabbitmq.url(3, name), "HEAD:main")
-    assert rabbitmq.agree(name) == 5
+    assert rabbitmq.agree(name) == 6
 
 
 def test_a_repeated_idempotency_key_gets_the_same_answer_from_every_node(rabbitmq: Cluster) -> None:

@@ -30,7 +30,13 @@ def test_an_aborted_push_arrives_as_spans_with_a_link_to_its_client(direct: Clus
             "-c", f"http.extraHeader=traceparent: {TRACEPARENT}", "push", direct.url(1, name), "HEAD:main", ok=False
         )
         assert "quorum not reached" in refused.err
-        push = wait(lambda: [span for span in jaeger.spans() if span.name == "update"], 30, "the push's spans arrive")[0]
+
+        def pushes():
+            return [
+                span for span in jaeger.spans() if span.name == "update" and attributes(span)["gitquorum.repository"] == name
+            ]
+
+        push = wait(pushes, 30, "the push's spans arrive")[0]
     about = attributes(push)
     assert (about["gitquorum.outcome"], about["gitquorum.repository"], push.status.code) == ("aborted", name, 2)
     spans = {span.name: span for span in jaeger.spans(trace_id(about["gitquorum.transaction"]))}

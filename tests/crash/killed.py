@@ -12,7 +12,7 @@ import json
 import sys
 
 from bench.catching_up import fingerprint
-from bench.growth.idlers import Idlers, name_of
+from bench.growth.idlers import Idlers, list_idlers, name_of, seed
 from bench.lab import Lab, lab, wait
 from node.command.drill.load import Lane
 from node.command.local import processes
@@ -56,9 +56,11 @@ def run(pushes: int, kills: int, idle: int) -> dict[str, int]:
 def _add_idle(cluster: Lab, count: int) -> None:
     configs = [Config.from_file(node.config) for node in cluster.nodes]
     idlers = Idlers(configs[0].voters)
+    seed(cluster)
     processes.stop(cluster.nodes, TIMEOUT_S)
     for config in configs:
         asyncio.run(idlers.add(config.data_dir, config.me, config.cluster, range(max(count, LANES))))
+        asyncio.run(list_idlers(config, range(max(count, LANES))))
     _start(cluster)
 
 

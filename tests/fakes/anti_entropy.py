@@ -1,12 +1,14 @@
 """``ports.Followed`` and ``ports.Tree`` of the journal in memory. Both outlive their node."""
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
 
 from node.ports.anti_entropy import Bookmark
 from node.ports.journal import Journal
 from node.protocol.hash_tree import Difference, HashTree, Subtree
 from node.protocol.ids import NodeId
 from node.protocol.messages import Summary
+from node.storage.journal.tree import leaves
 
 
 class MemoryFollowed:
@@ -33,18 +35,24 @@ class MemoryTree:
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
-        self._tree, self._incarnation, self._sequence = HashTree(), 0, 0
+        self._trees, self._layout, self._sequence = defaultdict[str, HashTree](HashTree), (0, False), 0
+        self.per_peer = False
+
+    async def roots(self) -> Mapping[str, str]:
+        return {peer: tree.hash() for peer, tree in self._trees.items() if peer}
 
     async def grow(self, limit: int) -> str | None:
-        if (incarnation := self._journal.identity.incarnation) != self._incarnation:
-            self._tree, self._incarnation, self._sequence = HashTree(), incarnation, 0
-        self._sequence, page = await self._journal.summaries(self._sequence, limit)
-        for summary in page:
-            self._tree.put(summary.repository, summary.position)
-        return self._tree.hash() if len(page) < limit else None
+        identity = self._journal.identity
+        if (layout := (identity.incarnation, self.per_peer)) != self._layout:
+            self._trees, self._layout, self._sequence = defaultdict(HashTree), layout, 0
+        self._sequence, page = await self._journal.changed(self._sequence, limit)
+        for held in page:
+            for peer, position in leaves(held, identity.node, self._trees).items() if self.per_peer else [("", held.position)]:
+                self._trees[peer].put(held.repository, position)
+        return self._trees[""].hash() if len(page) < limit else None
 
-    async def subtrees(self, prefixes: Sequence[str]) -> Sequence[Subtree]:
-        return [self._tree.subtree(prefix) for prefix in prefixes]
+    async def subtrees(self, prefixes: Sequence[str], peer: str = "") -> Sequence[Subtree]:
+        return [self._trees[peer].subtree(prefix) for prefix in prefixes]
 
-    async def compare(self, theirs: Sequence[Subtree]) -> Sequence[tuple[list[str], list[Difference]]]:
-        return [self._tree.compare(subtree) for subtree in theirs]
+    async def compare(self, theirs: Sequence[Subtree], peer: str = "") -> Sequence[tuple[list[str], list[Difference]]]:
+        return [self._trees[peer].compare(subtree) for subtree in theirs]

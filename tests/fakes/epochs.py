@@ -1,6 +1,7 @@
 """``ports.Epochs`` in memory, for ``MemoryJournal``. It outlives its node; ``next_start`` begins the next incarnation."""
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+import sys
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from node.protocol.acceptor import AcceptorRecord
@@ -22,6 +23,7 @@ class MemoryEpochs:
         self.member_record = MemberRecord(MemberState.NEW)
         self.seen: Mapping[NodeId, JournalEpoch] = {}
         self._enrolled: dict[NodeId, tuple[int, str]] = {}
+        self.unrestored: set[RepoId] = set()
         self._rows = rows
         self._turn = turn
         self._drop = drop
@@ -29,6 +31,7 @@ class MemoryEpochs:
     def copy_to(self, other: "MemoryEpochs") -> None:
         other.epoch, other.member_record = self.epoch, self.member_record
         other.seen, other._enrolled = dict(self.seen), dict(self._enrolled)
+        other.unrestored = set(self.unrestored)
 
     def next_start(self) -> None:
         """Another process opens the journal."""
@@ -82,6 +85,19 @@ class MemoryEpochs:
     async def keep_seen(self, seen: Mapping[NodeId, JournalEpoch]) -> None:
         await self._turn()
         self.seen = {**self.seen, **seen}
+
+    async def set_unrestored(self, repositories: Collection[RepoId]) -> None:
+        await self._turn()
+        self.unrestored.clear()
+        self.unrestored.update(repositories)
+
+    async def mark_restored(self, repository: RepoId) -> None:
+        await self._turn()
+        self.unrestored.discard(repository)
+
+    async def records_of(self, repositories: Sequence[RepoId], members: VoterSet) -> Mapping[RepoId, HeldRecord | None]:
+        held = {record.repository: record for record in (await self.records("", sys.maxsize, members))[0]}
+        return {repository: held.get(repository) for repository in repositories}
 
     async def records(self, after: str, limit: int, members: VoterSet) -> tuple[Sequence[HeldRecord], bool]:
         await self._turn()

@@ -22,7 +22,7 @@ from dulwich.pack import PackData
 from node.ports.epochs import Origin, Origins
 from node.ports.errors import DiskRefused, NoAnswer, NodeError, PackRefused, PeerUnreachable, RepositoryAbsent, TransportError
 from node.ports.object_checker import Finding, Spend, Suspicion
-from node.ports.object_reader import Export, RemoteArchive
+from node.ports.object_reader import Export, Log, RemoteArchive
 from node.ports.objects import EMPTY_BASE, EMPTY_PACK, PushBase
 from node.ports.transport import Answers, Mailbox, TaggedMessage
 from node.protocol.change import Change, ChangeKind, Needs, PackRef, RefUpdate
@@ -650,13 +650,16 @@ class FakeObjects:
     async def restore_pack(self, name: str, pack: PackRef) -> None:
         self.repositories[name].packs[pack.sha256] = self.staged.pop(pack.sha256)
 
-    def export(self, name: str, wanted: Export | RemoteArchive) -> AsyncGenerator[bytes, None]:
+    def export(self, name: str, wanted: Export | RemoteArchive | Log) -> AsyncGenerator[bytes, None]:
         return self.upload_pack(name, protocol="", request=repr(wanted).encode())
 
     async def size_bytes(self, name: str) -> int:
         if name not in self.repositories:
             raise RepositoryAbsent(f"{name} is not on this disk")
         return sum(len(inline.pack) for inline in self.repositories[name].packs.values())
+
+    def used_share(self) -> float:
+        return 0.0
 
     def free_bytes(self) -> int:
         return self.free

@@ -6,24 +6,26 @@ journal may lose, namely notes and commits for which no caller has waited.
 """
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import takewhile
 
 from node.ports.errors import DamagedPart, DiskRefused, HistorySkipped, JournalDamaged, StorageError
-from node.ports.journal import Changed, Committed, Identity, Loaded, TransactionRecord
+from node.ports.journal import Changed, Committed, Held, Identity, Loaded, TransactionRecord
 from node.protocol.acceptor import AcceptorRecord, CommitOp, Op, PromiseOp, SnapshotOp, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import PackRef
-from node.protocol.ids import NodeId, Position, RepoId, TxnId
+from node.protocol.ids import Ballot, NodeId, Position, RepoId, TxnId
 from node.protocol.lfs import NO_FILES, NO_LOCKS
-from node.protocol.messages import HistoryEntry, InlinePack, Summary
+from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
 from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
 from node.protocol.refs import EMPTY
 from node.protocol.register import NO_PACKS, Register
 from node.protocol.set_aside import SetAside, harder
+from node.service.quotas import stored_bytes
 from node.storage.journal.deferred import Deferred, Notes
 from node.storage.journal.group_commit import LINGER_S, RETRY_S
 from node.storage.journal.writes import check_step
@@ -65,6 +67,7 @@ class MemoryJournal:
         self.followed, self.tree = MemoryFollowed(self), MemoryTree(self)
         self._transactions_max = transactions_max
         self._rows: dict[RepoId, Row] = {}
+        self.files_removed = Counter[str]()
         self._sequence = 0
         self._packs: dict[str, InlinePack] = {}
         self._transactions: dict[TxnId, TransactionRecord] = {}
@@ -179,6 +182,19 @@ class MemoryJournal:
         self._written()
         return verdict, after
 
+    async def depart(self, repository: RepoId, moved: Moved) -> bool:
+        await self.flush()
+        row = self._rows.get(repository) or Row()
+        if row.register and row.register.voters.number > moved.voters.number:
+            return False
+        self.epochs.count()
+        self._sequence += 1
+        record = AcceptorRecord(max(row.record.promised, Ballot(moved.voters.first_round, NodeId(""), 0)))
+        self.files_removed.update(name[:2] for name in (row.register.files if row.register else ()))
+        self._rows[repository] = Row(record, Register(repository, moved.voters), sequence=self._sequence, departure=moved)
+        self._written()
+        return True
+
     async def set_aside(self, repository: RepoId, aside: SetAside) -> None:
         await self._turn()
         row = self._rows.setdefault(repository, Row())
@@ -221,7 +237,7 @@ class MemoryJournal:
         register = row.register or Register(repository, members)
         version = register.position.version
         synced = max(row.synced, min(self._deferred.synced(repository), version))
-        return Loaded(row.record, register, row.aside, synced)
+        return Loaded(row.record, register, row.aside, synced, row.departure)
 
     async def unsynced(self) -> Sequence[tuple[RepoId, int]]:
         self._read_history()
@@ -270,6 +286,11 @@ class MemoryJournal:
         page = [register for register in registers if register.repository > after][:limit]
         return [replace(register, refs=EMPTY, packs=NO_PACKS, files=NO_FILES, locks=NO_LOCKS) for register in page]
 
+    async def sizes(self, repositories: Sequence[RepoId]) -> dict[RepoId, int]:
+        self._read_history()
+        rows = {key: self._rows.get(key) for key in repositories}
+        return {key: stored_bytes(row.register) if row and row.register else 0 for key, row in rows.items()}
+
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
         self._read_history()
         found = [
@@ -293,8 +314,23 @@ class MemoryJournal:
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
         self._read_history()
         newer = sorted((row.sequence, name, row.record.committed) for name, row in self._rows.items() if row.sequence > since)
-        page = newer[:limit]
+        page = [each for each in newer if each[2].version][:limit]
         return page[-1][0] if page else self._sequence, [Summary(name, position) for _, name, position in page]
+
+    async def changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:
+        self._read_history()
+        page = sorted((row.sequence, name) for name, row in self._rows.items() if row.sequence > since)[:limit]
+        return page[-1][0] if page else self._sequence, [self._held(name) for _, name in page]
+
+    async def held(self, after: str, limit: int) -> Sequence[Held]:
+        self._read_history()
+        return [self._held(name) for name in sorted(self._rows) if name > after][:limit]
+
+    def _held(self, name: RepoId) -> Held:
+        row = self._rows[name]
+        return Held(
+            name, row.record.committed, row.register and row.register.voters, bool(row.register and row.register.exists)
+        )
 
     async def inline_pack(self, pack: PackRef) -> InlinePack | None:
         return self._packs.get(pack.sha256)
@@ -315,7 +351,8 @@ class MemoryJournal:
     def _records(self) -> Iterator[tuple[RepoId, AcceptorRecord, VoterSet | None, bool]]:
         self._read_history()
         for name, row in sorted(self._rows.items()):
-            yield name, row.record, row.register.voters if row.register else None, bool(row.aside)
+            record = row.record.at(row.departure.committed) if row.departure else row.record
+            yield name, record, row.register.voters if row.register else None, bool(row.aside)
 
     async def _turn(self) -> None:
         """Lets other tasks run first, as a real write would. It hurries no slow write that is under way."""
@@ -339,7 +376,8 @@ class MemoryJournal:
             raise StorageError("a certificate of another change came with a commit; nothing was written")
         before = row.register or Register(change.repository, change.voters or VoterSet((self._identity.node,)))
         row.register = op.register if isinstance(op, SnapshotOp) else before.applied(change)
-        row.history[change.position.version] = entry
+        self.files_removed.update(name[:2] for name, each in before.files.items() if row.register.files.get(name) != each)
+        row.history[change.position.version], row.departure = entry, None
         row.uses |= {(each.pack.sha256, each.version) for each in row.register.packs.values() if each.version > since}
         if since < change.base.version:
             row.skipped = range(row.skipped.start or since + 1, change.position.version)

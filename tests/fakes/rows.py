@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 
 from node.protocol.acceptor import AcceptorRecord
-from node.protocol.messages import HistoryEntry
+from node.protocol.messages import HistoryEntry, Moved
 from node.protocol.register import Register
 from node.protocol.set_aside import SetAside
 
@@ -21,3 +21,4 @@ class Row:
     sequence: int = 0
     synced: int = 0
     aside: SetAside | None = None
+    departure: Moved | None = None

@@ -7,7 +7,7 @@ An account ``ada`` of ``user`` has the tokens ``ada-read``, ``ada-write`` and ``
 
 import json
 from collections.abc import Mapping
-from datetime import date
+from datetime import UTC, datetime
 from typing import Any
 
 from node.access.records import Name, tag_of
@@ -18,7 +18,7 @@ from node.ports.errors import AccessRefused
 from node.protocol.ids import NodeId
 from node.service.access import EVERYBODY
 
-TODAY = date(2027, 6, 1)
+NOW = datetime(2027, 6, 1, tzinfo=UTC)
 
 
 def access(records: Mapping[str, Mapping[str, Any]]) -> Snapshot:
@@ -48,12 +48,15 @@ class FakeAccess:
         self.open = snapshot is None if open_ is None else open_
         self.snapshot = snapshot or Snapshot()
         self.known = True
-        self.today = TODAY
+        self.now = NOW
 
     async def credential(self, secret: str) -> Credential:
         if secret.startswith("gqo_"):
             return Credential(operator=NodeId("node-1"))
         return Credential.of(secret) if secret else Credential()
+
+    async def resolve(self, name, by):
+        return self.snapshot.lists.resolve(name)
 
     async def ask(self) -> bool:
         return self.known
@@ -61,7 +64,7 @@ class FakeAccess:
     async def decide(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Decision:
         if self.open:
             return Decision(Ruling.ALLOWED, EVERYBODY)
-        return decide(self.snapshot, credential, self.today, right, on)
+        return decide(self.snapshot, credential, self.now, right, on)
 
     async def require(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Who:
         decision = await self.decide(credential, right, on)

@@ -19,7 +19,7 @@ from node.access.snapshot import Snapshot
 from node.access.tokens import Token, added, sha256_of
 from node.protocol.ids import RepoId
 from node.protocol.names import NameRefused
-from tests.kit.access import TODAY, access
+from tests.kit.access import NOW, access
 from tests.kit.answers import Answer, Asked, Server
 
 
@@ -55,7 +55,7 @@ class AccessNode(Server):
                 case "GET", "/repos":
                     return 200, {"repositories": [{"repo_id": name} for name in self.repositories]}, {}
                 case "GET", path if path.endswith("/access"):
-                    roles = roles_of(self.snapshot, RepoId(path[len("/repos/") : -len("/access")]), TODAY)
+                    roles = roles_of(self.snapshot, RepoId(path[len("/repos/") : -len("/access")]), NOW)
                     return 200, {"access": [{"who": who, "may": str(may), "because": why} for who, may, why in roles]}, {}
         except (RecordRefused, NameRefused) as error:
             return 422, {"detail": f"{error}."}, {}
@@ -84,7 +84,7 @@ class AccessNode(Server):
         if old is not None and not wish["rotate"]:
             return 409, {"detail": "There is one already."}, {}
         secret = f"gqt_{next(self._numbers)}"
-        ends = TODAY + timedelta(days=wish["days"]) if wish["days"] else None
+        ends = NOW.date() + timedelta(days=wish["days"]) if wish["days"] else None
         token = Token(sha256_of(secret), wish["may"], ends, by="ada/first" if "/" in holder else "")
-        self._edit({holder: {"tokens": msgspec.to_builtins(added(name, token, old, TODAY))}})
+        self._edit({holder: {"tokens": msgspec.to_builtins(added(name, token, old, NOW))}})
         return 201, {"token": secret, "name": f"{holder}/{name}", "may": token.may, "ends": ends and str(ends)}, {}

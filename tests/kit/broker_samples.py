@@ -17,12 +17,17 @@ from node.protocol.epochs import JournalEpoch, MemberRecord, MemberState
 from node.protocol.hash_tree import Leaf, Subtree
 from node.protocol.ids import ORIGIN, ZERO_OID, Ballot, Digest, NodeId, Oid, RefName, RepoId, TxnId
 from node.protocol.lfs import LargeFile
+from node.protocol.locations import Latest, LatestPage, Locate, Location, Locations
 from node.protocol.messages import (
     Abort,
     AcceptorPage,
     AcceptorRecords,
+    CheckCopy,
     Claim,
     Commit,
+    CopyState,
+    Delegate,
+    Delegated,
     Download,
     DownloadFile,
     Enrol,
@@ -35,6 +40,7 @@ from node.protocol.messages import (
     HookMarkPage,
     HookMarks,
     InlinePack,
+    MakeCopy,
     Message,
     Ping,
     Pong,
@@ -60,6 +66,7 @@ from node.protocol.messages import (
     Vote,
     VoteKind,
 )
+from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.quorum import VoterSet
 
 REPO = RepoId("alice/project")
@@ -128,7 +135,16 @@ EVERY_KIND: tuple[Message, ...] = (
     Stage(REPO, (PACK,), (NODE,)),
     Ping(EPOCH, EPOCH),
     Query(REPO),
+    Locate((REPO,), fresh=True),
+    Locations((Location(REPO, VOTERS, CHANGE.position, True, "Alice/Project", RefName("refs/heads/main"), 0),)),
+    Latest(None, 64),
+    LatestPage(((7, REPO, "Alice/Project", 5),)),
     History(REPO, 0),
+    MakeCopy(REPO, CHANGE.position, (NODE,), 48_000, False),
+    CheckCopy(REPO, CHANGE.position),
+    CopyState(VOTERS, CHANGE.position, ""),
+    Delegate(REPO, ORIGIN, CHANGE.kind, CHANGE.requests[0], PREPARE.packs),
+    Delegated(Outcome(OutcomeKind.COMMITTED, TxnId("tx-1"), 2, 3, (), CHANGE.position, CHANGE, CERTIFICATE)),
     Summaries(0),
     TreeHashes(("", "0a")),
     Transaction(TxnId("tx-1")),

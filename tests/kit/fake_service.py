@@ -15,6 +15,7 @@ from msgspec.structs import asdict
 
 from node.access.edit import TokenExists, edited
 from node.access.log import RecordChange
+from node.access.node_edits import NodeChangeRefused
 from node.access.records import check_name, encode, tag_of, tokens_of
 from node.access.rules import Credential, Right, Ruling
 from node.access.tokens import Token, sha256_of
@@ -23,6 +24,9 @@ from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReach
 from node.ports.journal import TransactionRecord
 from node.ports.levels import MemberLevels, UpgradeState
 from node.ports.lfs import Forked
+from node.ports.nodes import ClusterReport
+from node.ports.quotas import QuotaUsage
+from node.ports.recovery import RecoveryRefused
 from node.ports.service import (
     AccessControl,
     AccessLogPage,
@@ -37,6 +41,7 @@ from node.protocol.certificate import Certificate, SignedVote
 from node.protocol.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.ids import Ballot, NodeId, Position, RefName, RepoId, TxnId, digest_of
 from node.protocol.levels import FINAL
+from node.protocol.locations import Location
 from node.protocol.messages import HistoryEntry
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Base, Outcome, OutcomeKind, VoterReport
@@ -68,6 +73,26 @@ def make_config(tmp_path: Path, **settings: Any) -> Config:
     )
 
 
+class FakeRecovery:
+    async def recover(self, actor, name, *, accept_loss):
+        raise RecoveryRefused("a majority of its voters answers")
+
+
+class FakeNodes:
+    """A cluster without a list of nodes, which refuses every change."""
+
+    def report(self) -> ClusterReport:
+        return ClusterReport(0, None, (), (), 0, settled=True)
+
+    async def survey(self) -> ClusterReport:
+        return self.report()
+
+    async def _refuse(self, *_: object) -> None:
+        raise NodeChangeRefused("the members are fixed")
+
+    add = invite = join = update = remove = set_replicas = _refuse
+
+
 class FakeUpgrades:
     """A cluster that is already at the highest level."""
 
@@ -76,6 +101,18 @@ class FakeUpgrades:
 
     async def finalize(self, level: int) -> UpgradeState:
         return await self.survey()
+
+
+class FakeNames:
+    """``ports.Names``: every request finds its wish fulfilled already."""
+
+    async def trash(self, by, after, limit):
+        return []
+
+    async def rename(self, *_, **__):
+        return None
+
+    undelete = purge = set_trash_days = rename
 
 
 @dataclass
@@ -96,8 +133,12 @@ class FakeService:
     outcomes_at: dict[tuple[TxnId, Base], TransactionRecord] = field(default_factory=dict)
     access_changes: list[RecordChange] = field(default_factory=list)
     access: AccessControl = field(default_factory=lambda: FakeAccess())
+    nodes: FakeNodes = field(default_factory=FakeNodes)
+    recovery: FakeRecovery = field(default_factory=FakeRecovery)
     upgrade: FakeUpgrades = field(default_factory=FakeUpgrades)
+    quotas: "FakeQuotas" = field(default_factory=lambda: FakeQuotas())
     hooks: FakeHooks = field(default_factory=FakeHooks)
+    names: FakeNames = field(default_factory=FakeNames)
     _numbers: "count[int]" = field(default_factory=lambda: count(1))
 
     def state(self) -> NodeState:
@@ -140,7 +181,7 @@ class FakeService:
         parent = await self.read(source, Consistency.LINEARIZABLE)
         return Forked(await self.create(name, by=by, head=parent.head, key=key), parent)
 
-    async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
+    async def delete(self, name: RepositoryName, *, by: Credential, key: str | None, permanent: bool = False) -> Outcome:
         register = self._register(name.key)
         if not register.exists:
             if again := self._original(name.key, key):
@@ -194,7 +235,11 @@ class FakeService:
         since = since if earlier else max(since, self._register(name.key).deleted_at_version)
         return self.entries.get(name.key, [])[since : since + limit]
 
-    async def repositories(self, after: str, limit: int) -> Sequence[Register]:
+    async def where(self, name):
+        of = await self.read(name, Consistency.LINEARIZABLE)
+        return Location(of.repository, of.voters, of.position, True, of.name, of.head, 0), of.voters.nodes
+
+    async def repositories(self, after: str, limit: int, wanted=bool) -> Sequence[Register]:
         self._called("repositories")
         found = sorted(key for key, register in self.registers.items() if register.exists and key > after)
         return [self.registers[key] for key in found[:limit]]
@@ -308,3 +353,8 @@ def committed(txn: TxnId, version: int, rejections: tuple[tuple[RefName, str], .
     votes = tuple(VoterReport(node, "yes") for node in VOTERS.nodes)
     position = Position(version, digest_of(str(version)))
     return Outcome(OutcomeKind.COMMITTED, txn, 2, 3, votes, position, rejections=rejections)
+
+
+class FakeQuotas:
+    async def usage(self, name: str) -> QuotaUsage:
+        return QuotaUsage(1000, None)

@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Self
 
 from node.access.edit import HookAbsent, new_hook
-from node.access.hooks import Hook, hook_name
+from node.access.hooks import Format, Hook, hook_name
 from node.access.rules import Credential
 from node.access.snapshot import Snapshot
 from node.ports.hooks import HookState, NewHook, Reception
@@ -98,7 +98,7 @@ class FakeHooks:
     _CI = Hook("https://ci.example.org/events", ("alice/*",), "alice", 0)
     _DONE = Outcome(OutcomeKind.COMMITTED, TxnId("tx-1"), 2)
 
-    async def add(self, by: Credential, name: str, url: str, repos: Sequence[str]) -> NewHook:
+    async def add(self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None) -> NewHook:
         return NewHook("whsec_c2VjcmV0", new_hook(Snapshot(), hook_name(name), url, repos, "alice", 0), self._DONE)
 
     async def states(self, by: Credential) -> Sequence[HookState]:

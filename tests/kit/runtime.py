@@ -17,13 +17,16 @@ from typing import Any
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from node.access.nodes import NodeList, NodeRecord
 from node.access.rules import Credential
 from node.config import Config, Member
 from node.crypto.keys import Keyring, public_text
 from node.crypto.tls import ServerCertificate
 from node.peers.epochs import SeenEpochs
+from node.peers.nodes import Nodes
 from node.ports.errors import StorageError
 from node.ports.hooks import HookEdges
+from node.ports.nodes import NodeUpdate
 from node.ports.service import Command, Consistency
 from node.protocol.ids import ZERO_OID, NodeId, Oid, RefName, TxnId
 from node.protocol.names import RepositoryName
@@ -107,6 +110,7 @@ class Box:
         self.journal = MemoryJournal(node)
         self.store: Any = DiskObjects(cluster.disks / node, GitLimits(free_bytes_min=0)) if cluster.disks else FakeObjects()
         self.marks = MemoryMarks()
+        self.node_list: NodeList | None = None
         self._disks = 1
         self._runtime: Runtime | None = None
         self._cluster = cluster
@@ -135,11 +139,16 @@ class Box:
         self._entropy = SeededEntropy(f"{self.node} {cluster.epochs}")
         epochs = SeenEpochs(self.journal.epochs)
         config = cluster.config(self.node)
+        nodes, signer = Nodes(config, self.node_list, self._save_nodes), cluster.signers[self.node]
+        if nodes.listed:
+            signer.set_keys(nodes.public_keys, nodes.retired_keys)
+        nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
         runtime = self._runtime = Runtime(
             config,
             clock=self.clock,
             entropy=self._entropy,
-            signer=cluster.signers[self.node],
+            signer=signer,
+            nodes=nodes,
             journal=self.journal,
             store=self.store,
             transport=FakeTransport(cluster.network, self.node, epochs),
@@ -153,6 +162,9 @@ class Box:
         cluster.epochs += 1
         cluster.network.attach(self.node, runtime.serving.on_question, runtime.serving.on_download, epochs)
         await runtime.start()
+
+    async def _save_nodes(self, nodes: NodeList) -> None:
+        self.node_list = nodes
 
     def release(self) -> Runtime:
         """The process, for a test that ends it by itself; the cluster does not any more."""
@@ -175,6 +187,7 @@ class Box:
     def wipe(self) -> None:
         """The disk is lost; the next start finds an empty one."""
         self._disks += 1
+        self.node_list = None
         self.journal = MemoryJournal(self.node, journal=f"journal-of-{self.node}-disk-{self._disks}")
         self.store = FakeObjects()
         self.marks = MemoryMarks()
@@ -205,12 +218,16 @@ class Cluster:
             Member(id=node, url=f"http://127.0.0.1:{port}", public_keys=public[node]) for port, node in enumerate(nodes, 3001)
         )
         self._settings = {"prepare_timeout_s": 10.0, **settings} if disks else settings  # a voter's thread may stall
+        self.added: dict[NodeId, Member] = {}
         self.boxes = {node: Box(self, node) for node in nodes}
 
     def config(self, node: NodeId) -> Config:
         nowhere = Path("/nowhere")
         settings = {"access": "open", **self._settings}
-        return Config(node_id=node, members=self.members, data_dir=nowhere, private_key=nowhere, **settings)
+        members = self.members
+        if node in self.added:
+            members, settings["existing_cluster"] = (*members, *self.added.values()), True
+        return Config(node_id=node, members=members, data_dir=nowhere, private_key=nowhere, **settings)
 
     def __getitem__(self, node: NodeId) -> Box:
         return self.boxes[node]
@@ -230,6 +247,33 @@ class Cluster:
         for box in self.boxes.values():
             if box.up:
                 await box.runtime.stop()
+
+    # ------------------------------------------------------------ what operators do
+
+    async def new_machine(self, **placement: Any) -> tuple[NodeId, NodeRecord]:
+        """Starts a node that is not listed yet."""
+        count, key = len(self.boxes) + 1, Ed25519PrivateKey.generate()
+        node, record = NodeId(f"node-{count}"), NodeRecord(f"http://127.0.0.1:{3000 + count}", (public_text(key),), **placement)
+        self.added[node] = Member(id=node, url=record.url, public_keys=record.public_keys)
+        self.signers[node] = Keyring(node, key, {each.id: each.public_keys for each in self.config(node).members})
+        self.nodes, self.boxes[node] = (*self.nodes, node), Box(self, node)
+        await self[node].start()
+        return node, record
+
+    async def add_node(self, through: NodeId = A, **placement: Any) -> NodeId:
+        """Returns when the new node is active. ``placement``: its zone and weight."""
+        node, record = await self.new_machine(**placement)
+        await self[through].service.nodes.add("operator", node, record)
+        await until(lambda: all(self[each].runtime.nodes.state(node) == "active" for each in (through, node)), 60, 0.05)
+        return node
+
+    async def drain(self, node: NodeId, through: NodeId = A) -> None:
+        await self[through].service.nodes.update("operator", node, NodeUpdate(draining=True))
+
+    async def rebalanced(self, through: NodeId = A, timeout_s: float = 300.0) -> None:
+        async with asyncio.timeout(timeout_s):
+            while not (await self[through].service.nodes.survey()).settled:  # noqa: ASYNC110
+                await asyncio.sleep(1.0)
 
     # ------------------------------------------------------------ what clients do
 

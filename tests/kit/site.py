@@ -71,7 +71,10 @@ class Site:
 
     def _app(self, node: NodeId) -> Any:
         service, config = self.cluster[node].service, self.cluster.config(node)
-        return create_app(service, config, smart_http=SmartHttp(service, config), web=Web(service, config, self.workers[node]))
+        workers = self.workers[node]
+        return create_app(
+            service, config, smart_http=SmartHttp(service, config), web=Web(service, config, workers), rest_workers=workers
+        )
 
     def stranger(self, node: NodeId = A) -> Visitor:
         return Visitor(self.apps[node])

@@ -25,6 +25,7 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=10.0, help="of faults; starting and judging come on top (10)")
     parser.add_argument("--seed", type=int, default=None, help="which faults strike, and what clients want (from the clock)")
     parser.add_argument("--faults", default="all", help=f"all, or some of: {', '.join(kind.name for kind in KINDS)}")
+    parser.add_argument("--placement", action="store_true", help="five nodes, three copies, and the faults add, drain, remove")
     parser.add_argument("--persons", type=int, default=6, help="clients that speak HTTP by themselves (6)")
     parser.add_argument("--git-users", type=int, default=1, help="clients that are stock git (1)")
     parser.add_argument("--ssh-users", type=int, default=0, help="the same over SSH; the cluster is then a closed one (0)")
@@ -49,6 +50,7 @@ def main() -> int:
         options.persons,
         options.git_users,
         ssh_users=options.ssh_users,
+        placement=options.placement,
     )
     began = time.monotonic()
 

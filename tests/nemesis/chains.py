@@ -14,7 +14,7 @@ from typing import Any
 from tests.nemesis.history import Kind, Operation, Outcome, Update, Value, shown
 from tests.nemesis.repository_model import pushed
 
-MAINTENANCE = ("pack", "mark", "sweep")
+MAINTENANCE = ("pack", "mark", "sweep", "handover", "label")
 """Kinds of changes that move no ref, and are no client's operation."""
 
 
@@ -90,6 +90,11 @@ def check_chains(operations: Sequence[Operation], histories: Mapping[int, Sequen
     return found
 
 
+def check_histories(histories: Mapping[int, Sequence[Change]]) -> list[Violation]:
+    """The part that needs no operations. With lists, a recreated name is a new repository whose versions start again."""
+    return _divergence(histories) + replay(max(histories.values(), key=len, default=()))[1]
+
+
 def _divergence(histories: Mapping[int, Sequence[Change]]) -> list[Violation]:
     found = []
     for node, history in histories.items():
@@ -126,6 +131,8 @@ def _applied(state: Value, change: Change) -> tuple[bool, Value]:
             return state is None, ()
         case "delete":
             return state is not None, None
+        case "handover":
+            return not any(request.updates for request in change.requests), state
         case kind if kind in MAINTENANCE:
             return state is not None and not any(request.updates for request in change.requests), state
     for request in change.requests:

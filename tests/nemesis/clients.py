@@ -15,7 +15,7 @@ from typing import Any
 import aiohttp
 
 from api.git.pkt import pkt
-from tests.kit.wire import PUSH_TYPE, packets, push_body, report_of
+from tests.kit.wire import PUSH_TYPE, bands_of, packets, push_body, report_of
 from tests.nemesis.history import History, Kind, Operation, Outcome, Update, Value, refs
 
 TIMEOUT_S = 15.0
@@ -193,6 +193,8 @@ def _of_rest(status: int, headers: Mapping[str, str], data: bytes) -> Told:
 def _of_push(status: int, headers: Mapping[str, str], data: bytes) -> Told:
     if status != 200:
         return _refused(status, data)
+    if b"outcome unknown" in (fatal := bands_of(data)[3]):  # a forwarding node has lost the voter
+        return told_refused(fatal.decode())
     report = report_of(data)
     reasons = sorted({reason for reason in report.refs.values() if reason != "ok"})
     if not reasons:

@@ -28,7 +28,7 @@ import psutil
 from broker.topology import VHOST
 from node.common.fault_points import FaultPoint
 from tests.cluster.brokers import ADMIN
-from tests.nemesis.field import FREE_BYTES_MIN, NODES, Field
+from tests.nemesis.field import FREE_BYTES_MIN, Field
 from tests.nemesis.proxy import BROKER, Link, Way
 
 HOLD_S = (1.0, 5.0)
@@ -53,7 +53,7 @@ class Scene:
     rng: Random
 
     def node(self) -> int:
-        return self.rng.choice(NODES)
+        return self.rng.choice(self.field.members)
 
     async def hold(self, low_s: float = HOLD_S[0], high_s: float = HOLD_S[1]) -> None:
         await asyncio.sleep(self.rng.uniform(low_s, high_s))
@@ -84,8 +84,8 @@ async def kill(scene: Scene) -> int:
 
 
 async def kill_majority(scene: Scene) -> int:
-    """Two or all three die in one moment."""
-    return await _killed(scene, *scene.rng.sample(NODES, scene.rng.choice((2, 2, 3))))
+    """Two or three die in one moment."""
+    return await _killed(scene, *scene.rng.sample(scene.field.members, scene.rng.choice((2, 2, 3))))
 
 
 async def _killed(scene: Scene, *numbers: int) -> int:
@@ -105,7 +105,7 @@ async def pause(scene: Scene) -> int:
 
 
 async def pause_majority(scene: Scene) -> int:
-    return await _paused(scene, *scene.rng.sample(NODES, 2))
+    return await _paused(scene, *scene.rng.sample(scene.field.members, 2))
 
 
 async def _paused(scene: Scene, *numbers: int) -> int:
@@ -248,12 +248,12 @@ async def vanish(scene: Scene) -> int:
 async def _spare_disk(scene: Scene) -> int:
     """A node whose disk may go, or 0. As an operator must, it waits until the others have all history (K10)."""
     number = scene.node()
-    return 0 if await scene.field.lacking_history(set(NODES) - {number}, HISTORY_WAIT_S) else number
+    return 0 if await scene.field.lacking_history(set(scene.field.members) - {number}, HISTORY_WAIT_S) else number
 
 
 def _moved(had: dict[str, int], has: dict[str, int]) -> bool:
     """Whether a node has surely written in between. On a closed cluster one that is cut off lists nothing."""
-    return bool(had and has) and had != has
+    return any(had[name] < has[name] for name in had.keys() & has.keys())
 
 
 async def _rejoined(scene: Scene, number: int, before: int) -> int:
@@ -290,7 +290,7 @@ async def flip(scene: Scene) -> int:
     while time.monotonic() < give_up_at:
         await scene.field.post(number, f"/repair/{name}")
         status, left = await scene.field.get(number, f"/repair/{name}")
-        if status == 200 and not left["found"]:
+        if (status == 200 and not left["found"]) or (status == 404 and scene.field.placed):  # it has moved away
             return struck
         await asyncio.sleep(1)
     raise RuntimeError(f"node-{number} has not repaired {name} ({flipped}) within {REPAIR_TIMEOUT_S:g} s: {left}")
@@ -300,7 +300,7 @@ def _flip(scene: Scene, number: int, name: str) -> str:
     """Where; empty if there was nothing to be had."""
     bare = scene.field.nodes[number].place.data / f"{name}.git"
     files = [path for path in bare.rglob("*") if path.is_file() and _damageable(bare, path.relative_to(bare))]
-    with suppress(FileNotFoundError, ValueError):  # it was just replaced, or is empty
+    with suppress(FileNotFoundError, IndexError, ValueError):  # it was just replaced or moved, or is empty
         path = scene.rng.choice(sorted(files))
         path.chmod(0o600)
         with path.open("r+b") as file:
@@ -333,7 +333,10 @@ async def damage_under_readers(scene: Scene) -> int:
     reading = [asyncio.create_task(_clone(scene, number, name)) for _ in range(READERS)]
     try:
         await asyncio.sleep(scene.rng.uniform(0.0, 0.3))
-        damaged = await asyncio.to_thread(_damage, scene, number, name)
+        try:
+            damaged = await asyncio.to_thread(_damage, scene, number, name)
+        except (FileNotFoundError, IndexError):  # the repository has just moved away
+            return 0
         give_up_at = time.monotonic() + REPAIR_TIMEOUT_S
         while not await _clone(scene, number, name):
             if time.monotonic() > give_up_at:
@@ -507,12 +510,12 @@ async def _cut(scene: Scene, links: list[Link], *ways: Way) -> int:
 async def isolate(scene: Scene) -> int:
     """One node reaches nobody, and nobody it; its broker connection is dead, too."""
     name, *others = _shuffled(scene)
-    return await _cut(scene, scene.field.network.between(name, *others, BROKER), *Way)
+    return await _cut(scene, scene.field.network.between(name, name, *others, BROKER), *Way)
 
 
 async def cut_pair(scene: Scene) -> int:
-    """Two nodes do not reach each other; the third reaches both."""
-    one, other, _ = _shuffled(scene)
+    """Two nodes do not reach each other; the others reach both."""
+    one, other, *_ = _shuffled(scene)
     return await _cut(scene, scene.field.network.between(one, other), *Way)
 
 
@@ -525,12 +528,12 @@ async def cut_broker(scene: Scene) -> int:
 async def one_way(scene: Scene) -> int:
     """One node is heard by nobody, but hears; or is heard, and hears nothing."""
     name, *others = _shuffled(scene)
-    links = scene.field.network.between(name, *others, BROKER)
+    links = scene.field.network.between(name, name, *others, BROKER)
     deaf = scene.rng.random() < 0.5
     before = sum(link.counts["held"] for link in links)
     async with _mended(links):
         for link in links:
-            link.cut(Way.THERE if (link.asker == name) is not deaf else Way.BACK)
+            link.cut(Way.THERE if (link.asked != name) is not deaf else Way.BACK)
         await scene.hold(1.0, 6.0)
     return sum(link.counts["held"] for link in links) - before
 
@@ -538,7 +541,7 @@ async def one_way(scene: Scene) -> int:
 async def delay(scene: Scene) -> int:
     """All that one node says and hears comes late."""
     name, *others = _shuffled(scene)
-    return await _delayed(scene, scene.field.network.between(name, *others), scene.rng.uniform(0.02, 1.0))
+    return await _delayed(scene, scene.field.network.between(name, name, *others), scene.rng.uniform(0.02, 1.0))
 
 
 async def delay_broker(scene: Scene) -> int:
@@ -567,7 +570,7 @@ async def reset(scene: Scene) -> int:
 
 
 def _shuffled(scene: Scene) -> list[str]:
-    names = [f"node-{number}" for number in NODES]
+    names = [f"node-{number}" for number in scene.field.members]
     scene.rng.shuffle(names)
     return names
 

@@ -1,4 +1,4 @@
-"""The field of battle: three node processes, a RabbitMQ of their own, and between them a network that can be cut.
+"""The field of battle: node processes, a RabbitMQ of their own, and between them a network that can be cut.
 
 Each node has its data on a file system of its own (ext4 on a loop device) where that is allowed, so that one disk can be full;
 and a wall clock of its own (``wall_clock.c``, preloaded) where there is a C compiler. Every process is known by its id, and is
@@ -8,6 +8,7 @@ ended by it.
 import asyncio
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -15,7 +16,7 @@ import sys
 import time
 from collections.abc import Collection, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
@@ -24,12 +25,14 @@ import aiohttp
 
 from broker.topology import OPERATOR, VHOST, definitions
 from node.command.credential_store import CredentialStore
-from node.command.local.home import Cluster, Home, NodePlace
-from node.command.local.init import init, set_transport
+from node.command.local import shared_keys
+from node.command.local.home import SSH_ABOVE, Cluster, Home, NodePlace, write_private_text
+from node.command.local.init import init, make_files, settings_toml
 from node.command.local.processes import node_command, node_environment
 from node.command.local.rabbitmq import PrivateRabbitmq, server_script
 from node.crypto.host_keys import read_host_keys
 from node.protocol.ids import NodeId
+from node.text.files import read_toml
 from tests.cluster.brokers import ADMIN, rabbitmqctl
 from tests.cluster.harness import free_port_range
 from tests.cluster.management import Management, word
@@ -45,7 +48,11 @@ MAINTENANCE = {
 }
 """Packs are joined and deleted all the time, bitmaps are made, and history is old after 17 s."""
 
-NODES = (1, 2, 3)
+NODES, PLACED_NODES = (1, 2, 3), (1, 2, 3, 4, 5)
+REPLICAS = 3
+NUMBERS_MAX = 60
+"""Nodes in one run, including removed ones. Each keeps a dozen ports."""
+RECENT = 10
 WIPES_MAX = 100
 READY_TIMEOUT_S = 180.0
 BROKER_TIMEOUT_S = 180.0
@@ -78,6 +85,7 @@ class Node:
 
     number: int
     place: NodePlace
+    key: str
     process: subprocess.Popen[bytes] | None = None
     paused: bool = False
     mounted: bool = False
@@ -124,10 +132,18 @@ class Field:
     """With accounts, and so with SSH."""
     token: str = ""
     """An admin's, once there is one."""
+    placed: bool = False
+    """With five nodes, the lists enabled, and three copies of each repository."""
 
     def __post_init__(self) -> None:
         self.folder.mkdir(parents=True, exist_ok=True)
-        self.network = Network(f"node-{number}" for number in NODES)
+        self.members: tuple[int, ...] = PLACED_NODES if self.placed else NODES
+        self.draining = 0
+        self.urls: dict[int, str] = {}
+        self.ssh_urls: dict[int, str] = {}
+        self.hands = {hand: asyncio.Lock() for hand in ("nodes", "wires", "members")}
+        """Each is held while one of its faults strikes."""
+        self.network = Network(f"node-{number}" for number in self.members)
         self.rabbit = PrivateRabbitmq(self.folder / "broker")
         self.session: aiohttp.ClientSession | None = None
         self._home = Home(self.folder / "cluster")
@@ -141,18 +157,20 @@ class Field:
         self._cluster = await asyncio.to_thread(self._make)
         if self.clocks:
             await asyncio.to_thread(self._build_clock)
-        self.nodes = {number: Node(number, self._cluster.node(str(number))) for number in NODES}
+        for number, member in zip(self.members, read_toml(self._cluster.nodes[0].config)["members"], strict=True):
+            self.nodes[number] = Node(number, self._cluster.node(str(number)), member["public_keys"][0])
         await self.broker_start()
-        await self.network.open(lambda name: self._amqp_port if name == BROKER else self._cluster.node(name).port)
+        await self.network.open(self._port_of)
         for node in self.nodes.values():
-            self._configure(node)
-            self.set_clock(node.number, 0)
-            if self.disks:
-                await asyncio.to_thread(self._mount, node)
-        for number in NODES:
+            await self._prepare(node)
+            self._publish(node)
+        for number in self.members:
             await self.start(number, wait=False)
-        for number in NODES:
+        for number in self.members:
             await self.ready(number)
+        async with asyncio.timeout(READY_TIMEOUT_S):
+            while self.placed and (await self.ask(1, "PATCH", "/-/nodes", {}, {"replicas": REPLICAS}))[0] != 200:  # noqa: ASYNC110
+                await asyncio.sleep(0.5)
         if self.closed:
             await self._admit()
 
@@ -163,7 +181,7 @@ class Field:
         async with asyncio.timeout(READY_TIMEOUT_S):
             while not self.token:
                 await asyncio.sleep(0.5)
-                await self._ask(1, "PATCH", "/access", {}, {"ada": record})
+                await self.ask(1, "PATCH", "/access", {}, {"ada": record})
                 status, made = await self.post(1, "/tokens", wish)
                 self.token = made["token"] if status == 201 else ""
         host_keys = read_host_keys(self.nodes[1].place.folder / "ssh.key")
@@ -183,19 +201,85 @@ class Field:
 
     def _make(self) -> Cluster:
         access = "tokens" if self.closed else "open"
-        return init(self._home, nodes=len(NODES), base_port=free_port_range(len(NODES)), name="nemesis", access=access)
+        count = len(self.members)
+        return init(self._home, nodes=count, base_port=free_port_range(count), name="nemesis", access=access)
+
+    def _port_of(self, name: str) -> int:
+        return self._amqp_port if name == BROKER else self.nodes[number_of(name)].place.port
+
+    async def _prepare(self, node: Node) -> None:
+        self._configure(node)
+        self.set_clock(node.number, 0)
+        if self.disks:
+            await asyncio.to_thread(self._mount, node)
+
+    def _publish(self, node: Node) -> None:
+        self.urls[node.number] = node.url
+        self.ssh_urls[node.number] = f"ssh://git@127.0.0.1:{node.place.port + SSH_ABOVE}"
 
     def _configure(self, node: Node) -> None:
-        """It sees its peers and the broker through its own links."""
-        text = node.place.config.read_text()
-        for peer in self.nodes.values():
-            if peer is not node:
-                port = self.network.link(node.name, peer.name).port
-                text = text.replace(f'url = "{peer.url}"', f'url = "http://127.0.0.1:{port}"')
-        node.place.config.write_text(text)
-        port = self.network.link(node.name, BROKER).port
-        password = self.passwords[node.name]
-        set_transport(node.place.config, f"amqp://{quote(node.name)}:{password}@127.0.0.1:{port}/{quote(VHOST, safe='')}")
+        """From its next start, it sees the present members and the broker through its own links."""
+
+        def member(peer: Node) -> dict[str, Any]:
+            url = peer.url if peer is node else f"http://127.0.0.1:{self.network.link(node.name, peer.name).port}"
+            return {"id": peer.name, "url": url, "public_keys": [peer.key]}
+
+        settings = read_toml(node.place.config)
+        for name in ("replicas", "trash_days"):  # either would enable the lists
+            settings.pop(name, None)
+        port, password = self.network.link(node.name, BROKER).port, self.passwords[node.name]
+        settings |= {
+            "transport": "amqp",
+            "amqp_url": f"amqp://{quote(node.name)}:{password}@127.0.0.1:{port}/{quote(VHOST, safe='')}",
+            "existing_cluster": len(self.nodes) > len(PLACED_NODES),
+            "members": [member(self.nodes[number]) for number in sorted({*self.members, node.number})],
+        }
+        write_private_text(node.place.config, settings_toml(settings, "the nemesis"))
+
+    async def new_machine(self) -> Node:
+        """Starts a node that is not listed yet."""
+        number, first = len(self.nodes) + 1, self.nodes[1].place
+        place = self._home.place(f"node-{number}", free_port_range(1))
+        node = self.nodes[number] = Node(number, place, make_files(place))
+        shared_keys.complete((first.folder, place.folder))
+        own = {"node_id": place.id, "port": place.port, "ssh_port": place.port + SSH_ABOVE, "metrics_port": place.metrics_port}
+        settings = {name: own.get(name, value) for name, value in read_toml(first.config).items()}
+        write_private_text(place.config, settings_toml(settings, "the nemesis"))
+        await self.network.add(node.name, self._port_of)
+        await self._prepare(node)
+        await self.start(number, wait=False)
+        return node
+
+    def listed_url(self, node: Node) -> str:
+        return f"http://127.0.0.1:{self.network.link(node.name, node.name).port}"
+
+    def enlist(self, number: int) -> None:
+        """Clients and faults use it from now on."""
+        self.members = (*self.members, number)
+        self._publish(self.nodes[number])
+        for member in self.members:
+            self._configure(self.nodes[member])
+
+    def sign_without(self, number: int) -> None:
+        """A removed node's key is no operator's."""
+        self._home.save(replace(self._cluster, nodes=tuple(self.nodes[each].place for each in self.members if each != number)))
+        self._wallet = CredentialStore(self._home)
+
+    async def retire(self, number: int) -> None:
+        """Ends a removed node, and destroys its disk."""
+        node = self.nodes[number]
+        self.members = tuple(each for each in self.members if each != number)
+        del self.urls[number], self.ssh_urls[number]
+        await self.kill(number)
+        node.process = None
+        await self.network.remove(node.name)
+        await self._unmount(node)
+        (node.place.folder / "disk").unlink(missing_ok=True)
+
+    async def _unmount(self, node: Node) -> None:
+        if node.mounted:
+            await asyncio.to_thread(subprocess.run, ["umount", "--lazy", str(node.place.data)], check=True)
+            node.mounted = False
 
     async def close(self) -> None:
         """End everything; returns when nothing of it runs."""
@@ -204,9 +288,7 @@ class Field:
         await self.network.close()
         await asyncio.to_thread(self._broker_end)
         for node in self.nodes.values():
-            if node.mounted:
-                await asyncio.to_thread(subprocess.run, ["umount", str(node.place.data)], check=True)
-                node.mounted = False
+            await self._unmount(node)
 
     def _end(self, node: Node) -> None:
         if node.process is not None:
@@ -296,12 +378,12 @@ class Field:
 
     async def get(self, number: int, path: str, **headers: str) -> tuple[int, Any]:
         """Status and JSON; status 0 if nobody answers."""
-        return await self._ask(number, "GET", path, headers)
+        return await self.ask(number, "GET", path, headers)
 
     async def post(self, number: int, path: str, body: Any = None) -> tuple[int, Any]:
-        return await self._ask(number, "POST", path, {}, body)
+        return await self.ask(number, "POST", path, {}, body)
 
-    async def _ask(self, number: int, method: str, path: str, headers: Mapping[str, str], body: Any = None) -> tuple[int, Any]:
+    async def ask(self, number: int, method: str, path: str, headers: Mapping[str, str], body: Any = None) -> tuple[int, Any]:
         if self.session is None:
             self.session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=15))
         named = {name.replace("_", "-"): value for name, value in headers.items()}
@@ -322,7 +404,7 @@ class Field:
         """Waits until every node uses the broker. Returns those that do not in time: their pushes would not show it."""
         give_up_at = time.monotonic() + patience_s
         while True:
-            seen = {number: ((await self.get(number, "/health"))[1] or {}).get("broker") or {} for number in self.nodes}
+            seen = {number: ((await self.get(number, "/health"))[1] or {}).get("broker") or {} for number in self.members}
             left = [number for number, broker in seen.items() if broker.get("state") != "up" or broker.get("fallback")]
             if not left or time.monotonic() > give_up_at:
                 return left
@@ -338,9 +420,14 @@ class Field:
             await asyncio.sleep(0.3)
 
     async def versions(self, number: int) -> dict[str, int]:
-        """Of every repository, by the node's own knowledge."""
+        """By the node's own knowledge: of every repository, or with placement of the recent ones that it votes on."""
         _, page = await self.get(number, "/repos?limit=1000")
-        return {each["repo_id"]: each["version"] for each in page["repositories"]} if page else {}
+        found = {each["repo_id"]: each["version"] for each in (page or {}).get("repositories", ())}
+        if not self.placed:
+            return found
+        recent = sorted(found, key=lambda name: int(re.sub(r"\D", "", name) or 0))[-RECENT:]
+        places = [(await self.get(number, f"/repos/{name}/voters"))[1] or {} for name in recent]
+        return {each["id"]: each["version"] for each in places if f"node-{number}" in each.get("voters", ())}
 
     # ------------------------------------------------------------ disks
 
@@ -416,14 +503,18 @@ class Field:
         """Made once."""
         file = self.folder / "passwords.json"
         if not file.exists():
-            names = (*(f"node-{number}" for number in NODES), OPERATOR, ADMIN)
+            names = (*(f"node-{number}" for number in range(1, NUMBERS_MAX + 1)), OPERATOR, ADMIN)
             file.write_text(json.dumps({name: os.urandom(12).hex() for name in names}))
         found: dict[str, str] = json.loads(file.read_text())
         return found
 
     def _definitions(self) -> dict[str, Any]:
         """The real ones, and an administrator for the faults."""
-        data = definitions([NodeId(f"node-{number}") for number in NODES], self.passwords, 1000)
+        data = definitions([NodeId(f"node-{number}") for number in self.members], self.passwords, 1000)
+        if self.placed:  # the broker may be down when a node is added
+            names = [NodeId(f"node-{number}") for number in range(1, NUMBERS_MAX + 1)]
+            full = definitions(names, self.passwords, 1000)
+            data |= {part: full[part] for part in ("users", "permissions", "topic_permissions", "parameters")}
         (admin,) = definitions([NodeId(ADMIN)], {ADMIN: self.passwords[ADMIN]}, 0)["users"]
         data["users"].append({**admin, "tags": ["administrator"], "limits": {}})
         data["permissions"].append({"user": ADMIN, "vhost": VHOST, "configure": ".*", "write": ".*", "read": ".*"})
@@ -465,6 +556,10 @@ class Field:
 
 def _serves(status: int, body: Any) -> bool:
     return status == 200 or (status == 503 and body["type"].endswith("access-unknown"))
+
+
+def number_of(name: str) -> int:
+    return int(name.removeprefix("node-"))
 
 
 def port_of(url: str) -> int:

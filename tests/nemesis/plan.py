@@ -1,7 +1,8 @@
 """Which fault strikes when: drawn from a seed. The choice is the same every time, real time is not.
 
 Two hands strike, one at nodes and their disks, one at broker and network, so that a node may die while the network is cut. Each
-takes its kinds from a shuffled deck, which is shuffled again when it is empty: in a short run no kind is forgotten.
+takes its kinds from a shuffled deck, which is shuffled again when it is empty: in a short run no kind is forgotten. With
+placement, a third hand changes the members.
 """
 
 import asyncio
@@ -13,9 +14,11 @@ from random import Random
 
 from tests.nemesis.faults import KINDS, Kind, Scene
 from tests.nemesis.field import Field
+from tests.nemesis.members import MEMBER_KINDS
 
 PAUSE_S = (1.0, 5.0)
 """Of a hand between two faults, in which clients may find out that all is well."""
+MEMBERS_PAUSE_S = (5.0, 20.0)
 
 EXTRA_S = 180.0
 """How much longer a run may go on for kinds that did not strike."""
@@ -38,10 +41,11 @@ class Tally:
 
 def chosen(names: Sequence[str], place: Field) -> tuple[list[Kind], list[str]]:
     """The kinds that are wanted and possible here; and why others are not."""
-    wanted = [kind for kind in KINDS if "all" in names or kind.name in names]
-    unknown = set(names) - {"all"} - {kind.name for kind in KINDS}
+    known = (*KINDS, *MEMBER_KINDS) if place.placed else KINDS
+    wanted = [kind for kind in known if "all" in names or kind.name in names]
+    unknown = set(names) - {"all"} - {kind.name for kind in known}
     if unknown:
-        raise ValueError(f"no such fault: {', '.join(sorted(unknown))}; there are {', '.join(kind.name for kind in KINDS)}")
+        raise ValueError(f"no such fault: {', '.join(sorted(unknown))}; there are {', '.join(kind.name for kind in known)}")
     reasons = {
         "disks": "" if place.disks else "needs root, mkfs.ext4 and loop devices",
         "clocks": "" if place.clocks else "needs a C compiler, for wall_clock.c",
@@ -72,11 +76,12 @@ async def strike(
                 return
             if tally.fired[kind.name]:
                 continue
-        await asyncio.sleep(rng.uniform(*PAUSE_S))
+        await asyncio.sleep(rng.uniform(*(MEMBERS_PAUSE_S if hand == "members" else PAUSE_S)))
         began = time.monotonic()
         tally.tried[kind.name] += 1
         try:
-            effect = await kind.act(Scene(place, Random(f"{seed}/{kind.name}/{tally.tried[kind.name]}")))
+            async with place.hands[hand]:
+                effect = await kind.act(Scene(place, Random(f"{seed}/{kind.name}/{tally.tried[kind.name]}")))
         except RuntimeError as error:  # the cluster did not come back from it: what was seen until now is judged all the same
             tally.broken.append(f"{kind.name}: {error}")
             say(tally.broken[-1])

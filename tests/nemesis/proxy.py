@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from enum import Enum
+from functools import partial
 
 CHUNK_BYTES = 64 * 1024
 CONNECT_TIMEOUT_S = 5.0
@@ -188,6 +189,20 @@ class Network:
                     self.links.append(Link(asker, asked, lambda asked=asked: target(asked)))  # type: ignore[misc]
         for link in self.links:
             await link.listen()
+
+    async def add(self, name: str, target: Callable[[str], int]) -> None:
+        """One more node. Its link to itself serves the peers that know it only from the list of nodes."""
+        pairs = [*((name, asked) for asked in (*self.nodes, name, BROKER)), *((asker, name) for asker in self.nodes)]
+        self.nodes = (*self.nodes, name)
+        for asker, asked in pairs:
+            link = Link(asker, asked, partial(target, asked))
+            await link.listen()
+            self.links.append(link)
+
+    async def remove(self, name: str) -> None:
+        """Its ports stay reserved, because peers may still try them."""
+        self.nodes = tuple(node for node in self.nodes if node != name)
+        await self.gone(name)
 
     async def close(self) -> None:
         for link in self.links:

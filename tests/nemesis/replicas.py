@@ -6,22 +6,23 @@ First by HTTP, of nodes that run; then on their disks, when they have ended.
 import asyncio
 import subprocess
 import time
-import tomllib
 from base64 import b64decode
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+import msgspec
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
 from node.protocol.certificate import Certificate, SignedVote
+from node.protocol.handover import Handover
 from node.protocol.ids import Ballot, Digest, NodeId, Position, RepoId
 from node.protocol.quorum import VoterSet
 from tests.cluster.harness import GIT, git_environment, refs_of
 from tests.nemesis.chains import Change
-from tests.nemesis.field import NODES, Field
+from tests.nemesis.field import REPLICAS, Field, number_of
 from tests.nemesis.history import ZERO, Operation, Outcome
 
 SETTLED_TIMEOUT_S = 60.0
@@ -46,6 +47,8 @@ class Replica:
     refs: dict[str, str]
     changes: list[Change]
     certificates: list[dict[str, Any] | None]
+    handovers: dict[int, Handover]
+    """By version."""
 
 
 @dataclass
@@ -53,6 +56,7 @@ class Look:
     """What was found; ``corrupt`` is in words."""
 
     replicas: dict[str, dict[int, Replica]] = field(default_factory=dict)
+    folders: dict[str, str] = field(default_factory=dict)
     corrupt: list[str] = field(default_factory=list)
     unequal: list[str] = field(default_factory=list)
     certificates: int = 0
@@ -68,7 +72,7 @@ async def settled(field_: Field, repositories: Iterable[str]) -> list[str]:
     while left and time.monotonic() < give_up_at:
         still = []
         for name in left:
-            found = [(await field_.get(number, f"/repos/{name}/replicas", **LOCAL))[1] or {} for number in NODES]
+            found = [(await field_.get(number, f"/repos/{name}/replicas", **LOCAL))[1] or {} for number in field_.members]
             stand[name] = [
                 [(each["node_id"], each["state"], each["version"], each["applied"]) for each in one.get("replicas", [])]
                 for one in found
@@ -79,16 +83,22 @@ async def settled(field_: Field, repositories: Iterable[str]) -> list[str]:
         if left:
             await asyncio.sleep(0.5)
     behind = [f"{name} is not current everywhere after {SETTLED_TIMEOUT_S:g} s: {stand[name]}" for name in left]
-    lacking = await field_.lacking_history(NODES, HISTORY_TIMEOUT_S)
+    lacking = await field_.lacking_history(field_.members, HISTORY_TIMEOUT_S)
     return behind + [f"node-{number} lacks history after {HISTORY_TIMEOUT_S:g} s" for number in lacking]
 
 
 async def look(field_: Field, repositories: Iterable[str]) -> Look:
     """At what every running node holds."""
     seen = Look()
-    keys = _keys(field_)
+    keys = {node.name: [node.key] for node in field_.nodes.values()}
     for name in repositories:
-        replicas = {number: await _replica(field_, number, name) for number in NODES}
+        status, where = await field_.get(field_.members[0], f"/repos/{name}/voters")
+        if status != 200 or len(where["voters"]) != REPLICAS or where["voters"] != where["target"]:
+            seen.unequal.append(f"{name} is not where it belongs: {where}")
+        if status != 200:
+            continue
+        seen.folders[name] = f"{where['id']}.git"
+        replicas = {number: await _replica(field_, number, name) for number in map(number_of, where["voters"])}
         seen.replicas[name] = {number: each for number, each in replicas.items() if each is not None}
         if missing := [number for number, each in replicas.items() if each is None]:
             seen.unequal.append(f"{name} is not served by {missing}")
@@ -98,7 +108,7 @@ async def look(field_: Field, repositories: Iterable[str]) -> Look:
         if len(states) > 1:
             seen.unequal.append(f"{name} differs: {states}")
         for number, each in seen.replicas[name].items():
-            await asyncio.to_thread(_certified, seen, keys, name, number, each)
+            await asyncio.to_thread(_certified, seen, keys, name, number, each, VoterSet.of(where["voters"]))
     return seen
 
 
@@ -122,21 +132,17 @@ async def _replica(field_: Field, number: int, name: str) -> Replica | None:
         {each["name"]: each["oid"] for each in table["refs"]},
         [Change.of_json(each) for each in found],
         [each["certificate"] for each in found],
+        {each["version"]: msgspec.convert(each["handover"], Handover) for each in found if each["kind"] == "handover"},
     )
 
 
 # ---------------------------------------------------------------- certificates
 
 
-def _keys(field_: Field) -> Mapping[str, Sequence[str]]:
-    config = tomllib.loads(field_.nodes[1].place.config.read_text())
-    return {member["id"]: member["public_keys"] for member in config["members"]}
-
-
-def _certified(seen: Look, keys: Mapping[str, Sequence[str]], name: str, number: int, replica: Replica) -> None:
+def _certified(seen: Look, keys: Mapping[str, Sequence[str]], name: str, number: int, replica: Replica, last: VoterSet) -> None:
     """Checked offline, with nothing but public keys, and by OpenSSL: nodes verify with libsodium. A change that was learned by
     inference has no certificate until it is needed."""
-    voters = VoterSet.of(NodeId(node) for node in keys)
+    voters = next((each.old for each in replica.handovers.values()), last)
 
     def verify(node: NodeId, message: bytes, signature: bytes) -> bool:
         for key in keys.get(node, ()):
@@ -148,16 +154,23 @@ def _certified(seen: Look, keys: Mapping[str, Sequence[str]], name: str, number:
         return False
 
     for change, data in zip(replica.changes, replica.certificates, strict=True):
+        deciders = voters
+        if handover := replica.handovers.get(change.version):
+            if objection := handover.objection(voters):
+                seen.corrupt.append(f"handover of {name} version {change.version} on node-{number}: {objection}")
+            voters = handover.new
         if data is None:
             seen.certificates_missing += 1
             continue
         seen.certificates += 1
         certificate = _certificate(data)
-        flaw = certificate.flaw(voters, verify)
+        flaw = certificate.flaw(deciders, verify)
         if (certificate.position.version, certificate.position.digest) != (change.version, change.digest):
             flaw = "it is of another change"
         if flaw:
             seen.corrupt.append(f"certificate of {name} version {change.version} on node-{number}: {flaw}")
+    if voters.nodes != last.nodes:
+        seen.corrupt.append(f"the history of {name} on node-{number} leads to {voters.nodes}, not to {last.nodes}")
 
 
 def _certificate(data: Mapping[str, Any]) -> Certificate:
@@ -184,7 +197,7 @@ def look_at_disks(field_: Field, seen: Look, acknowledged: Mapping[str, set[str]
     """When all nodes have ended. ``acknowledged``: oids that must be readable, with all that they refer to."""
     for name, replicas in seen.replicas.items():
         for number, replica in replicas.items():
-            bare = field_.nodes[number].place.data / f"{name}.git"
+            bare = field_.nodes[number].place.data / seen.folders[name]
             seen.corrupt += [
                 f"{name} on node-{number}: {what}" for what in _flaws(bare, replica, acknowledged.get(name, set()))
             ]

@@ -11,13 +11,13 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from node.command.local.home import SSH_ABOVE
 from tests.nemesis import replicas
-from tests.nemesis.chains import Fault, Violation, check_chains
+from tests.nemesis.chains import Fault, Violation, check_chains, check_histories
 from tests.nemesis.clients import Client, Recorder
-from tests.nemesis.field import NODES, Field
+from tests.nemesis.field import Field
 from tests.nemesis.history import History, Kind, Operation, Outcome
 from tests.nemesis.linearizability import CONFIGURATIONS_MAX, Finding, Verdict, check
+from tests.nemesis.members import unfinished_moves
 from tests.nemesis.plan import Tally, chosen, strike
 from tests.nemesis.repository_model import RepositoryModel, calls_of
 from tests.nemesis.workload import GitUser, Person, Town, sweep
@@ -58,6 +58,7 @@ class Summary:
     local_reads: int = 0
     reads_failed: int = 0
     repositories: int = 0
+    handovers: int = 0
     write_availability: float = 0.0
     """Acknowledged writes, of those that reached a node and were not rejected for a reason of their own."""
     read_availability: float = 0.0
@@ -99,11 +100,15 @@ class Wish:
     configurations_max: int = CONFIGURATIONS_MAX
     ssh_users: int = 0
     """With any, the cluster is closed."""
+    placement: bool = False
+
+    def has_one_history(self, name: str) -> bool:
+        return not (self.placement and name.startswith("churn/"))
 
 
 async def run(wish: Wish, say: Say) -> Summary:
     """Do it; everything that was started is ended when this returns, or raises."""
-    place = Field(wish.folder, closed=bool(wish.ssh_users))
+    place = Field(wish.folder, closed=bool(wish.ssh_users), placed=wish.placement)
     kinds, impossible = chosen(wish.faults, place)
     summary = Summary(wish.seed, _git_commit(), faults_not_possible=impossible)
     for each in impossible:
@@ -115,25 +120,26 @@ async def run(wish: Wish, say: Say) -> Summary:
         say(f"seed {wish.seed}, {wish.seconds:g} s, {len(kinds)} kinds of faults, data in {wish.folder}")
         await place.open()
         recorder.authorization = place.authorization
-        say("three nodes and a broker run")
+        say(f"{len(place.members)} nodes and a broker run")
         began = time.monotonic()
         await _storm(wish, place, kinds, town, recorder, tally, say)
         summary.seconds = round(time.monotonic() - began, 1)
         say("peace: everything is mended")
         await _log_tail(place, town, recorder)
         names = [each.name for each in town.all]
-        unsettled = await replicas.settled(place, names)
+        unsettled = await unfinished_moves(place) if place.placed else []
+        unsettled += await replicas.settled(place, names)
         for number in await place.without_broker(replicas.SETTLED_TIMEOUT_S):
             summary.bad.append(f"node-{number} has not returned to the broker")
         seen = await replicas.look(place, names)
-        for number in NODES:
+        for number in place.members:
             if code := await place.stop(number):
                 summary.bad.append(f"node-{number} ended with {code} after SIGTERM")
         histories = recorder.history.by_repository()
         needed = {
             name: replicas.acknowledged(histories.get(name, []), next(iter(each.values())).changes)
             for name, each in seen.replicas.items()
-            if each
+            if each and wish.has_one_history(name)
         }
         say("judging: disks")
         await asyncio.to_thread(replicas.look_at_disks, place, seen, needed)
@@ -168,9 +174,8 @@ async def _storm(
     wish: Wish, place: Field, kinds: Sequence[Any], town: Town, recorder: Recorder, tally: Tally, say: Say
 ) -> None:
     """Clients and faults side by side; afterwards no client is under way and nothing is broken."""
-    urls = {number: node.url for number, node in place.nodes.items()}
+    urls, over_ssh = place.urls, place.ssh_urls
     persons = [Person(number, wish.seed, urls, town, recorder) for number in range(wish.persons + 1)]
-    over_ssh = {number: f"ssh://git@127.0.0.1:{node.place.port + SSH_ABOVE}" for number, node in place.nodes.items()}
     users = [
         GitUser(number, wish.seed, door, town, recorder, wish.folder / f"git-{number}.git")
         for number, door in enumerate([urls] * wish.git_users + [over_ssh] * wish.ssh_users, start=1)
@@ -188,7 +193,7 @@ async def _storm(
             group.create_task(sweep(place, town, wish.seed, enough))
             progress = group.create_task(_progress(recorder, tally, say))
             async with asyncio.TaskGroup() as hands:
-                for hand in ("nodes", "wires"):
+                for hand in place.hands:
                     hands.create_task(strike(hand, kinds, place, wish.seed, until, tally, say))
                 hands.create_task(asyncio.sleep(wish.seconds))
             await _mend(place)
@@ -205,7 +210,8 @@ async def _mend(place: Field) -> None:
     place.network.mend()
     if place.rabbit.endpoints() is None:
         await place.broker_start()
-    for number, node in place.nodes.items():
+    for number in place.members:
+        node = place.nodes[number]
         if node.paused:
             place.resume(number)
         if not node.alive:
@@ -223,11 +229,11 @@ async def _progress(recorder: Recorder, tally: Tally, say: Say) -> None:
 
 async def _log_tail(place: Field, town: Town, recorder: Recorder) -> None:
     """Each repository is read once more on every node; one that is deleted is created, so that its history is shown."""
-    client = Client("last", {number: node.url for number, node in place.nodes.items()}, recorder)
+    client = Client("last", place.urls, recorder)
     try:
         for count, repository in enumerate(town.all):
             for attempt in range(30):
-                node = NODES[(count + attempt) % len(NODES)]
+                node = place.members[(count + attempt) % len(place.members)]
                 read = await client.read(node, repository.name)
                 if read.outcome is Outcome.COMMITTED and read.value is not None:
                     break
@@ -236,7 +242,7 @@ async def _log_tail(place: Field, town: Town, recorder: Recorder) -> None:
                 else:
                     await asyncio.sleep(0.5)
         for repository in town.all:
-            for node in NODES:
+            for node in place.members:
                 await client.read(node, repository.name)
     finally:
         await client.close()
@@ -279,7 +285,7 @@ def _judge(summary: Summary, wish: Wish, recorder: Recorder, seen: replicas.Look
     violations: list[Violation] = []
     for name, operations in by_repository.items():
         histories = {number: each.changes for number, each in seen.replicas.get(name, {}).items()}
-        violations += check_chains(operations, histories)
+        violations += check_chains(operations, histories) if wish.has_one_history(name) else check_histories(histories)
         finding = check(RepositoryModel(), calls_of(operations), wish.configurations_max)
         summary.configurations_most = max(summary.configurations_most, finding.configurations)
         summary.non_linearizable += finding.verdict is Verdict.NOT_LINEARIZABLE
@@ -292,6 +298,9 @@ def _judge(summary: Summary, wish: Wish, recorder: Recorder, seen: replicas.Look
     summary.corrupt = len(seen.corrupt)
     summary.unsettled = len(unsettled)
     summary.certificates, summary.certificates_missing = seen.certificates, seen.certificates_missing
+    summary.handovers = sum(max((len(each.handovers) for each in held.values()), default=0) for held in seen.replicas.values())
+    if "drain" in summary.faults and not summary.handovers:
+        summary.bad.append("no repository was handed over")
     summary.objects_read = seen.objects
     summary.bad += [*map(str, violations), *seen.unequal, *seen.corrupt, *unsettled]
     if not summary.acknowledged or not summary.reads or (wish.ssh_users and not summary.acknowledged_over_ssh):

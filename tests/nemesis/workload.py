@@ -15,7 +15,7 @@ from random import Random
 
 from tests.nemesis.clients import Client, Recorder
 from tests.nemesis.commits import Commits
-from tests.nemesis.field import NODES, Field
+from tests.nemesis.field import Field
 from tests.nemesis.git_client import GitClient
 from tests.nemesis.history import ZERO, Kind, Operation, Outcome, Update
 
@@ -108,7 +108,7 @@ class Person:
     def __init__(self, number: int, seed: int, urls: Mapping[int, str], town: Town, recorder: Recorder) -> None:
         self._rng = Random(f"{seed}/person/{number}")
         self._visit = partial(town.visit, self._rng) if number else town.visit_old
-        self._nodes = tuple(urls)
+        self._urls = urls
         self._commits = Commits(f"person-{number} of {seed}", self._rng)
         self.client = Client(f"person-{number}", urls, recorder)
 
@@ -121,7 +121,7 @@ class Person:
             await asyncio.sleep(self._rng.uniform(*PAUSE_S) + (REFUSED_PAUSE_S if refused else 0.0))
 
     async def _act(self, repository: Repository) -> Operation:
-        rng, client, node = self._rng, self.client, self._rng.choice(self._nodes)
+        rng, client, node = self._rng, self.client, self._rng.choice(tuple(self._urls))
         if not repository.exists and rng.random() < 0.8:
             return await client.create(node, repository.name)
         draw = rng.random()
@@ -157,13 +157,13 @@ class GitUser:
     def __init__(self, number: int, seed: int, urls: dict[int, str], town: Town, recorder: Recorder, folder: Path) -> None:
         self._rng = Random(f"{seed}/git/{number}")
         self._town = town
-        self._nodes = tuple(urls)
+        self._urls = urls
         self.client = GitClient(f"git-{number}", urls, recorder, folder)
 
     async def live(self, until: asyncio.Event) -> None:
         while not until.is_set():
             repository = self._town.visit(self._rng)
-            node = self._rng.choice(self._nodes)
+            node = self._rng.choice(tuple(self._urls))
             if self._rng.random() < 0.4:
                 done: Operation | None = await self.client.read(node, repository.name)
             else:
@@ -177,5 +177,5 @@ async def sweep(place: Field, town: Town, seed: int, until: asyncio.Event) -> No
     """K3. Without ``now``: whatever a ref has reached must stay, so every acknowledged push can be looked for in the end."""
     rng = Random(f"{seed}/sweep")
     while not until.is_set():
-        await place.post(rng.choice(NODES), f"/repos/{rng.choice([*town.living, town.old]).name}/sweep", {})
+        await place.post(rng.choice(place.members), f"/repos/{rng.choice([*town.living, town.old]).name}/sweep", {})
         await asyncio.sleep(rng.uniform(*SWEEP_PAUSE_S))

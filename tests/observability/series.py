@@ -113,6 +113,7 @@ def _healthy(node: str) -> Iterator[tuple[str, dict[str, str], Value]]:
         "clock_seconds": lambda time: time - 1,  # a node keeps its answer for a second
         "clock_skew_seconds": 0,
         "history_whole": 1,
+        "under_replicated": 0,
         "hook_oldest_seconds": 0,
     }
     yield from ((name, {}, value) for name, value in gauges.items())

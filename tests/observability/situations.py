@@ -261,6 +261,11 @@ def one_node_downloads_its_history_and_another_cannot(main: Scraped) -> None:
     main.set("history_whole", 0, node="node-3")
 
 
+@situation(32, "UnderReplicated", busy=False)
+def lost_copies_are_not_made_again(main: Scraped) -> None:
+    main.set("under_replicated", 40, node="node-1")
+
+
 @situation(7, "HooksLate")
 def a_receiver_has_been_away_for_an_hour(main: Scraped) -> None:
     main.set("hook_oldest_seconds", lambda time: HOUR + time)

@@ -19,6 +19,7 @@ from node.protocol.effects import (
     Alarm,
     Answer,
     Apply,
+    AskReady,
     Broke,
     CatchUp,
     CheckHistory,
@@ -54,8 +55,10 @@ from node.protocol.messages import (
     Claim,
     Commit,
     HistoryEntry,
+    Moved,
     Prepare,
     Promise,
+    Refused,
     Status,
     TransportReply,
     TransportRequest,
@@ -72,7 +75,9 @@ from tests.scenarios.envelope import Envelope, Message
 from tests.scenarios.laws import Broken
 from tests.scenarios.learner import Learner
 from tests.scenarios.membership import Membership
+from tests.scenarios.mover import Mover
 from tests.scenarios.reader import Answers, Reader
+from tests.scenarios.restorer import Restorer
 from tests.scenarios.values import POINTERS, REPOSITORY, file, pack, sign, stem, update
 from tests.scenarios.words import describe, describe_answer, describe_op, names
 
@@ -95,8 +100,8 @@ class Node:
         self.name = name
         self.world = world
         self.disk = Disk(Register(REPOSITORY, world.voters), epoch=new_epoch(f"{name}-1"))
-        self.up = self.open = False
-        """Whether the process runs, and whether it may speak for its repository (R4)."""
+        self.up = self.open = self.restoring = False
+        """Whether the process runs, whether it may speak for its repository (R4), or must restore that first (P6)."""
         self.epoch = 0
         self.requests = 0
         self.rate, self.skew_s, self.wall_skew_s = 1.0, 0.0, 0.0
@@ -118,9 +123,13 @@ class Node:
 
     def begin(self) -> None:
         """The node may speak: its machines are built from the disk."""
-        self.open = True
+        if self.disk.unrestored:
+            self.restoring = True
+            Restorer(self).ask()
+            return
+        self.open, self.restoring = True, False
         world, disk = self.world, self.disk
-        world.laws.woken(self.name, self.incarnation, disk.record)
+        world.laws.woken(self.name, self.incarnation, disk.record, disk.departed)
         self.voter, self.coordinator = machines(
             self.name,
             disk.record,
@@ -132,6 +141,7 @@ class Node:
             aside=disk.aside,
             incarnation=self.incarnation,
             incarnations=disk.incarnations,
+            departed=disk.departed,
         )
         self.replica = Replica(self.voter, self.coordinator, disk.register, disk.aside, world.value)
         self.applied = disk.register
@@ -149,14 +159,14 @@ class Node:
         self.deleted_at_version = 0
         """The version of a later deletion in the history that is being learned. Packs of earlier versions are not needed."""
         self.learner, self.reader = Learner(self), Reader(self)
-        self.backfill = Backfill(self)
+        self.backfill, self.mover = Backfill(self), Mover(self)
         self.backfill.wake()
         self.feed(Tick())
 
     def crash(self, kept: int | None = None) -> None:
         """The process dies. Without ``kept`` the whole tail reaches the disk; after a power cut only ``kept`` writes do."""
         self.world.occasions[Occasion.CRASHED] += self.open and self.learner.skipping
-        self.up = self.open = False
+        self.up = self.open = self.restoring = False
         self.epoch += 1
         self.paused_until = 0.0
         if kept is not None:
@@ -173,6 +183,20 @@ class Node:
     @property
     def incarnation(self) -> int:
         return self.disk.epoch.incarnation
+
+    @property
+    def member(self) -> bool:
+        """Whether it answers a node that rejoins."""
+        return self.open or self.restoring
+
+    @property
+    def awake(self) -> bool:
+        return self.open and self.paused_until <= self.world.now
+
+    @property
+    def departure(self) -> Moved | None:
+        """P7: later voters than its copy knows."""
+        return self.disk.departure if self.disk.departed > self.register.voters.number else None
 
     def clock(self) -> float:
         """Monotonic seconds by this node's clock."""
@@ -206,17 +230,19 @@ class Node:
         head: RefName | None = None,
         replaces: tuple[str, ...] = (),
         after: int | None = None,
-        lfs: LfsUpdate | None = None,
+        **more: Any,
     ) -> None:
         world, register = self.world, self.register
         keeps_from = register.position.version if kind is ChangeKind.MARK else 0
         at_ms = int((world.now + self.wall_skew_s) * 1000)
         request = Request(txn, "alice", self.name, at_ms, updates, head, packs, None, replaces, register.marked, keeps_from)
-        request = replace(request, dropped=register.dropped, lfs=lfs) if lfs or register.dropped else request
+        request = replace(request, dropped=register.dropped, **more) if more or register.dropped else request
         self.disk.keep(txn, packs)
         name = str(REPOSITORY) if kind is ChangeKind.CREATE else ""
         deadline_at = self.clock() + world.timing.of(request).prepare_s
-        self.feed(Submitted(kind, request, deadline_at, name=name, patient_until=deadline_at + PATIENCE_S, after=after))
+        listed = world.laws.judged[txn] = register.labeled
+        patient_until = deadline_at + PATIENCE_S
+        self.feed(Submitted(kind, request, deadline_at, name=name, patient_until=patient_until, after=after, listed=listed))
 
     def join(self, txn: TxnId, replaces: Iterable[str]) -> None:
         """K1. As with git, the same packs give the same joined pack."""
@@ -260,7 +286,9 @@ class Node:
         self.feed(Suspected(nodes))
 
     def request(self, sender: NodeId, message: TransportRequest) -> None:
-        if isinstance(message, Commit) and (flaw := self.world.flaw(message.certificate, self.register.voters)):
+        voters = self.register.voters
+        checkable = isinstance(message, Commit) and message.voters == voters.digest
+        if checkable and (flaw := self.world.flaw(message.certificate, voters)):
             if not self.world.forgers:
                 raise Broken(f"a commit of {sender} carries a worthless certificate: {flaw}")
             return
@@ -270,18 +298,10 @@ class Node:
         self.feed(Requested(self.requests, sender, message))
 
     def status(self) -> Status:
-        record = self.voter.record
-        held = record.accepted
-        return Status(
-            REPOSITORY,
-            self.register.voters.digest,
-            self.incarnation,
-            record.committed,
-            record.accepted_ballot,
-            held.base if held else record.committed,
-            held is not None and held.change is not None,
-            self.applied.position.version,
-        )
+        status = self.voter.status(self.applied.position.version)
+        if moved := self.departure:
+            return replace(status, committed=moved.committed, in_force=moved.voters)
+        return status
 
     def read(self, timeout_s: float, told: Callable[[Register], None]) -> None:
         """R5. Calls ``told`` with the served value, or never."""
@@ -334,6 +354,7 @@ class Node:
         self.world.laws.said(self.name, self.incarnation, reply)
         if isinstance(reply, Vote) and reply.kind is VoteKind.YES:
             self.world.laws.agrees(self.name, self.register, self.disk)
+            self.world.occasions[Occasion.RETURNED] += self.disk.departed > 0
         self._transmit(to, reply)
 
     def _perform_stage(self, effect: StageObjects, *_: object) -> None:
@@ -344,6 +365,9 @@ class Node:
 
     def _perform_catch_up(self, effect: CatchUp, *_: object) -> None:
         self.catch_up(effect.version, effect.holders, effect.known_committed)
+
+    def _perform_ask_ready(self, effect: AskReady, *_: object) -> None:
+        self.mover.ask_ready(effect)
 
     def _perform_discard(self, effect: Discard, *_: object) -> None:
         self.disk.stage.pop(effect.change.position.digest, None)
@@ -559,6 +583,8 @@ class Node:
         if flaw := self.world.flaw(certificate, self.register.voters):
             raise Broken(f"{self.name} makes a worthless certificate: {flaw}")
         self.world.laws.decided(effect.change, effect.quorum)
+        if effect.change.handover and effect.change.requests[0].node != self.name:
+            self.world.occasions[Occasion.HANDOVER_FOUND] += 1
         self.world.laws.agrees(self.name, self.register, self.disk)
         if self.world.say is not None:
             self.world.tell(self.name, f"decided {names(effect.change)} at {effect.ballot}")
@@ -632,6 +658,8 @@ class Node:
             return replace(reply, signature=sign(self.name, reply.statement.encode()))
         if isinstance(reply, Promise) and reply.accepted is not None and reply.accepted.change is not None:
             return replace(reply, staged=self.disk.holds(reply.accepted.change.packs))
+        if isinstance(reply, Refused) and (moved := self.departure):
+            return replace(reply, moved=moved)
         return reply
 
     def reaches(self, other: "Node") -> bool:
@@ -654,7 +682,7 @@ class Node:
         if missing := [each for each in change.packs if not self.disk.holds((each,))]:
             if not self.world.conditions.may_stage(self.name):
                 return "nobody in reach has the objects"
-            others = (name for name in dict.fromkeys((*holders, *self.disk.register.voters.nodes)) if name != self.name)
+            others = (name for name in dict.fromkeys((*holders, *self.world.nodes)) if name != self.name)
             nodes = [self.world.nodes[name] for name in others]
             if not all(any(self.reaches(node) and node.disk.holds((each,)) for node in nodes) for each in missing):
                 return "nobody in reach has the objects"
@@ -708,6 +736,7 @@ PERFORM: dict[type[Effect], Callable[..., None]] = {
     Apply: Node._perform_apply,
     CheckHistory: Node._perform_check_history,
     CatchUp: Node._perform_catch_up,
+    AskReady: Node._perform_ask_ready,
     Discard: Node._perform_discard,
     Aborted: Node._perform_aborted,
     Answer: Node._perform_answer,

@@ -36,7 +36,7 @@ class Lie(Enum):
 
 
 class Occasion(Enum):
-    """What happens around packs and snapshots. ``World.occasions`` counts them."""
+    """What happens around packs, snapshots and handovers. ``World.occasions`` counts them."""
 
     JOINED = "packs joined"
     SWEPT = "objects swept"
@@ -54,6 +54,17 @@ class Occasion(Enum):
     HISTORY_MISSING = "peer asked for skipped history"
     FILLED = "skipped version filled in"
     FALSE_HISTORY = "false skipped history refused"
+    HANDED_OVER = "handover committed"
+    HANDOVER_FOUND = "handover finished by another node"
+    HANDOVER_SKIPPED = "snapshot brings other voters"
+    NOT_READY = "new voter not ready in time"
+    MOVED = "request answered with moved"
+    READ_AGAIN = "read asks the new voters"
+    LEFT = "replaced voter drops its copy"
+    RETURNED = "node votes again after it has left"
+    RESTORED = "repository restored after a handover"
+    RESTORE_WAITS = "restore waits for a handover in doubt"
+    LABELED = "label committed"
 
 
 class Conditions:

@@ -21,7 +21,8 @@ from node.protocol.epochs import JournalEpoch, MemberRecord, MemberState
 from node.protocol.ids import Digest, NodeId
 from node.protocol.incarnations import FIRST, Incarnations, merged
 from node.protocol.lfs import LargeFile
-from node.protocol.messages import HistoryEntry
+from node.protocol.messages import HistoryEntry, Moved
+from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.protocol.set_aside import SetAside
 
@@ -86,6 +87,30 @@ class Disk:
     """Newer incarnations of other nodes that were granted here, and the attempt that got each of them."""
     set_back: bool = False
     """A fault has put an old copy here, and no node knows yet. For the simulation, not for the node."""
+    attempt: str = ""
+    """The name of the last attempt to rejoin."""
+    unrestored: bool = False
+    """P6: the node has rejoined, and has not restored the repository yet."""
+    departure: Moved | None = None
+    """P7: all that is left of a dropped copy."""
+
+    @property
+    def departed(self) -> int:
+        return self.departure.voters.number if self.departure else 0
+
+    def depart(self, moved: Moved, first_voters: VoterSet) -> None:
+        self.departure = max(moved, self.departure or moved, key=lambda each: each.committed.version)
+        self.register, self.record = Register(self.register.repository, first_voters), AcceptorRecord()
+        self.history, self.stage, self.objects, self.files = [], {}, set(), set()
+        self.applied = self.marked = 0
+
+    def is_whole(self, version: int) -> bool:
+        """P3, P13: whether it has all history up to ``version``, and its packs."""
+        return (
+            len(self.history) >= version
+            and all(self.history)
+            and self.holds(each.pack for each in self.register.packs.values())
+        )
 
     @property
     def incarnations(self) -> Incarnations:

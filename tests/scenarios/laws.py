@@ -16,6 +16,9 @@
   that another one has.
 * A snapshot changes neither ``promised`` nor ``accepted`` (K9). Skipped history comes back, unless disks were destroyed and no
   node has it any more (K10).
+* Only the voters in force at its base decide a change (P1). When a handover is decided, a majority of the new voters has
+  its base (P3). Dropping a copy leaves one for each voter (P13).
+* Labels only rise, and no request is committed that was judged by an older list than the label before it (N5).
 * Reads: a served version is committed, and at least every version that was acknowledged or read before the read began.
   Versions are totally ordered and every change is one version, so this is linearizability of the whole history.
 
@@ -28,8 +31,9 @@ from typing import TYPE_CHECKING
 from node.protocol.acceptor import AcceptorRecord
 from node.protocol.change import Change, ChangeKind
 from node.protocol.ids import NO_BALLOT, Ballot, Digest, NodeId, Position, TxnId
-from node.protocol.messages import Promise, TransportReply, Vote, VoteKind
+from node.protocol.messages import Promise, Refused, TransportReply, Vote, VoteKind
 from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from tests.scenarios.conditions import Occasion
 from tests.scenarios.disk import Disk
@@ -71,6 +75,8 @@ class Laws:
         self.truth = Truth(world.voters)
         self.skipped: set[str] = set()
         """Requests that were in doubt at their node when it skipped their version. Their last answer is ``unknown``."""
+        self.judged: dict[str, int] = {}
+        """N5: the version of the list by which each request was judged."""
         self.spoilt = False
         """Whether a fault has changed a value in memory. Then alarms are right."""
 
@@ -102,18 +108,20 @@ class Laws:
     def said(self, node: NodeId, incarnation: int, reply: TransportReply) -> None:
         """A reply leaves ``node``."""
         key = (node, incarnation)
+        self._world.occasions[Occasion.MOVED] += isinstance(reply, Refused) and bool(reply.moved)
         if isinstance(reply, Promise):
             self._promised[key] = max(self._promised.get(key, NO_BALLOT), reply.ballot)
         elif isinstance(reply, Vote) and reply.kind is VoteKind.YES:
             self._promised[key] = max(self._promised.get(key, NO_BALLOT), reply.ballot)
             self._voted[key] = max(self._voted.get(key, NO_BALLOT), reply.ballot)
 
-    def woken(self, node: NodeId, incarnation: int, record: AcceptorRecord) -> None:
-        """``node`` starts with this record on its disk. What it has told others in this incarnation must be in it."""
+    def woken(self, node: NodeId, incarnation: int, record: AcceptorRecord, departed: int) -> None:
+        """``node`` starts with this record on its disk. What it has told others in this incarnation must be in it, except
+        for the sets that it has left."""
         key = (node, incarnation)
-        if (told := self._promised.get(key, NO_BALLOT)) > record.promised:
+        if (told := self._promised.get(key, NO_BALLOT)) > record.promised and told.set_number >= departed:
             raise Broken(f"{node} promised {told}, and wakes with {record.promised}: a promise fell")
-        if (told := self._voted.get(key, NO_BALLOT)) > record.accepted_ballot:
+        if (told := self._voted.get(key, NO_BALLOT)) > record.accepted_ballot and told.set_number >= departed:
             raise Broken(f"{node} voted yes at {told}, and wakes with {record.accepted_ballot}: its vote is forgotten")
 
     def named(self, change: Change) -> None:
@@ -131,12 +139,23 @@ class Laws:
             accepted.add(held.change.position.digest)
         self._destroyed[node] = (max(version, disk.record.committed.version), accepted)
 
-    def _holders(self, position: Position) -> int:
-        return sum(self._holds(node.name, node.disk, position) for node in self._world.nodes.values())
+    def left(self, node: NodeId, register: Register) -> None:
+        """``node`` has dropped its copy, which had this value."""
+        self._world.occasions[Occasion.LEFT] += 1
+        copies = sum(each.disk.is_whole(register.position.version) for each in self._world.nodes.values())
+        if copies < len(register.voters.nodes):
+            raise Broken(f"{node} drops its copy, and {copies} whole ones are left for {len(register.voters.nodes)} voters")
+
+    def _holders(self, position: Position, voters: VoterSet | None = None) -> int:
+        """Among ``voters``, or those that decide this version."""
+        voters = voters or self.truth.in_force[position.version - 1]
+        return sum(self._holds(name, self._world.nodes[name].disk, position) for name in voters.nodes)
 
     def _holds(self, node: NodeId, disk: Disk, position: Position) -> bool:
         if disk.record.committed.version >= position.version:
             return True
+        if disk.departure and disk.departure.committed.version >= position.version:
+            return True  # ``left`` has checked that
         held = disk.record.accepted
         if held is not None and held.change is not None and held.change.position == position:
             return True
@@ -153,6 +172,8 @@ class Laws:
             raise Broken(f"{names(change)} was certainly aborted, and is decided")
         if (holders := self._holders(position)) < quorum:
             raise Broken(f"{names(change)} is decided with a quorum of {quorum}, and on {holders} disks")
+        if (handover := change.handover) and self._holders(change.base, handover.new) <= len(handover.new.nodes) // 2:
+            raise Broken(f"{names(change)} hands over to a majority that lacks version {change.base.version}")
 
     def valued(self, after: Register) -> None:
         if after.refs and after.head not in after.refs:
@@ -183,6 +204,10 @@ class Laws:
             self._world.occasions[Occasion.UPLOADED] += change.kind is ChangeKind.UPLOAD
             self._world.occasions[Occasion.DROPPED] += change.kind is ChangeKind.DROP
             self._world.occasions[Occasion.LOCKED] += change.kind is ChangeKind.LOCK
+            self._world.occasions[Occasion.HANDED_OVER] += change.kind is ChangeKind.HANDOVER
+            self._world.occasions[Occasion.LABELED] += change.kind is ChangeKind.LABEL
+            if any(self.judged[stem(txn)] < self.truth.labeled for txn in change.txns if stem(txn) in self.judged):
+                raise Broken(f"{names(change)} was judged by an older list than the label")
             if wrong := self.truth.take(change):
                 raise Broken(f"{names(change)} {wrong}")
 
@@ -214,7 +239,7 @@ class Laws:
         if known is None or known.position != position or outcome.txn not in known.txns:
             raise Broken(f"{submitted} is answered committed at {position}, which does not contain it")
         holders = self._holders(position)
-        if holders < outcome.quorum or outcome.quorum < self._world.voters.majority:
+        if holders < outcome.quorum or outcome.quorum < self.truth.in_force[position.version - 1].majority:
             raise Broken(f"{submitted} is answered committed, and on {holders} disks")
         self.acknowledged[position.version] = position
         self.seen = max(self.seen, position.version)

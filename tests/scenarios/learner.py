@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from node.protocol.acceptor import CommitOp, SnapshotOp
-from node.protocol.catch_up import HistoryRefused, steps
+from node.protocol.catch_up import HistoryRefused
 from node.protocol.change import PackRef
 from node.protocol.ids import NodeId, Position
 from node.protocol.snapshot import Snapshot
@@ -55,7 +55,7 @@ class Learner:
         if here.version >= self._up_to:
             self._busy, self._holders, self._known_committed = False, (), set()
             return
-        names = dict.fromkeys((*self._holders, *node.register.voters.nodes))
+        names = dict.fromkeys((*self._holders, *node.register.voters.nodes, *node.world.nodes))
         peers = [peer for name in names if name != node.name and node.reaches(peer := node.world.nodes[name])]
         for peer in peers:
             if peer.disk.register.position.version > here.version and self._of(peer):
@@ -66,9 +66,8 @@ class Learner:
         node = self._node
         here = node.register.position
         page = history_of(peer, here.version)
-        flaw = node.world.flaw
         try:
-            proved = steps(here, page, lambda _, certificate: flaw(certificate, node.register.voters), self._known_committed)
+            proved = node.world.steps(node.register, page, self._known_committed)
         except HistoryRefused as error:
             raise Broken(f"{node.name} refuses the history of {peer.name}: {error}") from error
         if not proved or any(node.get(step.change, (peer.name,)) for step in proved if step.needs_objects):
@@ -94,6 +93,10 @@ class Learner:
 
     def _take(self, snapshot: Snapshot, here: Position, others: list["Node"], failures: int) -> None:
         node, needs = self._node, snapshot.register.needs(here.version)
+        if snapshot.register.position.version > node.register.position.version:
+            if not snapshot.register.voters.may_follow(node.register.voters):
+                raise Broken(f"{node.name} refuses a good snapshot for its voters")
+            node.world.occasions[Occasion.HANDOVER_SKIPPED] += snapshot.register.voters != node.register.voters
         if node.get(needs, ()):
             self.skipping = False
             node.world.occasions[Occasion.REPLACED] += self._gone(needs.packs)

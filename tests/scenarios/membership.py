@@ -16,11 +16,10 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from node.protocol.acceptor import CommitOp, RejoinOp, SnapshotOp, WriteVerdict
-from node.protocol.catch_up import steps
 from node.protocol.effects import Wake
 from node.protocol.epochs import JournalEpoch, Lost, MemberRecord, MemberState, founding, merge_epochs, together
 from node.protocol.events import Enrolled, Tick
-from node.protocol.ids import NodeId
+from node.protocol.ids import NO_BALLOT, NodeId
 from node.protocol.incarnations import FIRST, Incarnations, merged, newest
 from node.protocol.messages import (
     AcceptorPage,
@@ -90,7 +89,7 @@ class Membership:
 
     def _greet(self, peer: "Node", epoch: int) -> None:
         node, world = self._node, self._node.world
-        if not self._in_reach(peer) or node.epoch != epoch or not node.up:
+        if not self.in_reach(peer) or node.epoch != epoch or not node.up:
             return
         peer.membership.counts(node.name, node.disk.epoch)
         seen = peer.membership._seen.get(node.name)
@@ -120,7 +119,7 @@ class Membership:
     def _consider(self) -> None:
         """The other nodes have had enough time to answer."""
         node, disk = self._node, self._node.disk
-        if node.open or self.machine is not None:
+        if node.member or self.machine is not None:
             return
         self._asked = True
         if disk.member_record.state is MemberState.NEW:
@@ -140,7 +139,7 @@ class Membership:
         """From now on the node answers nothing. The mark is durable."""
         node, disk = self._node, self._node.disk
         node.world.tell(node.name, f"must rejoin: {reason}")
-        was_open = node.open
+        was_open = node.member
         if was_open:
             node.crash()  # drops its machines with everything that they wait for
         disk.member_record = replace(disk.member_record, state=MemberState.REJOINING, reason=reason)
@@ -172,7 +171,7 @@ class Membership:
     def refused(self, peer: "Node") -> bool:
         """A message of this node was older than what ``peer`` has seen. The next heartbeat says so."""
         node = self._node
-        if node.open and not self._heartbeat:
+        if node.member and not self._heartbeat:
             self._heartbeat = True
             node.after(HEARTBEAT_S, self._beat, peer)
         return False
@@ -193,7 +192,7 @@ class Membership:
     def _others(self) -> list["Node"]:
         return [peer for peer in self._node.world.nodes.values() if peer is not self._node]
 
-    def _in_reach(self, peer: "Node") -> bool:
+    def in_reach(self, peer: "Node") -> bool:
         node, world = self._node, self._node.world
         return peer.up and peer.paused_until <= world.now and world.conditions.reaches(world, node.name, peer.name)
 
@@ -210,7 +209,8 @@ class Membership:
         return Enrolment(granted, newest_of(node, sender), disk.epoch)
 
     def enrolled(self, node: NodeId, incarnation: int) -> None:
-        self._node.feed(Enrolled(node, incarnation))
+        if self._node.open:
+            self._node.feed(Enrolled(node, incarnation))
 
     def page(self, sender: NodeId, message: AcceptorRecords) -> AcceptorPage:
         disk = self._node.disk
@@ -218,9 +218,13 @@ class Membership:
         known = disk.record.promised.round > 0 or disk.record.committed.version > 0
         record = disk.record
         held = HeldRecord(REPOSITORY, disk.register.voters, record.promised, record.accepted, record.committed)
-        records = (held,) if granted and known else ()
+        if disk.departure and disk.departure.committed.version > record.committed.version:
+            known, held = True, HeldRecord(REPOSITORY, disk.departure.voters, NO_BALLOT, None, disk.departure.committed)
+        wanted = message.repositories or not self._node.world.placed
+        records = (held,) if granted and known and wanted and not disk.unrestored else ()
+        unrestored = (REPOSITORY,) if message.repositories and disk.unrestored else ()
         seen = tuple((peer, epoch) for peer, epoch in sorted(self._seen.items()) if granted and peer != sender)
-        return AcceptorPage(granted, records, False, disk.epoch.incarnation, disk.incarnations, disk.epoch, seen)
+        return AcceptorPage(granted, records, False, disk.epoch.incarnation, disk.incarnations, disk.epoch, seen, unrestored)
 
     # ------------------------------------------------------------ the machine
 
@@ -229,7 +233,7 @@ class Membership:
         node.open = False
         self.machine = Rejoin(
             node.name,
-            node.world.voters,
+            node.world.members,
             incarnation=disk.epoch.incarnation,
             tried=disk.member_record.tried,
             spread=node.world.conditions.spread(node.name),
@@ -267,7 +271,7 @@ class Membership:
 
     def _ask(self, peer: "Node", message: Enrol | AcceptorRecords, epoch: int) -> None:
         node, world = self._node, self._node.world
-        if not self._in_reach(peer) or not peer.open or node.epoch != epoch:
+        if not self.in_reach(peer) or not peer.member or node.epoch != epoch:
             return
         if isinstance(message, Enrol):
             answer: Enrolment | AcceptorPage = peer.membership.enrol(node.name, message)
@@ -276,24 +280,32 @@ class Membership:
         node.after(world.conditions.answer_delay(), self._answered, peer, answer)
 
     def _answered(self, peer: "Node", answer: Enrolment | AcceptorPage) -> None:
-        if not self._in_reach(peer):
-            return
+        if self.believes(peer, answer):
+            self._feed(Answered(peer.name, answer))
+
+    def believes(self, peer: "Node", answer: Enrolment | AcceptorPage) -> bool:
+        """Remembers what the answer says of other nodes. False if it is lost, or from an older epoch."""
+        if not self.in_reach(peer):
+            return False
         if isinstance(answer, AcceptorPage):
             for seen, epoch in answer.seen:
                 known = self._seen.get(seen)
                 self._seen[seen] = together(epoch, *(known,) if known else ())
-        if self.counts(peer.name, answer.life) or peer.membership.refused(self._node):
-            self._feed(Answered(peer.name, answer))
+        return self.counts(peer.name, answer.life) or peer.membership.refused(self._node)
 
     def _keep(self, incarnation: int) -> None:
         disk = self._node.disk
         disk.member_record = replace(disk.member_record, tried=max(disk.member_record.tried, incarnation))
         self._node.world.attempts += 1
-        self._feed(Kept(incarnation, f"attempt {self._node.world.attempts}"))
+        disk.attempt = f"attempt {self._node.world.attempts}"
+        self._feed(Kept(incarnation, disk.attempt))
+
+    def restore(self, wanted: Restore) -> str:
+        """Why it has failed, if so."""
+        return self._learn(wanted) or self._take_over(wanted)
 
     def _restore(self, wanted: Restore) -> None:
-        problem = self._learn(wanted) or self._take_over(wanted)
-        if problem:
+        if problem := self.restore(wanted):
             self._node.after(RESTORE_PAUSE_S, self._feed, Restored(wanted.repository, problem))
         else:
             self._feed(Restored(wanted.repository))
@@ -305,10 +317,10 @@ class Membership:
             here = disk.register.position
             if here.version >= wanted.committed.version:
                 break
-            if not (self._in_reach(peer) and peer.open):
+            if not (self.in_reach(peer) and peer.open):
                 continue
             page = history_of(peer, here.version)
-            proved = steps(here, page, lambda _, certificate: world.flaw(certificate, world.voters), {wanted.committed})
+            proved = world.steps(disk.register, page, {wanted.committed})
             for step in proved:
                 if step.needs_objects:
                     if not peer.disk.holds(step.change.packs):
@@ -345,7 +357,7 @@ class Membership:
         change = accepted.change if accepted is not None else None
         if change is not None and change.base == disk.register.position and not disk.holds(change.packs):
             peers = (self._node.world.nodes[name] for name in wanted.holders)
-            if not any(self._in_reach(peer) and peer.disk.holds(change.packs) for peer in peers):
+            if not any(self.in_reach(peer) and peer.disk.holds(change.packs) for peer in peers):
                 return "nobody in reach has the objects"
             disk.keep(change.position.digest, change.packs)
         if change is not None and change.base == disk.register.position and (problem := node.get_files(change)):
@@ -358,11 +370,17 @@ class Membership:
         disk.record = record
         return ""
 
+    def keep(self, incarnations: Incarnations) -> None:
+        """What the sources know of other nodes includes what this node had granted."""
+        disk = self._node.disk
+        for peer, number in incarnations:
+            if peer != self._node.name and number > disk.enrolled.get(peer, (FIRST, ""))[0]:
+                disk.enrolled[peer] = (number, "")
+
     def _clear(self, effect: Clear) -> None:
         node, disk = self._node, self._node.disk
-        for peer, number in effect.incarnations:
-            if number > disk.enrolled.get(peer, (FIRST, ""))[0]:
-                disk.enrolled[peer] = (number, "")
+        self.keep(effect.incarnations)
+        disk.unrestored = node.world.placed
         founders = {uuid for _, record in self._heard.values() for uuid in record.founders}
         disk.member_record = MemberRecord(
             MemberState.MEMBER, tuple(sorted({disk.epoch.journal, *founders})), tried=disk.member_record.tried

@@ -9,13 +9,15 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from node.protocol.barrier import Barrier, barrier, fresh
+from node.protocol.barrier import Barrier, barrier, fresh, moved
 from node.protocol.epochs import JournalEpoch
 from node.protocol.events import SettleNow
-from node.protocol.ids import NodeId
+from node.protocol.ids import NodeId, Position
 from node.protocol.incarnations import Incarnations
 from node.protocol.messages import Status
+from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
+from tests.scenarios.conditions import Occasion
 
 if TYPE_CHECKING:
     from tests.scenarios.cluster_node import Node
@@ -33,6 +35,8 @@ class Question:
 
     then: Callable[[Answers], None]
     answers: dict[NodeId, Status]
+    voters: VoterSet
+    committed: Position
     closed: bool = False
 
 
@@ -46,8 +50,9 @@ class Reading:
     """The highest version that any client could know when the read began."""
     told: Callable[[Register], None]
     pause_s: float = PAUSE_S
-    wanted: int | None = None
-    """The version that the read waits for."""
+    asked: VoterSet | None = None
+    wall: Barrier | None = None
+    """What the read waits for."""
     turn: int = 0
     done: bool = field(default=False)
 
@@ -63,7 +68,8 @@ class Reader:
 
     def ask(self, then: Callable[[Answers], None]) -> None:
         node, world = self._node, self._node.world
-        question = Question(then, {} if node.disk.aside else {node.name: node.status()})
+        own = {} if node.disk.aside or node.voter.abstains else {node.name: node.status()}
+        question = Question(then, own, node.register.voters, node.register.position)
         if self._enough(question):
             return
         for name in node.register.voters.nodes:
@@ -79,31 +85,36 @@ class Reader:
             world.after(left_s, self._asked, peer, question, epoch)
             return
         if not peer.disk.aside:
+            if question.voters.number > peer.register.voters.number:
+                peer.catch_up(question.committed.version, (node.name,), question.committed)
             delay_s = world.conditions.answer_delay()
             said = (peer, question, peer.status(), peer.disk.epoch, peer.disk.incarnations)
             world.after(delay_s, node.if_alive, epoch, self._answered, said)
 
     def _answered(self, peer: "Node", question: Question, status: Status, epoch: JournalEpoch, known: Incarnations) -> None:
         self._node.membership.learn(known)
+        if later := moved(question.voters, status):
+            self._node.catch_up(later.committed.version, later.voters.nodes, later.committed)
         if (
             not question.closed
             and peer.reaches(self._node)
             and self._node.membership.counts(peer.name, epoch)
-            and status.voters == self._node.register.voters.digest
+            and status.voters == question.voters.digest
+            and not status.set_aside
         ):
             question.answers[peer.name] = status
             self._enough(question)
 
     def _enough(self, question: Question) -> bool:
         answers = fresh(question.answers, self._node.membership.known)
-        question.closed = len(answers) >= self.majority()
+        question.closed = len(answers) >= self.majority(question.voters)
         if question.closed:
             question.then(list(answers.values()))
         return question.closed
 
-    def majority(self) -> int:
+    def majority(self, voters: VoterSet) -> int:
         """The number of answers that are needed: always a majority, whatever the configured quorum is."""
-        return self._node.register.voters.majority
+        return voters.majority
 
     def _give_up(self, question: Question) -> None:
         if not question.closed:
@@ -118,7 +129,7 @@ class Reader:
         self._ask_again(Reading(world.now, world.now + timeout_s, world.laws.seen, told))
 
     def _ask_again(self, reading: Reading) -> None:
-        reading.wanted = None
+        reading.asked = self._node.register.voters
         reading.turn += 1
         self.ask(lambda answers: self._known(reading, answers))
 
@@ -128,12 +139,12 @@ class Reader:
             self._later(reading, reading.pause_s)
             return
         wall = barrier(answers)
+        reading.wall = wall
         if self._serve(reading, wall.applied):
             return
         self._prefetch(wall, answers)
         if wall.doubtful and world.now - reading.began_at > world.timing.prepare_s:
             node.feed(SettleNow(wall.applied - 1))
-        reading.wanted = wall.applied
         self._waiting.append(reading)
         self._later(reading, reading.pause_s if wall.doubtful else reading.until - world.now)
         reading.pause_s = min(reading.pause_s * 2, PAUSE_MAX_S)
@@ -158,6 +169,9 @@ class Reader:
         node = self._node
         if node.applied.position.version < wanted:
             return False
+        if not reading.wall.holds(reading.asked, node.applied.voters):
+            node.world.occasions[Occasion.READ_AGAIN] += 1
+            return False
         reading.done = True
         node.world.laws.served(node.name, node.applied.position, reading.seen)
         reading.told(node.applied)
@@ -166,4 +180,4 @@ class Reader:
     def applied(self) -> None:
         """The disk has a newer version: serves the reads that have waited for it."""
         if self._waiting:
-            self._waiting = [reading for reading in self._waiting if not self._serve(reading, reading.wanted or 0)]
+            self._waiting = [reading for reading in self._waiting if not self._serve(reading, reading.wall.applied)]

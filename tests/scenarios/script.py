@@ -4,6 +4,9 @@ A file consists of blocks: commands, a line ``----``, then the results, up to an
 readers. Messages take 10 ms, a write to a journal 1 ms, direct questions 5 ms; nothing is random.
 
     cluster 3 [all] [amnesia]     three voters, the repository at version 1 everywhere, without an owner; quorum; disks may die
+    placed 5 3 [all] [amnesia]    the same with five members, of which the first three vote
+    handover NODE TXN 1 2 4       node-1, node-2 and node-4 are to vote
+    leave NODE                    it drops its copy, if it may (P13)
     wipe NODE                     the node dies and its disk is lost; after a start it has to rejoin (R4)
     snapshot NODE / restore NODE  copy its disk / it dies, and gets the copy: it remembers less than it has said
     push NODE TXN BRANCH OLD NEW [pack]     a, b … are git commits, - is none
@@ -151,10 +154,22 @@ class Script:
         self._said.append(f"{now:7.3f}  {node}  {text}")
 
     def _do_cluster(self, size: str, *words: str) -> None:
-        voters = VoterSet.of(NodeId(f"node-{n}") for n in range(1, int(size) + 1))
+        self._do_placed(size, "0", *words)
+
+    def _do_placed(self, size: str, first: str, *words: str) -> None:
+        voters = VoterSet.of(NodeId(f"node-{n}") for n in range(1, (int(first) or int(size)) + 1))
         amnesia = "amnesia" in words
         quorum = next((word for word in words if word != "amnesia"), "majority")
-        self._world = World(int(size), self._stage, quorum=quorum, say=self._say, history=[creation(voters)], amnesia=amnesia)
+        self._world = World(
+            int(size), self._stage, quorum=quorum, say=self._say, history=[creation(voters)], amnesia=amnesia, voters=int(first)
+        )
+
+    def _do_handover(self, node: str, txn: str, *numbers: str) -> None:
+        self._say(self.world.now, NodeId(node), f"handover {txn}: to {', '.join(numbers)}")
+        self.world.nodes[NodeId(node)].mover.hand_over(TxnId(txn), (NodeId(f"node-{n}") for n in numbers))
+
+    def _do_leave(self, node: str) -> None:
+        self.world.nodes[NodeId(node)].mover.leave()
 
     def _do_wipe(self, name: str) -> None:
         """The node dies and loses its disk. The next start finds an empty one."""

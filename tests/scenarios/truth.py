@@ -21,7 +21,11 @@ class Truth:
     def __init__(self, voters: VoterSet) -> None:
         self.values: dict[int, Digest] = {}
         self.deleted_at_version = 0
-        self._voters = voters
+        self.voters = voters
+        self.in_force = {0: voters}
+        """By version."""
+        self.labeled = 0
+        self._exists = False
         self._name, self._head = "", DEFAULT_HEAD
         self._refs: dict[RefName, Ref] = {}
         self._packs: dict[str, Listed] = {}
@@ -47,15 +51,24 @@ class Truth:
             self._files, self._dropped, self._locks = {}, 0, {}
         elif change.kind is ChangeKind.MARK:
             self._marked, self._stays[position.version] = position.version, self.reached(self._refs) & before
+        elif handover := change.requests[0].handover:
+            if wrong := self._hand_over(handover.new):
+                return wrong
+        elif label := change.requests[0].label:
+            if label.version <= self.labeled:
+                return "does not raise the label"
+            self.labeled = label.version
         else:
             for request in change.requests:
                 self._do(request, position.version, change.kind)
-        exists, tables = change.kind is not ChangeKind.DELETE, (RefTable(dict(self._refs)), Table(dict(self._packs)))
+        self.in_force[position.version] = self.voters
+        self._exists = change.kind is ChangeKind.CREATE or (self._exists and change.kind is not ChangeKind.DELETE)
+        tables = RefTable(dict(self._refs)), Table(dict(self._packs))
         value = self.values[position.version] = Register(
             change.repository,
-            self._voters,
+            self.voters,
             position,
-            exists,
+            self._exists,
             self._name,
             self._head,
             tables[0],
@@ -65,6 +78,7 @@ class Truth:
             FileTable(self._files),
             self._dropped,
             Table(self._locks),
+            self.labeled,
         ).value
         after = self.objects(self._packs)
         self._had |= after
@@ -76,6 +90,13 @@ class Truth:
             return "joins packs, and the repository has other objects than before"
         prepared = change.txns == ("t0",)  # ``values.creation`` names no value
         return "" if prepared or change.value == value else "names another value than all history leads to"
+
+    def _hand_over(self, new: VoterSet) -> str:
+        old, self.voters = self.voters, new
+        if new.number != old.number + 1 or new.listed < old.listed:
+            return "hands over by outdated knowledge"
+        newcomers = set(new.nodes) - set(old.nodes)
+        return "brings several new voters at once" if len(newcomers) > 1 and len(old.nodes) > 1 else ""
 
     def _do(self, request: Request, version: int, kind: ChangeKind) -> None:
         self._head = request.head or self._head

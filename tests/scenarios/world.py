@@ -8,15 +8,16 @@ anything.
 
 import heapq
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Any
 
 from node.protocol.acceptor import CommitOp
+from node.protocol.catch_up import Step, deciders, steps
 from node.protocol.certificate import Certificate
 from node.protocol.change import Change
 from node.protocol.epochs import MemberRecord, MemberState
-from node.protocol.ids import NodeId
-from node.protocol.messages import HistoryEntry
+from node.protocol.ids import NodeId, Position
+from node.protocol.messages import HistoryEntry, HistoryPage
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.protocol.timing import Timing
@@ -30,7 +31,7 @@ EVENTS_MAX = 100_000
 
 
 class World:
-    """A cluster with ``nodes`` voters of one repository. Everything happens in ``run``."""
+    """A cluster of ``nodes`` members with one repository. Everything happens in ``run``."""
 
     def __init__(
         self,
@@ -42,12 +43,17 @@ class World:
         say: Callable[[float, NodeId, str], None] | None = None,
         history: Iterable[Change] = (),
         amnesia: bool = False,
+        voters: int = 0,
     ) -> None:
+        """With ``voters``, only so many members vote at first, handovers may follow, and lost disks are restored by P14."""
         self.now = 0.0
         self.conditions = conditions
         self.timing = timing or Timing()
         self.quorum = quorum
-        self.voters = VoterSet.of(NodeId(f"node-{n}") for n in range(1, nodes + 1))
+        self.members = VoterSet.of(NodeId(f"node-{n}") for n in range(1, nodes + 1))
+        self.placed = voters > 0
+        self.voters = VoterSet(self.members.nodes[: voters or nodes])
+        """The first voters."""
         self.occasions: Counter[Occasion] = Counter()
         self.laws = Laws(self)
         self.say = say
@@ -61,9 +67,9 @@ class World:
         self._count = 0
         self._values: dict[tuple[int, int], tuple[Register, Change, Register]] = {}
         self._flaws: dict[int, tuple[Certificate, VoterSet, str | None]] = {}
-        self.nodes = {name: Node(name, self) for name in self.voters.nodes}
+        self.nodes = {name: Node(name, self) for name in self.members.nodes}
         for change in history:
-            for node in self.nodes.values():
+            for node in map(self.nodes.__getitem__, self.voters.nodes):
                 node.disk.record, _ = CommitOp(REPOSITORY, change).on(node.disk.record)
                 node.disk.register = self.value(node.disk.register, change)
                 node.disk.history.append(HistoryEntry(change, founding_certificate(change, self.voters), 0))
@@ -103,9 +109,14 @@ class World:
     def flaw(self, certificate: Certificate, voters: VoterSet) -> str | None:
         """``certificate.flaw(voters, …)``, with signatures that need no key."""
         known = self._flaws.get(id(certificate))
-        if known is None or known[1] is not voters:
+        if known is None or known[1] != voters:
             known = self._flaws[id(certificate)] = (certificate, voters, certificate.flaw(voters, genuine))
         return known[2]
+
+    def steps(self, here: Register, page: HistoryPage, known_committed: Collection[Position]) -> list[Step]:
+        """R2, P12: the proved part of a page."""
+        voters = deciders(here, page.entries)
+        return steps(here.position, page, lambda change, proof: self.flaw(proof, voters[change.base]), known_committed)
 
     @property
     def next_at(self) -> float:

@@ -9,6 +9,7 @@ import sys
 import time
 
 from tests.simulation.fleet import Report, replay_command, run
+from tests.simulation.schedule import HANDOVER_SEEDS
 
 
 def main() -> int:
@@ -18,7 +19,9 @@ def main() -> int:
     parser.add_argument("--workers", type=int, default=2, help="processes (2)")
     parser.add_argument("--seconds", type=float, default=None, help="stop after this long")
     parser.add_argument("--json", action="store_true", help="print the report as JSON, and no progress")
+    parser.add_argument("--handovers", action="store_true", help=f"only schedules with handovers: seeds from {HANDOVER_SEEDS}")
     options = parser.parse_args()
+    options.first += HANDOVER_SEEDS * options.handovers
     progress = None if options.json else Progress(options.schedules)
     report = run(
         options.schedules, first=options.first, workers=options.workers, seconds_max=options.seconds, progress=progress

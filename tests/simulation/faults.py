@@ -72,6 +72,16 @@ class Fault(Enum):
     """One kind of message between certain nodes is nearly always lost or late, so that take-overs find the rarest states."""
     AIMED = "aimed crash"
     """A node dies just before a certain effect: before its decision is written, before its commit is sent …"""
+    HANDOVER_PUSH = "push during a handover"
+    """This and the following ones happen within 0.4 s after a handover was submitted."""
+    HANDOVER_READ = "read during a handover"
+    HANDOVER_LOSS = "disk lost during a handover"
+    OWNER_DIES = "crash aimed at a handover's coordinator"
+    NEWCOMER_DIES = "new voter crashes"
+    NEWCOMER_FULL = "new voter's disk is full"
+    NEWCOMER_LAGS = "new voter gets no objects"
+    REPLACED_CUT_OFF = "replaced voter is cut off"
+    SWITCHED_OFF = "node stays off after it has left"
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +136,10 @@ class Profile:
     """A node that is more versions behind takes a snapshot (K9)."""
     lies: tuple[float, ...] = (0.0, 0.0, 0.3)
     """The share of false snapshots, and of false pages of skipped history."""
+    voters: tuple[int, ...] = ()
+    """How many of the nodes vote at first. If empty, all do, for good."""
+    handovers: tuple[int, ...] = ()
+    labels: tuple[int, ...] = ()
 
 
 PROFILES = (
@@ -201,6 +215,34 @@ PROFILES = (
         sync_s=(0.0, 0.02, 0.05),
     ),
     Profile("files", 2, files=10, pushes=(0, 2), sweeps=(0, 2), far=(FAR, 1), amnesia=(0, 0, 1), network_s=(0.002, 0.02)),
+    Profile(
+        "handovers",
+        4,
+        faults_s=4.0,
+        sizes=(4, 5, 5, 6, 7),
+        voters=(3, 3, 3, 3, 1),
+        handovers=(1, 2, 4),
+        labels=(0, 0, 2),
+        pushes=(1, 3),
+        grudges=(0, 1, 2),
+        against=("Claim", "Promise", "Prepare", "Vote", "Commit", "Commit"),
+        far=(FAR, 1),
+        network_s=(0.002, 0.02, 0.05),
+    ),
+    Profile(
+        "restores",
+        3,
+        faults_s=4.0,
+        sizes=(5, 6, 7),
+        voters=(3, 3, 3, 5),
+        handovers=(1, 2, 3),
+        labels=(0,),
+        amnesia=(1, 1, 2),
+        grudges=(0, 1, 2),
+        against=("Prepare", "Vote", "Commit", "Commit"),
+        far=(FAR, 1),
+        network_s=(0.002, 0.02, 0.05),
+    ),
     Profile("broker", 2, broker=(1, 2, 3), intruders=(0, 1, 2), pauses=(0, 1), clocks=(0, 1)),
     Profile(
         "readers",

@@ -23,6 +23,7 @@ FAILURES_MAX = 20
 ENOUGH = 5_000
 """After this many schedules every kind of fault must have fired."""
 COUNTED = tuple(kind.value for kinds in (Fault, Occasion) for kind in kinds)
+OF_FILES = {kind.value for kind in (Occasion.UPLOADED, Occasion.DROPPED, Occasion.LOCKED)}
 
 
 @dataclass(slots=True)
@@ -51,7 +52,8 @@ class Report:
     @property
     def silent(self) -> list[str]:
         """Kinds of fault that never fired, if the run was long enough to expect them."""
-        return [kind for kind in COUNTED if not self.fired[kind]] if self.schedules >= ENOUGH else []
+        expected = (kind for kind in COUNTED if self.profiles["files"] or kind not in OF_FILES)
+        return [kind for kind in expected if not self.fired[kind]] if self.schedules >= ENOUGH else []
 
     @property
     def ok(self) -> bool:

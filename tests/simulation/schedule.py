@@ -22,17 +22,21 @@ from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.protocol.timing import Timing
-from tests.scenarios.cluster_node import PATIENCE_S
+from tests.scenarios.cluster_node import PATIENCE_S, Node
 from tests.scenarios.conditions import Occasion
 from tests.scenarios.disk import Disk, new_epoch
 from tests.scenarios.laws import Broken
 from tests.scenarios.values import FILES, REPOSITORY, creation, file, pack, update
 from tests.scenarios.world import World
 from tests.simulation.faults import PROFILES, Fault, Profile
+from tests.simulation.moves import Moves
 from tests.simulation.weather import Weather
 
 PEACE_S = 20.0
 """Within this time of calm everything must settle."""
+
+HANDOVER_SEEDS = 10**9
+"""Seeds from here on draw only from the profiles with handovers."""
 
 Say = Callable[[float, NodeId, str], None]
 
@@ -43,21 +47,38 @@ class Schedule:
     def __init__(self, seed: int, say: Say | None = None, profiles: tuple[Profile, ...] = PROFILES) -> None:
         self.seed = seed
         self._rng = rng = Random(seed)
+        if seed >= HANDOVER_SEEDS:
+            profiles = tuple(profile for profile in PROFILES if profile.handovers)
         self.profile = profile = rng.choices(profiles, tuple(profile.weight for profile in profiles))[0]
         self.weather = Weather(rng, profile)
         size = rng.choice(profile.sizes)
         quorum = "all" if rng.random() < 0.08 else "majority"
-        history = [creation(VoterSet.of(NodeId(f"node-{n}") for n in range(1, size + 1)))] if rng.random() < 0.9 else []
+        voters = min(rng.choice(profile.voters), size - 1) if profile.voters else 0
+        first = VoterSet.of(NodeId(f"node-{n}") for n in range(1, (voters or size) + 1))
+        history = [creation(first)] if rng.random() < 0.9 else []
         losses = rng.choice(profile.amnesia)
         timing = Timing(turn_s=0.0) if seed % 3 == 0 else Timing()  # C7: without turns, nodes overtake each other more often
-        self.world = World(size, self.weather, timing=timing, quorum=quorum, say=say, history=history, amnesia=losses > 0)
+        self.world = World(
+            size, self.weather, timing=timing, quorum=quorum, say=say, history=history, amnesia=losses > 0, voters=voters
+        )
         self._losses = losses
         self._snapshots: dict[NodeId, Disk] = {}
-        self._names = self.world.voters.nodes
+        self._names = self.world.members.nodes
+        self._spare = len(first.nodes) - first.majority
         self._asked: dict[TxnId, tuple[NodeId, int, float]] = {}
         self._strained: set[NodeId] = set()
         """Nodes whose clients may wait longer: they are paused, or their clock is off."""
         self.served = 0
+        troubles = {
+            Fault.HANDOVER_PUSH: self._push,
+            Fault.HANDOVER_READ: self._read,
+            Fault.OWNER_DIES: self.weather.aim,
+            Fault.NEWCOMER_DIES: self._crash,
+            Fault.NEWCOMER_FULL: self._fill,
+            Fault.NEWCOMER_LAGS: self._withhold,
+            Fault.REPLACED_CUT_OFF: self._strand,
+        } | ({Fault.HANDOVER_LOSS: self._lose_disk} if losses else {})
+        self._moves = Moves(rng, self.world, self.weather, self._begin, troubles)
 
     def run(self) -> Counter[str]:
         try:
@@ -74,15 +95,15 @@ class Schedule:
         self._plan()
         self.world.run(self.profile.faults_s)
         rng, world = self._rng, self.world
-        spare = len(self._names) - world.voters.majority
-        dead = rng.sample(self._names, spare) if world.quorum == "majority" and rng.random() < 0.3 else []
-        if any(self._in_amnesia(name) for name in self._names):
-            dead = []  # nodes that have lost their disk already are the minority that may fail
+        lost = any(self._in_amnesia(name) for name in self._names)  # these already are the minority that may fail
+        dead = []
+        if world.quorum == "majority" and rng.random() < 0.3 and not lost:
+            dead = self._moves.may_stay_dead() if world.placed else rng.sample(self._names, self._spare)
         if dead:
             self._make_peace(dead)
         self._make_peace([])
         self._check_answers()
-        for name in self._names:
+        for name in world.laws.truth.voters.nodes:
             world.laws.kept(name, world.nodes[name].disk)
         return Counter(outcome.kind.value for told in world.laws.told.values() for outcome in told)
 
@@ -91,7 +112,7 @@ class Schedule:
     def _plan(self) -> None:
         rng, profile, weather, names = self._rng, self.profile, self.weather, self._names
         for _ in range(rng.randint(*profile.pushes)):
-            self._at(self._push, rng.choice(names))
+            self._at(self._push)
         for _ in range(rng.choice(profile.rivals)):
             self._at(self._rivals)
         for _ in range(rng.choice(profile.grudges)):
@@ -115,6 +136,10 @@ class Schedule:
         for counts, kinds in plans:
             for _ in range(rng.choice(counts)):
                 self._at(rng.choice(kinds))
+        if self.world.placed:
+            for counts, move in ((profile.handovers, self._moves.hand_over), (profile.labels, self._moves.label)):
+                for _ in range(rng.choice(counts)):
+                    self._at(move)
         for _ in range(profile.files):
             self._at(self._two_with_files)
         for _ in range(self._losses):
@@ -134,10 +159,17 @@ class Schedule:
         self.world.after(self._rng.uniform(0, self.profile.faults_s), what, *args)
 
     def _any(self) -> NodeId:
-        return self._rng.choice(self._names)
+        """Mostly a voter."""
+        voting = self.world.placed and self._rng.random() < 0.8
+        return self._rng.choice(self.world.laws.truth.voters.nodes if voting else self._names)
 
-    def _crash(self) -> None:
-        name = self._any()
+    def _begin(self, node: Node) -> TxnId:
+        txn = TxnId(f"t{len(self._asked) + 1}")
+        self._asked[txn] = (node.name, node.epoch, self.world.now)
+        return txn
+
+    def _crash(self, name: NodeId | None = None) -> None:
+        name = name or self._any()
         if self.world.nodes[name].up:
             self.weather.kill(self.world, name, self._rng.choice((Fault.CRASH, Fault.POWER_CUT, Fault.TORN)))
 
@@ -153,20 +185,20 @@ class Schedule:
 
     def _in_amnesia(self, name: NodeId) -> bool:
         disk = self.world.nodes[name].disk
-        return disk.member_record.state is not MemberState.MEMBER or disk.set_back
+        return disk.member_record.state is not MemberState.MEMBER or disk.set_back or disk.unrestored
 
-    def _lose_disk(self) -> None:
+    def _lose_disk(self, name: NodeId | None = None) -> bool:
         """A disk is lost, set back or damaged; never on more nodes at once than the guarantees allow."""
         world, rng, weather = self.world, self._rng, self.weather
         old = [name for name in self._names if name in self._snapshots]
-        name = rng.choice(old) if old and rng.random() < 0.7 else self._any()
+        name = name or (rng.choice(old) if old and rng.random() < 0.7 else self._any())
         others = sum(self._in_amnesia(other) for other in self._names if other != name)
-        if others >= len(self._names) - world.voters.majority or self._in_amnesia(name):
-            return
+        if others >= self._spare or self._in_amnesia(name):
+            return False
         node = world.nodes[name]
         fault = Fault.SNAPSHOT if name in self._snapshots else rng.choice((Fault.WIPE, Fault.WIPE, Fault.FLIP))
         if fault is Fault.SNAPSHOT and self._snapshots[name].epoch == node.disk.epoch:
-            return  # nothing would be lost
+            return False  # nothing would be lost
         if node.up:
             node.crash()
         world.laws.destroyed(name, node.disk)
@@ -187,9 +219,10 @@ class Schedule:
         weather.fired[fault] += 1
         world.tell(name, f"died: {fault.value}")
         world.after(rng.choice((0.02, 0.5, 2.0)) * rng.random(), weather.restart, world, name, node.epoch)
+        return True
 
-    def _fill(self) -> None:
-        name = self._any()
+    def _fill(self, name: NodeId | None = None) -> None:
+        name = name or self._any()
         self.weather.full.add(name)
         self.world.after(self._rng.uniform(0.1, 2.0), self.weather.full.discard, name)
 
@@ -210,8 +243,8 @@ class Schedule:
         self.weather.slow.add(name)
         self.world.after(self._rng.uniform(0.5, 2.0), self.weather.slow.discard, name)
 
-    def _withhold(self) -> None:
-        name = self._any()
+    def _withhold(self, name: NodeId | None = None) -> None:
+        name = name or self._any()
         self.weather.withheld.add(name)
         self.world.after(self._rng.uniform(0.5, 4.0), self.weather.withheld.discard, name)
 
@@ -295,18 +328,18 @@ class Schedule:
     # ------------------------------------------------------------ clients
 
     def _rivals(self) -> None:
-        names = self._rng.sample(self._names, min(self._rng.choice((2, 2, 3)), len(self._names)))
+        voters = self.world.laws.truth.voters.nodes
+        names = self._rng.sample(voters, min(self._rng.choice((2, 2, 3)), len(voters)))
         if sum(self.world.nodes[name].open for name in names) > 1:
             self.weather.fired[Fault.RIVALS] += 1
         for name in names:
             self._push(name)
 
-    def _push(self, name: NodeId) -> None:
-        node, rng = self.world.nodes[name], self._rng
-        if not node.open or node.paused_until > self.world.now:
+    def _push(self, name: NodeId | None = None) -> None:
+        node, rng = self.world.nodes[name or self._any()], self._rng
+        if not node.awake:
             return
-        txn = TxnId(f"t{len(self._asked) + 1}")
-        self._asked[txn] = (name, node.epoch, self.world.now)
+        txn = self._begin(node)
         draw = rng.random()
         if draw < 0.06 or not node.register.exists:
             node.submit(txn, ChangeKind.CREATE if draw < 0.95 else ChangeKind.DELETE, ())
@@ -326,26 +359,23 @@ class Schedule:
 
     def _join(self) -> None:
         node, rng = self.world.nodes[self._any()], self._rng
-        if node.open and node.paused_until <= self.world.now and (listed := sorted(node.register.packs)):
-            txn = TxnId(f"t{len(self._asked) + 1}")
-            self._asked[txn] = (node.name, node.epoch, self.world.now)
+        if node.awake and (listed := sorted(node.register.packs)):
+            txn = self._begin(node)
             node.join(txn, rng.sample(listed, rng.choice((len(listed), rng.randint(1, len(listed))))))
 
     def _sweep(self) -> None:
         self.world.after(self._rng.choice((0.005, 0.1)) * self._rng.random(), self._revive)
         node = self.world.nodes[self._any()]
-        if node.open and node.paused_until <= self.world.now and node.register.exists:
-            txn = TxnId(f"t{len(self._asked) + 1}")
-            self._asked[txn] = (node.name, node.epoch, self.world.now)
+        if node.awake and node.register.exists:
+            txn = self._begin(node)
             node.sweep(txn)
 
     def _revive(self) -> None:
         node, truth = self.world.nodes[self._any()], self.world.laws.truth
-        if node.open and node.paused_until <= self.world.now:
+        if node.awake:
             unreached = truth.objects(node.register.packs) - truth.reached(node.register.refs)
             if words := [word for word in ("main", "topic", *self._asked) if pack(word).name in unreached]:
-                txn = TxnId(f"t{len(self._asked) + 1}")
-                self._asked[txn] = (node.name, node.epoch, self.world.now)
+                txn = self._begin(node)
                 self.world.occasions[Occasion.REVIVED] += 1
                 node.revive(txn, self._rng.choice(words))
 
@@ -355,7 +385,7 @@ class Schedule:
 
     def _with_files(self) -> None:
         node, rng = self.world.nodes[self._any()], self._rng
-        if not (node.open and node.paused_until <= self.world.now and node.register.exists):
+        if not (node.awake and node.register.exists):
             return
         txn, word, draw = TxnId(f"t{len(self._asked) + 1}"), rng.choice(FILES), rng.random()
         self._asked[txn] = (node.name, node.epoch, self.world.now)
@@ -369,15 +399,15 @@ class Schedule:
         else:
             node.upload(txn, word)
 
-    def _strand(self) -> None:
-        name = self._any()
+    def _strand(self, name: NodeId | None = None) -> None:
+        name = name or self._any()
         self._push(name)
         pairs = [(name, other) for other in self._names if other != name]
         self.world.after(self._rng.choice((0.005, 0.05)) * self._rng.random(), lambda: self._sever(pairs, both=True))
 
-    def _read(self) -> None:
-        node = self.world.nodes[self._any()]
-        if node.open and node.paused_until <= self.world.now:
+    def _read(self, name: NodeId | None = None) -> None:
+        node = self.world.nodes[name or self._any()]
+        if node.awake:
             node.read(4.0, self._count_read)
 
     def _count_read(self, value: Register) -> None:
@@ -390,7 +420,9 @@ class Schedule:
         """Does the work of the runtime's summaries: learns the position of another node's history, and fetches it."""
         node = self.world.nodes[name]
         other = self.world.nodes[self._any()]
-        if node.open and other.open and other is not node:
+        if self.world.placed and self.weather.calm:  # among many nodes, chance would take too long
+            other = max(self.world.nodes.values(), key=lambda each: each.open * len(each.disk.history))
+        if node.open and other.open and other is not node and name in other.disk.register.voters.nodes:
             position = other.disk.register.position
             node.catch_up(position.version, (other.name,), position)
 
@@ -423,13 +455,15 @@ class Schedule:
                 reason = self._unsettled(live)
         if reason is not None:
             raise Broken(f"after {world.now - began:.1f} s of peace, with {dead or 'nobody'} dead, {reason}")
+        live = [name for name in live if name in world.laws.truth.voters.nodes]
         draw = self._rng.random()
         if not dead or draw < 0.3:
             self._check_alive(live if draw < 0.05 else [self._rng.choice(live)])
 
     def _unsettled(self, live: list[NodeId]) -> str | None:
-        """What is left to do, or ``None`` if all nodes are equal and idle, and nothing is in doubt."""
-        nodes = [self.world.nodes[name] for name in live]
+        """What is left to do, or ``None`` if all voters are equal, all nodes are idle, and nothing is in doubt."""
+        voters = self.world.laws.truth.voters
+        nodes = sorted((self.world.nodes[name] for name in live), key=lambda node: node.name not in voters.nodes)
         first = nodes[0].disk.register
         for node in nodes:
             disk = node.disk
@@ -437,6 +471,12 @@ class Schedule:
                 return f"{node.name} stands still"  # a pause is not cut short: what waits in it must keep its order
             if not node.open:
                 return f"{node.name} is not back: {disk.member_record}, {node.membership.machine!r}"
+            if node.name not in voters.nodes:
+                if node.coordinator.busy or disk.record.in_doubt is not None:
+                    return f"{node.name} does not learn that it was replaced: {node.coordinator!r}, {node.voter!r}"
+                continue
+            if node.register.voters != voters:
+                return f"{node.name} does not learn of the last handover"
             if disk.tail or disk.record.in_doubt is not None or disk.register.position != first.position:
                 return f"not all are settled: {[(n.disk.record, n.coordinator, n.voter) for n in nodes]}"
             if disk.register.refs != first.refs or node.register != disk.register:

@@ -179,7 +179,7 @@ class Weather(Conditions):
 
     def restart_broker(self, world: World) -> None:
         down_s = self.rng.uniform(0.05, 1.0)
-        for name in world.voters.nodes:
+        for name in world.nodes:
             self.purge(world, name, Fault.BROKER)
             self.stall(world, name, down_s)
 
@@ -211,7 +211,7 @@ class Weather(Conditions):
         forger, target, message = sender, to, envelope.messages[0]
         if isinstance(message, Vote):
             message = replace(message, kind=VoteKind.YES, signature=b"forged")
-            forger = self.rng.choice([name for name in world.voters.nodes if name != to] or [sender])
+            forger = self.rng.choice([name for name in world.nodes if name != to] or [sender])
         elif isinstance(message, Prepare):
             first = message.change.requests[0]
             made = replace(first, txn=TxnId(f"{first.txn}x"), packs=first.packs if first.replaces else ())
@@ -220,7 +220,7 @@ class Weather(Conditions):
             forged = replace(message.certificate.decision, signature=b"forged")
             message = replace(message, certificate=replace(message.certificate, decision=forged))
         else:
-            target = self.rng.choice([name for name in world.voters.nodes if name != forger] or [to])
+            target = self.rng.choice([name for name in world.nodes if name != forger] or [to])
             if target == to:
                 return
         if self.believes(world, target):

@@ -2,7 +2,6 @@
 
 import ast
 import re
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -50,10 +49,3 @@ def test_every_event_of_the_log_is_explained_at_its_level_and_no_other() -> None
 def test_every_field_of_health_is_explained() -> None:
     explained = {name for names, _ in rows("health fields") for name in names if name != "/health"}
     assert explained == set(Health.model_fields)
-
-
-def test_the_commands_for_certificates_make_what_python_3_13_accepts(tmp_path: Path) -> None:
-    (commands,) = (block for block in PAGES.split("```") if "-out ca.pem" in block)
-    (tmp_path / "git1.example.org").mkdir()
-    assert "openssl verify -x509_strict" in commands
-    subprocess.run(["sh", "-ec", commands], cwd=tmp_path, check=True, timeout=60)

@@ -7,7 +7,7 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-RULE = re.compile(r"(?<![\w-])([CFGJKLMOPRSUVW])(\d{1,2})(?:–[CFGJKLMOPRSUVW](\d+))?(?![\w-])")
+RULE = re.compile(r"(?<![\w-])([CFGJKLMNOPRSUVW])(\d{1,2})(?:–[CFGJKLMNOPRSUVW](\d+))?(?![\w-])")
 """``C4``, or ``C1–C8``."""
 
 

@@ -27,6 +27,8 @@ class WhoAmI(BaseModel):
     may: str = Field(description="The most that the token allows: read, write or admin.")
     cluster_admin: bool
     ends: date | None = Field(description="The last day on which the token works.")
+    expires_at: datetime | None = Field(default=None, description="The exact end of a lifetime in minutes.")
+    refs: list[str] = Field(default=[], description="The only refs that the token may write. Empty: any.")
 
 
 class AccessPage(BaseModel):
@@ -93,6 +95,8 @@ class TokenMade(BaseModel):
     name: str
     may: str
     ends: date | None
+    expires_at: datetime | None = Field(default=None, description="The exact end of a lifetime in minutes.")
+    refs: list[str] = Field(default=[], description="The only refs that the token may write. Empty: any.")
 
 
 class Role(BaseModel):

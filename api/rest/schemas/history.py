@@ -76,6 +76,26 @@ class CertificateState(BaseModel):
     decision: SignatureBy
 
 
+_VOTERS = {"nodes": ["node-1", "node-2", "node-3"], "number": 0, "listed": 0}
+
+
+class VoterSetState(BaseModel):
+    """A set of voters. Certificates name it by its digest."""
+
+    model_config = example(_VOTERS)
+    nodes: list[str]
+    number: int = Field(description="How many handovers have led to it.")
+    listed: int = Field(description="The version of the list of nodes that it was computed from.")
+
+
+class HandoverState(BaseModel):
+    """The old voters have decided this change, and the new ones decide the following changes."""
+
+    model_config = example({"old": _VOTERS, "new": {"nodes": ["node-1", "node-2", "node-4"], "number": 1, "listed": 3}})
+    old: VoterSetState
+    new: VoterSetState
+
+
 class Entry(BaseModel):
     """One committed change."""
 
@@ -88,15 +108,17 @@ class Entry(BaseModel):
             "committed_at": TIME,
             "requests": [Submission.model_config["json_schema_extra"]["example"]],  # type: ignore[index]
             "certificate": None,
+            "handover": None,
         }
     )
     version: int
     digest: str
     base_digest: str
-    kind: Literal["create", "update", "delete", "pack", "mark", "sweep", "upload", "drop", "lock"]
+    kind: Literal["create", "update", "delete", "pack", "mark", "sweep", "upload", "drop", "lock", "handover", "label"]
     committed_at: datetime = Field(description="When this node learned of the decision.")
     requests: list[Submission]
     certificate: CertificateState | None = Field(description="Absent where this node inferred the commit from a later one.")
+    handover: HandoverState | None = None
 
 
 class HistoryAnswer(BaseModel):

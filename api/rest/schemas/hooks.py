@@ -27,6 +27,7 @@ class HookShown(BaseModel):
     name: str
     target: str = Field(description="Scheme, host and port of its URL.")
     repos: list[str]
+    format: str = Field(default="gitquorum", description="Of its events: gitquorum, github or slack.")
     by: str = Field(description="The account that made it, or operator. It hears only of what its maker may read.")
     since: datetime
     waiting: int = Field(description="Repositories whose event is not taken yet; counted up to 100.")

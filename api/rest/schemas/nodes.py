@@ -72,6 +72,8 @@ class Health(BaseModel):
             "ssh": "open",
             "history_whole": True,
             "clock_skew_s": 0.0,
+            "repositories": 7512,
+            "without_quorum": 0,
             "lfs_missing": 0,
             "lfs_store_problem": "",
             "lfs_store": "",
@@ -116,6 +118,8 @@ class Health(BaseModel):
     ssh: Literal["off", "open", "closed"] = Field(default="off", description="The state of ssh_port.")
     history_whole: bool = Field(default=True, description="false: this disk still lacks a part of the list of past changes.")
     clock_skew_s: float = Field(default=0.0, description="Seconds that this clock is ahead of the median of all members.")
+    repositories: int | None = Field(default=None, description="Those that this node votes on. null: not counted.")
+    without_quorum: int = Field(default=0, description="How many of them have no reachable quorum.")
     lfs_missing: int | None = Field(default=0, description="Large files that are not on this disk yet. null: not counted yet.")
     lfs_store_problem: str | None = Field(default=None, description="Why the bucket does not work; empty if it does.")
     lfs_store: str = Field(default="", description="The bucket for new large files; empty without one.")

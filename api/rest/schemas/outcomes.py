@@ -1,5 +1,6 @@
 """What became of a change."""
 
+from datetime import datetime
 from typing import Literal
 
 from pydantic import BaseModel, ConfigDict, Field
@@ -72,6 +73,9 @@ class Deleted(CommittedChange):
 
     model_config = example({**COMMITTED, "deleted": True, "version": 7})
     deleted: Literal[True] = True
+    expires_at: datetime | None = Field(
+        default=None, exclude_if=lambda time: time is None, description="Only if it is in the trash."
+    )
 
 
 class Unsettled(BaseModel):

@@ -2,14 +2,16 @@
 
 import re
 import sys
+from collections.abc import Sequence
 from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
+from node.access.protect import full_pattern
 from node.access.ssh_keys import fingerprint_of_line, public_key
 from node.command.access.records import change, record
-from node.command.access.tokens import Holder
+from node.command.access.tokens import Holder, scope_of
 from node.command.output import CommandError, Exit, Output, table
 from node.protocol.names import NameRefused, check_token_name
 from node.text.files import decode, read_limited
@@ -30,7 +32,9 @@ def name_of(file: Path) -> str:
     return re.sub(r"[^a-z0-9_-]+", "-", file.stem.lower()).strip("_-") or "ssh"
 
 
-def add(url: str, holder: Holder, name: str, key: str, output: Output, *, may: str, days: int | None) -> dict[str, Any]:
+def add(
+    url: str, holder: Holder, name: str, key: str, output: Output, *, may: str, days: int | None, refs: Sequence[str] = ()
+) -> dict[str, Any]:
     """The same key may be added again by its name, with other rights or another end."""
     try:
         check_token_name(name)
@@ -44,10 +48,20 @@ def add(url: str, holder: Holder, name: str, key: str, output: Output, *, may: s
             f"{holder.name} has a key {name} already: choose another --name, or: gitquorum key remove {name}{holder.option}"
         )
     ends = days and (datetime.now(UTC).date() + timedelta(days=days)).isoformat()
-    patch = {holder.name: {"keys": {name: {"key": key, "may": may, "ends": ends}}}}
+    refs = list(map(full_pattern, refs))
+    patch = {holder.name: {"keys": {name: {"key": key, "may": may, "ends": ends, "refs": refs or None}}}}
     change(url, patch, f"{holder.name} has no new key", look=f"gitquorum key list{holder.option}")
-    result = {"key": name, "holder": holder.name, "fingerprint": fingerprint_of_line(key), "may": may, "ends": ends}
+    result: dict[str, Any] = {
+        "key": name,
+        "holder": holder.name,
+        "fingerprint": fingerprint_of_line(key),
+        "may": may,
+        "ends": ends,
+    }
     does = f"may {may} {holder.name}" if "/" in holder.name else f"signs in as {holder.name}" + " to read" * (may == "read")
+    if refs:
+        result["refs"] = refs
+        does += f", limited to {' '.join(refs)}"
     output.result(result, f"{name}: {result['fingerprint']} {does}, on every node" + (f", until {ends}" if ends else ""))
     return result
 
@@ -57,7 +71,7 @@ def show_list(url: str, holder: Holder, output: Output) -> list[dict[str, Any]]:
         {"name": name, "fingerprint": fingerprint_of_line(key["key"]), "may": "write", "ends": None, "by": "", **key}
         for name, key in record(url, holder.name).get("keys", {}).items()
     ]
-    rows = [(key["name"], key["fingerprint"], key["may"], key["ends"] or "never", key["by"]) for key in found]
+    rows = [(key["name"], key["fingerprint"], scope_of(key), key["ends"] or "never", key["by"]) for key in found]
     none = f"{holder.name} has no SSH keys; to add one: gitquorum key add ~/.ssh/id_ed25519.pub{holder.option}"
     output.result(found, table(("key", "fingerprint", "may", "expires", "added by"), rows) if found else none)
     return found

@@ -6,6 +6,7 @@ from urllib.parse import quote
 
 from node.access.ssh_keys import fingerprint_of_line
 from node.command.access.records import Record, owner_name
+from node.command.access.tokens import expiry_of, scope_of
 from node.command.client import get, refuse
 from node.command.output import Output, table
 from node.command.repos import next_page
@@ -77,8 +78,8 @@ def _text(value: Any) -> str:
             claims = "".join(f" {name}={_text(claim)}" for name, claim in value.get("claims", {}).items())
             return f"{value.get('may', 'write')} by {value['issuer']} {_text(value['sub'])}{claims}"
         case dict() if "key" in value:
-            terms = {"may": value.get("may", "write"), "ends": value.get("ends")}
+            terms = {"may": scope_of(value), "ends": value.get("ends")}
             return f"{_text(terms)}, {fingerprint_of_line(value['key'])}"
         case dict():
-            return f"{value.get('may', 'write')} until {value['ends']}" if value.get("ends") else value.get("may", "write")
+            return printable(f"{scope_of(value)} until {expiry_of(value)}" if expiry_of(value) else scope_of(value))
     return printable(str(value))

@@ -65,7 +65,8 @@ def record(url: str, name: str) -> Record:
     answer = get(url, f"/repos/{name}/access")  # perhaps nothing is set for it
     if not answer.ok:
         raise refuse(answer, name)
-    return {}
+    present = answer.body.get("repo_id", name).lower()
+    return {} if present == name else records(url).get(present, {})
 
 
 def portions(patch: Record, existing: Mapping[str, Record]) -> Iterator[Record]:

@@ -5,11 +5,12 @@ goes to stderr.
 """
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
+from node.access.protect import full_pattern
 from node.command.access.records import Record, change, made_by, owner_name, portions, record, records, repository_key
 from node.command.client import NodeAnswer, NodeSilent, authorization, refuse, request
 from node.command.output import CommandError, Exit, Output, table
@@ -52,30 +53,59 @@ def whose(url: str, user: str | None, repository: str | None, what: str = "token
     return Holder(answer.body["account"], given=False)
 
 
-def create(url: str, holder: Holder, name: str, output: Output, *, may: str, days: int | None) -> dict[str, Any]:
+def create(
+    url: str,
+    holder: Holder,
+    name: str,
+    output: Output,
+    *,
+    may: str,
+    days: int | None,
+    minutes: int | None = None,
+    refs: Sequence[str] = (),
+) -> dict[str, Any]:
     """``days``: 0 for ever, ``None``: a year for an account, for ever for a repository."""
+    _check_lifetime(days, minutes)
     if days is None:
         days = 0 if "/" in holder.name else ACCOUNT_DAYS
-    made = issue(url, holder.name, name, may, days)
+    made = issue(url, holder.name, name, may, days, minutes=minutes, refs=refs)
     _show(made, holder, name, output)
     return made
 
 
-def rotate(url: str, holder: Holder, name: str, output: Output, *, days: int | None) -> dict[str, Any]:
+def rotate(
+    url: str, holder: Holder, name: str, output: Output, *, days: int | None, minutes: int | None = None
+) -> dict[str, Any]:
     """A new secret with the same name and the same rights. The old one works for another day."""
+    _check_lifetime(days, minutes)
     token = _held(url, holder, name)
+    if token.get("expires_at") and days is None and minutes is None:
+        raise CommandError(f"the token {name} has a lifetime in minutes: add --minutes or --days", Exit.USAGE)
     if days is None:
         days = ACCOUNT_DAYS if token.get("ends") else 0
-    made = issue(url, holder.name, name, token.get("may", "write"), days, replace=True)
+    made = issue(url, holder.name, name, token.get("may", "write"), days, replace=True, minutes=minutes)
     _show(made, holder, name, output)
-    output.progress("the old one works until the end of tomorrow")
+    output.progress("the old one works until the end of tomorrow" + ", unless it expires first" * ("expires_at" in token))
     return made
 
 
-def issue(url: str, holder: str, name: str, may: str, days: int, *, replace: bool = False) -> dict[str, Any]:
+def issue(
+    url: str,
+    holder: str,
+    name: str,
+    may: str,
+    days: int,
+    *,
+    replace: bool = False,
+    minutes: int | None = None,
+    refs: Sequence[str] = (),
+) -> dict[str, Any]:
     """``POST /tokens``. ``replace``: also if there is one of that name."""
     option = Holder(holder).option
-    body = {"for": holder, "name": name, "may": may, "days": days or None, "rotate": replace}
+    body: Record = {"for": holder, "name": name, "may": may, "rotate": replace}
+    body |= {"minutes": minutes} if minutes else {"days": days or None}
+    if refs:
+        body["refs"] = list(map(full_pattern, refs))
     again = f"gitquorum token rotate {name}{option}"
     answer = write(url, "POST", "/tokens", body, look=f"gitquorum token list{option}, and replace it with: {again}")
     if answer.status == 409:
@@ -89,14 +119,24 @@ def issue(url: str, holder: str, name: str, may: str, days: int, *, replace: boo
 
 
 def end_of(token: Record) -> str:
-    return f"expires {token['ends']}" if token.get("ends") else "does not expire"
+    return f"expires {expiry_of(token)}" if expiry_of(token) else "does not expire"
+
+
+def expiry_of(token: Record) -> str:
+    """A time or a day. Empty: never."""
+    return token.get("expires_at") or token.get("ends") or ""
+
+
+def scope_of(token: Record) -> str:
+    """Of a token or a key: ``write refs/heads/bot/*``."""
+    return " ".join((token.get("may", "write"), *token.get("refs", ())))
 
 
 def show_list(url: str, holder: Holder, output: Output) -> list[dict[str, Any]]:
     tokens = record(url, holder.name).get("tokens", {})
     found = [{"name": name, "may": "write", "ends": None, **token} for name, token in tokens.items()]
     columns = ("token", "may", "expires", *(("made by",) if "/" in holder.name else ()))
-    rows = [(t["name"], t["may"], t["ends"] or "never", t.get("by"))[: len(columns)] for t in found]
+    rows = [(t["name"], scope_of(t), expiry_of(t) or "never", t.get("by"))[: len(columns)] for t in found]
     output.result(found, table(columns, rows) if found else f"{holder.name} has no tokens")
     return found
 
@@ -159,6 +199,11 @@ def operator(secret: str, output: Output) -> None:
     if not secret:
         raise CommandError("no node's private key can be read here: run it on a node's machine, as the nodes' user")
     _print_secret(secret, "valid for ten minutes, as password for git with any user name", output, {"token": secret})
+
+
+def _check_lifetime(days: int | None, minutes: int | None) -> None:
+    if days is not None and minutes is not None:
+        raise CommandError("--days and --minutes cannot be used together", Exit.USAGE)
 
 
 def _only_admins(answer: NodeAnswer) -> CommandError:

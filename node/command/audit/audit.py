@@ -7,36 +7,39 @@ It reads a node's disk, so it needs neither the cluster nor a majority, and no r
 import sqlite3
 import tempfile
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from itertools import chain, islice
 from pathlib import Path
 
 from node.access.hooks import Hook, patterns_of
+from node.access.lists import Event
 from node.access.log import RecordChange, blobs_of, changes_of, concerns, holder_of
+from node.access.nodes import NodeList
 from node.access.records import REGISTER, for_logs
 from node.command.access.log import words
-from node.command.audit.proof import Checked, Proofs, gaps
+from node.command.audit.cluster import bearers, elsewhere, list_blobs, settings_changed
+from node.command.audit.proof import Checked, Proofs, ReadBlobs, gaps
 from node.command.audit.rights import Rights
 from node.command.audit.writers import Line, Writer
 from node.command.journals import copied
 from node.command.local.home import Home, NodePlace
-from node.command.output import CommandError, Exit
+from node.command.output import CommandError, Exit, Output
 from node.config import Config
+from node.maintenance.gc_roots import STORED_PREFIX
 from node.platform.encryption import encrypted
 from node.ports.errors import StorageError
 from node.protocol.change import Change, ChangeKind, Request
 from node.protocol.ids import ZERO_OID, Oid
 from node.storage.git.blobs import read_blobs
 from node.storage.git.process import Git, GitLimits
+from node.storage.node_list import load_nodes
 from node.storage.threads import Threads
 
 PAGE = 256
 """Changes whose access records are read together, by one git process."""
-
-ReadBlobs = Callable[[Collection[Oid]], Mapping[Oid, bytes]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,16 +52,18 @@ class AuditFilter:
     """What it did, and what was changed about it."""
     repository: str = ""
     """With the changes of its rights."""
+    ids: frozenset[str] = frozenset()
+    """Of the repositories that have had this name."""
 
     def request(self, change: Change, request: Request) -> bool:
         mine = self.account in ("", holder_of(request.actor))
-        return self._then(request.at_ms) and mine and self.repository in ("", change.repository)
+        return self._then(request.at_ms) and mine and (not self.repository or change.repository in self.ids)
 
     def record(self, change: RecordChange) -> bool:
         mine = not self.account or concerns(change, self.account)
         hooked = {pattern for each in (change.before, change.after) if isinstance(each, Hook) for pattern in each.repos}
         about = self.repository in ("", REGISTER.key, change.name) or not hooked.isdisjoint(patterns_of(self.repository))
-        return self._then(change.at_ms) and mine and about
+        return self._then(change.at_ms) and mine and (about or change.name in self.ids)
 
     def _then(self, at_ms: int) -> bool:
         return self.since_ms <= at_ms < self.until_ms
@@ -71,20 +76,35 @@ def audit(home: Home, node: str | None, wanted: AuditFilter, earlier: Sequence[S
     try:
         with copied(config.data_dir) as db, records_of(config.data_dir) as read:
             disk = {"node": place.id, "encrypted": encrypted(config.data_dir)}
-            flaws = write(db, Proofs(config, earlier), read, wanted, writer, disk)
+            flaws = write(db, proofs_for(config, load_nodes(config.data_dir), earlier), read, wanted, writer, disk)
     except (OSError, StorageError, sqlite3.Error) as error:
         raise CommandError(f"the journal of {place.id} cannot be read: {error}; try another one with --node") from error
     if flaws:
         raise CommandError(f"{flaws} entries on {place.id} failed verification; check another node with --node")
 
 
+def proofs_for(config: Config, nodes: NodeList | None, earlier: Sequence[Sequence[str]] = ()) -> Proofs:
+    """``nodes`` comes from the disk that is audited. So it counts only where ``members`` cannot say who the founders were."""
+    if nodes and config.existing_cluster:
+        Output().warning(f"{config.me} has existing_cluster set, so the founders and keys in its nodes.json are trusted too")
+        (proofs := Proofs(config, earlier)).trust(nodes)
+        return proofs
+    if nodes and len(nodes.founders) > 1 and set(nodes.founders) < set(config.voters.nodes):
+        Output().warning(f"according to nodes.json, the founders were {', '.join(nodes.founders)}")
+        return Proofs(config, (*earlier, nodes.founders))
+    return Proofs(config, earlier)
+
+
 def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: AuditFilter, writer: Writer, disk: Line) -> int:
     """Returns how many entries are not proven."""
     rights, flaws = Rights(), 0
+    proofs.read_lists(db, read)
+    wanted = replace(wanted, ids=bearers(proofs.lists, wanted.repository))
+    absent = [each for each in elsewhere(db, proofs.lists) if not wanted.repository or each in wanted.ids]
     rows = chain(proofs.changes(db), gaps(db))
     while page := list(islice(rows, PAGE)):
         records = [row.change for row in page if row.change and _changes_rights(row.change)]
-        oids = set().union(*map(blobs_of, records))
+        oids = set().union(*map(blobs_of, records), *map(list_blobs, records))
         blobs = read(oids) if oids else {}
         for row in page:
             if row.change is None:
@@ -97,18 +117,30 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
                 for change in changes:
                     if change.problem or wanted.record(change):
                         writer.line(_of_record(change))
+                for line in _of_cluster(row.change, blobs, wanted):
+                    writer.line(line)
             else:
                 for request in row.change.requests:
                     if wanted.request(row.change, request):
                         for line in _of_request(row.change, request):
                             writer.line(line)
-    writer.end(rights.accounts(), rights.tokens(time.time_ns() // 1_000_000), disk)
+    writer.end(rights.accounts(), rights.tokens(time.time_ns() // 1_000_000), {**disk, "elsewhere": absent} if absent else disk)
+    if absent:
+        some = ", ".join(map(proofs.lists.name_of, absent[:3])) + (f" and {len(absent) - 3:,} more" if absent[3:] else "")
+        Output().warning(f"{disk['node']} does not store {some}: audit other nodes too; see: gitquorum repo where")
     return flaws
 
 
 def _changes_rights(change: Change) -> bool:
     """A change without a ``value`` is from release c5eb477, where anyone could create a repository of this name."""
     return change.repository == REGISTER.key and change.kind is ChangeKind.UPDATE and bool(change.value)
+
+
+def _of_cluster(change: Change, blobs: Mapping[Oid, bytes], wanted: AuditFilter) -> Iterator[Line]:
+    for request in change.requests:
+        common = _line(request.at_ms, request.actor, request.node, change.repository, change.position.version)
+        for update in request.updates if wanted.request(change, request) else ():
+            yield from ({**common, "what": what, "change": how} for what, how in settings_changed(update, blobs))
 
 
 def _of_request(change: Change, request: Request) -> Iterator[Line]:
@@ -119,6 +151,15 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
         yield {**common, "what": "packs", "change": f"marked for a sweep that keeps version {request.keeps_from} and later"}
     elif change.kind is ChangeKind.SWEEP:
         yield {**common, "what": "packs", "change": f"{len(request.replaces)} swept"}
+    elif handover := request.handover:
+        yield {**common, "what": "voters", "change": f"{' '.join(handover.old.nodes)} → {' '.join(handover.new.nodes)}"}
+    elif request.label:
+        event = Event.of(request.label.text)
+        yield {
+            **common,
+            "what": "repository",
+            "change": f"{event.action}: {' → '.join(dict.fromkeys((event.previous, event.name)))}",
+        }
     elif lfs := request.lfs:
         yield from ({**common, "what": f"file {file.sha256}", "change": f"{file.size_bytes} bytes"} for file in lfs.adds)
         yield from ({**common, "what": f"file {name}", "change": "dropped"} for name in lfs.drops)
@@ -133,6 +174,9 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
         yield {**common, "what": "repository", "change": created if change.kind is ChangeKind.CREATE else "deleted"}
     elif request.head is not None:
         yield {**common, "what": "HEAD", "change": request.head}
+    elif request.packs and not request.updates:
+        what = request.key if request.key and request.key.startswith(STORED_PREFIX) else "objects"
+        yield {**common, "what": what, "change": "stored without a ref"}
     for update in request.updates:
         old, new = ("none" if oid == ZERO_OID else oid for oid in (update.old, update.new))
         yield {**common, "what": update.ref, "change": f"{old} → {new}"}

@@ -3,24 +3,33 @@
 What a change says is bound by its digest, and the digest by the signatures in its certificate. So forging the journal takes the
 keys of a quorum. The journal's own checksums are ignored: a forger can recompute them.
 
+Trust starts at the configured members. The proven history of ``gitquorum/access`` adds the keys of later nodes and the first
+voters of each repository, and each proven handover names the next voters (P12).
+
 Not noticed: newest changes that were cut off together with their repository's row. The journals of other nodes still have them.
 """
 
 import sqlite3
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import count
 
 from nacl.signing import VerifyKey
 
+from node.access.lists import Lists, cluster_tag
+from node.access.nodes import NODES_KEY, NodeList, decode_nodes
+from node.access.records import REGISTER
+from node.command.audit.cluster import list_updates
 from node.config import Config
 from node.crypto.keys import read_public, verify_by
 from node.ports.errors import JournalRefused
 from node.protocol.change import Change
-from node.protocol.ids import Digest, NodeId, Position
+from node.protocol.ids import NodeId, Oid, Position
 from node.protocol.quorum import VoterSet
 from node.storage.journal.codec import read_certificate, read_change
 from node.storage.journal.versions import all_packed
+
+ReadBlobs = Callable[[Collection[Oid]], Mapping[Oid, bytes]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,46 +48,87 @@ class Proofs:
     def __init__(self, config: Config, earlier: Iterable[Sequence[str]] = ()) -> None:
         """``earlier``: members at other times. No other voters are believed: a node alone is a quorum of itself."""
         sets = [config.voters, *(VoterSet.of(map(NodeId, names)) for names in earlier)]
-        self._voters: Mapping[Digest, VoterSet] = {voters.digest: voters for voters in sets}
-        self._keys: Mapping[NodeId, Sequence[VerifyKey]] = {
+        self.lists = Lists()
+        self._founders = sets
+        self._handed_to: dict[str, VoterSet] = {}
+        """By repository, as far as its changes have been checked."""
+        self._keys: dict[NodeId, list[VerifyKey]] = {
             NodeId(member.id): [read_public(key) for key in (*member.public_keys, *member.retired_keys)]
             for member in config.members
         }
 
-    def changes(self, db: sqlite3.Connection) -> Iterator[Checked]:
-        """In the order in which this node learned of them, but none before its base. Memory does not grow."""
+    def trust(self, nodes: NodeList) -> None:
+        """Believes its founders and keys from now on."""
+        if (founders := VoterSet.of(nodes.founders)) not in self._founders:
+            self._founders.append(founders)
+        for node, record in nodes.nodes.items():
+            known = self._keys.setdefault(node, [])
+            known += [key for key in map(read_public, (*record.public_keys, *record.retired_keys)) if key not in known]
+
+    def read_lists(self, db: sqlite3.Connection, read: ReadBlobs) -> None:
+        """Call it before ``changes``: a node may learn of a repository before it learns of its entry."""
         _unpack(db)
-        rows = ((*place, *row) for place in db.execute(_ORDER) for row in db.execute(_ONE, place))
-        for repository, version, text, certificate in rows:
+        oids = {}
+        for row in self._checked(db, db.execute(_VERSIONS, (REGISTER.key,))):
+            for update in list_updates(row.change) if row.change and row.change.value else ():
+                oids[update.ref] = update.new
+                if update.ref == cluster_tag(NODES_KEY) and (blob := read([update.new]).get(update.new)):
+                    self.trust(decode_nodes(blob))
+        blobs = read(set(oids.values())) if oids else {}
+        self.lists = Lists().updated({tag: blobs[oid] for tag, oid in oids.items() if oid in blobs})
+
+    def changes(self, db: sqlite3.Connection) -> Iterator[Checked]:
+        """In the order in which this node learned of them, but none before its base. Memory does not grow with history."""
+        _unpack(db)
+        return self._checked(db, db.execute(_ORDER))
+
+    def _checked(self, db: sqlite3.Connection, places: Iterable[tuple[str, int]]) -> Iterator[Checked]:
+        self._handed_to.clear()
+        for repository, version, text, certificate in ((*place, *row) for place in places for row in db.execute(_ONE, place)):
             try:
                 change = read_change(text)
                 flaw = self._flaw(db, repository, version, change, certificate)
             except JournalRefused:
                 yield Checked(repository, version, None, "it cannot be read")
                 continue
+            if change.handover and not flaw:
+                self._handed_to[repository] = change.handover.new
             yield Checked(repository, version, None if flaw else change, flaw)
 
     def _flaw(self, db: sqlite3.Connection, repository: str, version: int, change: Change, certificate: str | None) -> str:
         """Why this is not what the nodes have signed; or empty."""
         if (change.repository, change.position.version) != (repository, version):
             return "it is another change's place"
+        listing = self.lists.get(repository)
+        in_force = self._handed_to.get(repository, listing.voters if listing else None)
+        believed = [in_force] if in_force else self._founders
         if certificate is not None:
-            return self._unproven(change.position, repository, certificate)
-        return self._unproven_by_later(db, change)
+            return self._unproven(change.position, repository, certificate, believed)
+        return self._unproven_by_later(db, change, believed)
 
-    def _unproven(self, position: Position, repository: str, text: str) -> str:
+    def _unproven(self, position: Position, repository: str, text: str, believed: Sequence[VoterSet]) -> str:
         certificate = read_certificate(text)
         if (certificate.repository, certificate.position) != (repository, position):
             return "it was edited: its certificate is for another content"
-        voters = self._voters.get(certificate.voters)
+        voters = next((each for each in believed if each.digest == certificate.voters), None)
+        if voters is None and self.lists.enabled:
+            return "it was decided by others than the voters that its proven history names"
         if voters is None:
             return "it was decided by others than the members; if these were members once, name them with --members"
         return certificate.flaw(voters, self._verify) or ""
 
-    def _unproven_by_later(self, db: sqlite3.Connection, change: Change) -> str:
+    def _unproven_by_later(self, db: sqlite3.Connection, change: Change, believed: Sequence[VoterSet]) -> str:
         """A node may learn of a change by the next one only. That names its base, so its certificate proves both."""
-        position = change.position
+        position, later = change.position, change
         for version in count(position.version + 1):
+            if handover := later.handover:  # new voters vouch for their own appointment only if that takes as many keys
+                if (
+                    handover.old not in believed
+                    or handover.objection(handover.old)
+                    or handover.new.majority < handover.old.majority
+                ):
+                    return "it has no certificate, and the later voters cannot prove it"
+                believed = [handover.new]
             row = db.execute(_ONE, (change.repository, version)).fetchone()
             if row is None:
                 return "it has no certificate, and no later change proves it"
@@ -87,7 +137,7 @@ class Proofs:
                 return "it was edited: the next change continues another one"
             position = later.position
             if row[1] is not None:
-                return self._unproven(position, change.repository, row[1])
+                return self._unproven(position, change.repository, row[1], believed)
         raise AssertionError("count() never ends")
 
     def _verify(self, node: NodeId, message: bytes, signature: bytes) -> bool:
@@ -119,6 +169,7 @@ _ORDER = """
     SELECT repository, version FROM changes GROUP BY repository, version
     ORDER BY MAX(MAX(sequence)) OVER (PARTITION BY repository ORDER BY version), repository, version"""
 """A change that was downloaded late has a lower sequence than its base."""
+_VERSIONS = "SELECT DISTINCT repository, version FROM changes WHERE repository = ? ORDER BY version"
 _ONE = "SELECT change, certificate FROM changes WHERE repository = ? AND version = ?"
 _GAPS = """
     SELECT repository, MAX(newest) AS latest, SUM(there) AS found FROM (

@@ -60,14 +60,15 @@ class Rights:
                 made_ms = self._made_ms[token.sha256]
                 yield {
                     "token": f"{holder}/{name}",
-                    "may": token.may,
+                    "may": " ".join((token.may, *token.refs)),
                     "made": datetime.fromtimestamp(made_ms / 1000, UTC).date().isoformat(),
                     "age_days": max(0, now_ms - made_ms) // 86_400_000,
-                    "ends": token.ends and token.ends.isoformat(),
+                    "ends": (end := token.expires_at or token.ends) and end.isoformat(),
                     "made_by": token.by,
                 }
             for name, key in sorted(keys_of(record).items()):
-                key_of = {"token": f"{holder}/{name} (SSH key)", "may": key.may, "made": None, "age_days": None}
+                may = " ".join((key.may, *key.refs))
+                key_of = {"token": f"{holder}/{name} (SSH key)", "may": may, "made": None, "age_days": None}
                 yield {**key_of, "ends": key.ends and key.ends.isoformat(), "made_by": key.by}
             for name, job in sorted(record.jobs.items() if isinstance(record, RepositoryRecord) else ()):
                 job_of = {"token": f"{holder}/{name} (CI job)", "may": job.may, "made": None, "age_days": None}

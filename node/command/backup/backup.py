@@ -3,6 +3,8 @@
 Each repository is as it was at one moment of the run; no two need share a moment. The access records are read before and after.
 A repository whose record has changed in between is read again: old refs must not get the rights of a later repository.
 
+Repositories are saved by id, with the names that they had in the last read of the access records. The trash is left out.
+
 A repository that cannot be read does not stop the others. The backup names it, and the command fails.
 """
 
@@ -12,8 +14,10 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from node.access.lists import Lists, key_of
 from node.access.records import REGISTER, tag_of
 from node.command.backup.folder import Backup, Damaged, Folder, Saved, writing
+from node.command.backup.names import lists_in
 from node.command.backup.progress import Progress, megabytes
 from node.command.backup.proof import saved_value
 from node.command.backup.prune import prune
@@ -83,6 +87,7 @@ class Run:
         self._pace = Progress(output)
         self._saved = dict(before)
         self._missed: dict[RepoId, str] = {}
+        self._lists, self._lists_version = Lists(), 0
 
     def everything(self) -> Backup:
         at = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -96,16 +101,29 @@ class Run:
             since, version = version, self._take_rights()
             changes = self._source.changes(REGISTER.key, since, version)
             moved = {update.ref for change in changes for request in change.requests for update in request.updates}
-            if not (due := {name for name in names if tag_of(name) in moved}):
+            relisted = {key: listing for key in map(key_of, moved) if key and (listing := self._lists.get(key))}
+            names |= {key for key, listing in relisted.items() if listing.follows in names}  # it replaces one of them
+            if not (due := {name for name in names if name in relisted or tag_of(self._lists.subject(name)) in moved}):
                 break
         for name in sorted(due):
-            self._output.warning(f"the rights of {name} keep changing: a restore of this backup leaves them out")
+            self._output.warning(
+                f"the rights of {self._lists.name_of(name)} keep changing: a restore of this backup leaves them out"
+            )
         unsure = tuple(sorted(due | self._missed.keys()))
-        return Backup(at, self._source.signers, dict(sorted(self._saved.items())), self._missed, unsure)
+        lists = self._lists
+        saved = {key: each for key, each in sorted(self._saved.items()) if lists.is_live(key)}
+        named = {key: lists.name_of(key) for key in (*saved, *unsure) if lists.get(key)}
+        return Backup(at, self._source.signers, saved, self._missed, unsure, named)
 
     def _take_rights(self) -> int:
         self._take(REGISTER.key)
-        return self._saved[REGISTER.key].position.version if REGISTER.key in self._saved else 0
+        if (saved := self._saved.get(REGISTER.key)) and saved.position.version != self._lists_version:
+            try:
+                self._lists = lists_in(self._folder, saved_value(self._folder, REGISTER.key, saved, self._source.signers))
+            except Damaged as error:
+                raise CommandError(f"{error}; remove it from {self._folder.path}, and run the backup again") from error
+            self._lists_version = saved.position.version
+        return self._lists_version
 
     def _take_all(self, names: Iterable[RepoId]) -> None:
         ordered, in_a_row = sorted(names), 0
@@ -130,7 +148,7 @@ class Run:
             with suppress(Damaged):  # it is copied again
                 had = saved_value(self._folder, name, before, self._source.signers)
         for _ in range(SNAPSHOTS_MAX):
-            found = self._source.snapshot(name, had)
+            found = self._source.snapshot(name, had) if self._lists.is_live(name) else None
             if found is None:
                 self._saved.pop(name, None)
                 return

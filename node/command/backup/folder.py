@@ -20,7 +20,7 @@ import os
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from hashlib import file_digest, sha256
 from pathlib import Path
 
@@ -69,17 +69,24 @@ class Backup:
     at: str
     signers: Signers
     repositories: dict[RepoId, Saved]
+    """By id."""
     missed: dict[RepoId, str]
     """What could not be read, and why. ``repositories`` has its snapshot of the backup before, if there was one."""
 
     @property
     def contents(self) -> str:
         """For people: what a restore brings back."""
-        count = sum(not name.startswith(f"{SYSTEM}/") for name in self.repositories)
+        count = sum(not self.key_of(each).startswith(f"{SYSTEM}/") for each in self.repositories)
         return f"{count} repositor{'y' if count == 1 else 'ies'}" + " and the accounts" * (REGISTER.key in self.repositories)
 
     unsure: tuple[RepoId, ...]
     """Their access records may belong to another moment than their refs, so these records are never restored."""
+    names: dict[RepoId, str] = field(default_factory=dict)
+    """By id. Empty if the cluster had no list of repositories, so that ids were names."""
+
+    def key_of(self, repository: RepoId) -> RepoId:
+        """Its name in lower case."""
+        return RepoId(self.names.get(repository, repository).lower())
 
 
 class _Sealed(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):

@@ -14,7 +14,7 @@ _ENTRIES = {
     "links": "login at",
     "protect": "protection of",
 }
-_FLAGS = {"public": "public access", "archived": "archived flag", "about": "description"}
+_FLAGS = {"public": "public access", "archived": "archived flag", "about": "description", "quota_bytes": "quota"}
 
 
 def omissions(

@@ -8,6 +8,7 @@ its own. That try adds the refs that no change has named since. It never moves a
 import secrets
 from collections.abc import Sequence
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +28,7 @@ from node.command.lfs import upload_all
 from node.command.output import CommandError, Exit, Output
 from node.command.repos import counted
 from node.command.writes import settled
+from node.protocol.change import ChangeKind
 from node.protocol.ids import RepoId
 from node.protocol.names import RESTORE_KEY_PREFIX
 from node.protocol.register import Register
@@ -45,18 +47,21 @@ def restore(
             rights = Rights(source, folder, backup, trust_names=trust_names)
         except (Damaged, RecordRefused) as error:
             raise CommandError(f"nothing was restored: {error}; choose another backup with --number") from error
-        names = sorted(set(map(repository_key, only))) or [name for name in backup.repositories if not _is_system(name)]
-        if absent := [name for name in names if name not in backup.repositories or name == REGISTER.key]:
+        run = Run(source, folder, backup, output)
+        names = sorted(set(map(repository_key, only))) or [name for name in sorted(run.ids) if not _is_system(name)]
+        if absent := [name for name in names if name not in run.ids or name == REGISTER.key]:
             raise CommandError(f"backup {number} has no {absent[0]} to restore: check the name and --number", Exit.NOT_FOUND)
         output.progress(f"restoring backup {number} of {backup.at}")
-        for name in backup.missed:
+        for name in map(backup.key_of, backup.missed):
             output.warning(f"this backup has missed {name}: it has an older state of it, or none")
-        run = Run(source, folder, backup, output)
-        run.all(names, rights)
+        renamed = {} if only else rights.renamed(backup)
+        run.existing += renamed
+        run.left_out += (f"{old}: it is now {new}; for a second copy, use --only {old}" for old, new in renamed.items())
+        run.all([name for name in names if name not in renamed], rights)
         said = "accounts and grants are not restored with --only" if only else rights.restore(run.own, run.others())
         left_out = [*run.left_out, *rights.left_out(run.own, accounts=not only)]
         if not only:
-            skipped = sorted(backup.repositories.keys() - {REGISTER.key, selfcheck.REPOSITORY, *names})
+            skipped = sorted(run.ids.keys() - {REGISTER.key, selfcheck.REPOSITORY, *names})
             left_out += (f"{name}: its owner's name is reserved; restore it with --only {name}" for name in skipped)
         if run.restored:
             left_out.append("the push history and the reflog: a restored repository starts new ones")
@@ -85,6 +90,8 @@ class Run:
     """One restore under way."""
 
     def __init__(self, source: Source, folder: Folder, backup: Backup, output: Output) -> None:
+        self.ids = {backup.key_of(each): each for each in backup.repositories}
+        """By name: the id in the backup. On this cluster the repository may get another one."""
         self.restored: list[str] = []
         self.existing: list[str] = []
         self.failed: dict[str, str] = {}
@@ -105,8 +112,8 @@ class Run:
 
     def others(self) -> set[str]:
         """The cluster's own repositories."""
-        names = (name for name in self._source.repositories() - self._begun if not _is_system(name))
-        return {name for name in names if name in self.existing or self._source.snapshot(name)}
+        names = {each: name for each, name in self._source.names().items() if name not in self._begun and not _is_system(name)}
+        return {name for each, name in names.items() if name in self.existing or self._source.snapshot(each)}
 
     def all(self, names: Sequence[RepoId], rights: Rights) -> None:
         pace = Progress(self._output)
@@ -122,15 +129,16 @@ class Run:
 
     def _one(self, name: RepoId, rights: Rights) -> bool:
         """Whether anything was written."""
-        saved = self._backup.repositories[name]
+        saved = self._backup.repositories[self.ids[name]]
         mark = f"{RESTORE_KEY_PREFIX}{saved.position.digest}-"
-        found = self._source.snapshot(name)
-        named = set() if found is None else self._named(found[0], mark)
+        found = self._source.named(name)
+        named = set() if found is None else self._named(name, found, mark)
         if named is None:
-            if found and found[0].position != saved.position:
+            if found and found.position != saved.position:
                 self.left_out.append(f"{name}: it exists, and keeps its current refs and settings")
             return False
-        wanted = saved_value(self._folder, name, saved, self._backup.signers)
+        wanted = saved_value(self._folder, self.ids[name], saved, self._backup.signers)
+        wanted = replace(wanted, name=self._backup.names.get(self.ids[name], wanted.name))
         refs = {str(ref): str(value.oid) for ref, value in wanted.refs.items() if ref not in named}
         files = {sha256: file_of(sha256, "lfs") for sha256 in wanted.files if sha256 not in named}
         self.left_out += (f"{name}: lock on {lock.path} ({lock.holder})" for lock in wanted.locks.values())
@@ -162,14 +170,13 @@ class Run:
             return False
         return True
 
-    def _named(self, present: Register, mark: str) -> set[str] | None:
+    def _named(self, name: RepoId, present: Register, mark: str) -> set[str] | None:
         """The refs and large files written since its creation. ``None``: no restore of this snapshot has created it."""
-        name, created = present.repository, present.deleted_at_version + 1
-        creation = next(self._source.changes(name, created - 1, created))
+        changes = self._source.changes(present.repository, present.deleted_at_version, present.position.version)
+        creation = next(change for change in changes if change.kind is ChangeKind.CREATE)  # a handover may precede it
         if not (creation.requests[0].key or "").startswith(mark):
             return None
         self._begun.add(name)
-        changes = self._source.changes(name, created, present.position.version)
         named: set[str] = set()
         for each in (each for change in changes for each in change.requests):
             named.update((update.ref for update in each.updates), (file.sha256 for file in (each.lfs.adds if each.lfs else ())))
@@ -178,4 +185,4 @@ class Run:
     def _create(self, wanted: Register, mark: str) -> None:
         body, key = {"repo_id": wanted.name, "head": wanted.head}, mark + secrets.token_hex(8)
         settled(request(self._source.url, "POST", "/repos", body=body, headers={"Idempotency-Key": key}), "it was not created")
-        self._begun.add(wanted.repository)
+        self._begun.add(wanted.name.lower())

@@ -13,7 +13,8 @@ from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
 
 from node.access.hooks import PREFIX
-from node.access.records import KEYS_TAG, REGISTER, name_of
+from node.access.lists import is_right
+from node.access.records import REGISTER, name_of
 from node.access.ssh_keys import fingerprint_of_line
 from node.command.access.records import Record, change, records
 from node.command.access.transfer import as_stored, possible_of, steps_of
@@ -25,6 +26,7 @@ from node.command.backup.protection import Protections
 from node.command.backup.source import Source
 from node.command.client import get
 from node.command.output import CommandError, Exit
+from node.protocol.ids import RepoId
 
 
 class Rights:
@@ -33,7 +35,8 @@ class Rights:
     def __init__(self, source: Source, folder: Folder, backup: Backup, *, trust_names: bool = False) -> None:
         self._trust_names = trust_names
         self._source = source
-        self._unsure = backup.unsure
+        self._unsure = set(map(backup.key_of, backup.unsure))
+        self._listed = bool(backup.names)
         self._saved = _saved(folder, backup)
         closed = get(source.url, "/whoami").body.get("access") == "tokens"
         if self._saved and not closed:
@@ -57,6 +60,13 @@ class Rights:
     @property
     def _is_new(self) -> bool:
         return not self._same and len(self._own) <= 1 and all(record.get("admin") for record in self._own.values())
+
+    def renamed(self, backup: Backup) -> dict[RepoId, RepoId]:
+        """On the cluster that was backed up: the present names of the saved repositories that have another one by now."""
+        now = self._source.names() if self._same else {}
+        return {
+            backup.key_of(each): now[each] for each in backup.repositories if now.get(each) not in (None, backup.key_of(each))
+        }
 
     def stranger(self, repository: str) -> str:
         """The account or group here that would own it, and may not be the one that owned it; or empty."""
@@ -89,6 +99,8 @@ class Rights:
 
     def left_out(self, restored: AbstractSet[str], *, accounts: bool) -> Iterator[str]:
         """Call it last. ``accounts``: whether the whole backup was asked for."""
+        if accounts and self._listed and not self._same:
+            yield "the trash, redirects from former names, the nodes, and the settings for replicas and trash days"
         if not self._saved:
             return
         yield from omissions(self._saved, records(self._source.url), restored, accounts=accounts)
@@ -122,7 +134,7 @@ class Rights:
         found = self._source.snapshot(REGISTER.key)
         changes = self._source.changes(REGISTER.key, found[0].deleted_at_version, found[0].position.version) if found else ()
         tags = (update.ref for each in changes for request in each.requests for update in request.updates)
-        writes = Counter(name_of(tag) for tag in tags if tag != KEYS_TAG)
+        writes = Counter(name_of(tag) for tag in tags if is_right(tag))
         return {name for name, count in writes.items() if count > 2 or not self.protections.wrote(name)}
 
 
@@ -130,7 +142,7 @@ def _saved(folder: Folder, backup: Backup) -> dict[str, Record]:
     if REGISTER.key not in backup.repositories:
         return {}
     register = saved_value(folder, REGISTER.key, backup.repositories[REGISTER.key], backup.signers)
-    oids = {name_of(tag): str(ref.oid) for tag, ref in register.refs.items() if tag != KEYS_TAG}
+    oids = {name_of(tag): str(ref.oid) for tag, ref in register.refs.items() if is_right(tag)}
     with objects_of(folder, register) as objects:
         return dict(zip(oids, map(json.loads, objects.blobs(list(oids.values()))), strict=True))
 

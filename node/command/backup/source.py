@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
 from http.client import HTTPException, HTTPResponse
@@ -14,8 +15,9 @@ import msgspec
 from node.command.backup.folder import Folder
 from node.command.backup.proof import value_in
 from node.command.client import NodeSilent, answer_of, authorization, connection_to, refuse, silence
+from node.command.copies import copies
 from node.command.output import CommandError, Exit
-from node.ports.snapshots import Signers
+from node.ports.snapshots import LISTED, Signers
 from node.protocol.catch_up import HistoryRefused
 from node.protocol.change import Change, PackRef
 from node.protocol.ids import NodeId, RepoId
@@ -38,7 +40,11 @@ class Source:
     def __init__(self, url: str) -> None:
         self.url = url
         self._connection = connection_to(url, SILENCE_S)
-        self.signers = msgspec.json.decode(self._get("", "backups cannot be made or restored", self._all), type=Signers)
+        self.signers = self._signers()
+        self._listed = False
+
+    def _signers(self) -> Signers:
+        return msgspec.json.decode(self._get("", "backups cannot be made or restored", self._all), type=Signers)
 
     def close(self) -> None:
         self._connection.close()
@@ -48,7 +54,7 @@ class Source:
         return int(msgspec.json.decode(self._get("", "cannot read the cluster level", self._all)).get("level", LOWEST))
 
     def repositories(self) -> set[RepoId]:
-        """All that a majority of the members knows, deleted ones included: one node may have missed a creation."""
+        """All ids, deleted ones included. Without a list this takes a majority: one node may have missed a creation."""
         found: set[RepoId] = set()
         needed, refusals = len(self.signers.keys) // 2 + 1, dict[str, str]()
         for member in self.signers.keys:
@@ -57,7 +63,7 @@ class Source:
             except CommandError as error:
                 refusals[member] = str(error)
                 continue
-            if not (needed := needed - 1):
+            if self._listed or not (needed := needed - 1):
                 return found
         said = f"a backup needs a majority of the nodes, and has no list from {', '.join(refusals)}; see: gitquorum status"
         raise CommandError(f"{said}\n{refusals.popitem()[1]}", Exit.UNAVAILABLE)
@@ -67,8 +73,25 @@ class Source:
         since, more = 0, True
         while more:
             page = msgspec.json.decode(self._get(f"/{member}?since={since}", member, self._all), type=SummaryPage)
+            if since and self._listed != (page.journal == LISTED):  # the lists have just been enabled
+                since = 0
+                continue
+            self._listed = page.journal == LISTED
             yield from (each.repository for each in page.summaries)
             since, more = page.sequence, len(page.summaries) == SUMMARY_PAGE
+
+    def names(self) -> dict[RepoId, RepoId]:
+        """By id, the lower-case names of the repositories that may exist."""
+        if (listed := copies(self.url, fresh=True)) is None:
+            return {each: each for each in self.repositories()}
+        return {each.id: RepoId(each.name.lower()) for each in listed if each.state == "live"}
+
+    def named(self, name: RepoId) -> Register | None:
+        """The repository that has this name now."""
+        listed = copies(self.url, name=name, fresh=True)
+        ids = [name] if listed is None else [each.id for each in listed if each.state == "live" and each.name.lower() == name]
+        found = self.snapshot(ids[0]) if ids else None
+        return found[0] if found else None
 
     def snapshot(self, repository: RepoId, unless: Register | None = None) -> tuple[Register, bytes] | None:
         """The present value, proved, and its bytes; ``unless`` and no bytes if it is still that. ``None``: there is none."""
@@ -81,6 +104,9 @@ class Source:
             raise
         if unless and not content:
             return unless, b""
+        with suppress(HistoryRefused):
+            return value_in(content.splitlines(), repository, self.signers), content
+        self.signers = self._signers()  # a node may have joined meanwhile
         try:
             return value_in(content.splitlines(), repository, self.signers), content
         except HistoryRefused as error:

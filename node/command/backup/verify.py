@@ -78,7 +78,7 @@ class _Verification:
                 self._needs[name, saved.snapshot] = self._damaged_of(backup, name)
             for file in self._needs[name, saved.snapshot]:
                 self.harms[file].backups.add(number)
-                self.harms[file].repositories.add(name)
+                self.harms[file].repositories.add(backup.key_of(name))
         count, keys = len(backup.repositories), backup.signers.keys
         return {
             "number": number,

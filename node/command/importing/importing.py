@@ -99,6 +99,7 @@ def _remove(url: str, repository: RepositoryName, version: int) -> bool:
     try:
         found = get(url, path_of(repository))
         untouched = found.ok and found.body.get("version") == version
-        return untouched and request(url, "DELETE", path_of(repository)).ok
+        has_trash = untouched and found.body.get("limits", {}).get("level", LOWEST) > LOWEST
+        return untouched and request(url, "DELETE", path_of(repository) + "?permanent=true" * has_trash).ok
     except (NodeSilent, CommandError):
         return False

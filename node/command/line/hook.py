@@ -1,6 +1,6 @@
 """``gitquorum hook …``"""
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 import typer
 
@@ -12,14 +12,26 @@ app = commands("Manage webhooks, which notify other services of repository chang
 Name = Annotated[str, typer.Argument(help="Name of the hook.", metavar="NAME")]
 Url = Annotated[str, typer.Argument(help="URL of the receiver. hook_targets in node.toml must list its origin.", metavar="URL")]
 Repos = Annotated[list[str], typer.Option("--repos", help="acme/web, 'acme/*' or '*'. Requires the admin role. Repeatable.")]
+Format = Annotated[
+    Literal["gitquorum", "github", "slack"],
+    typer.Option("--format", help="github: GitHub's push and ping events. slack: a line of text for an incoming webhook."),
+]
 
 
 @app.command()
-def add(context: typer.Context, name: Name, url: Url, repos: Repos, node: At = None, as_json: Json = False) -> None:
+def add(
+    context: typer.Context,
+    name: Name,
+    url: Url,
+    repos: Repos,
+    format_: Format = "gitquorum",
+    node: At = None,
+    as_json: Json = False,
+) -> None:
     """Add a webhook, and print its signing secret once."""
     from node.command import hooks
 
-    hooks.add(url_of(context, node), name, url, repos, Output(as_json))
+    hooks.add(url_of(context, node), name, url, repos, Output(as_json), format_)
 
 
 @app.command("list")

@@ -6,6 +6,7 @@ from typing import Annotated
 import typer
 
 from node.command.line.options import At, Json, Yes, commands, confirm_on_terminal, url_of
+from node.command.line.token import Refs
 from node.command.output import Output
 
 app = commands("Manage SSH keys: your own, unless --user or --repo is given.")
@@ -23,6 +24,7 @@ def add(
     repo: Repo = None,
     read: Annotated[bool, typer.Option("--read", help="Read-only access.")] = False,
     days: Annotated[int | None, typer.Option(min=1, max=36_500, help="Days until it expires. Default: never.")] = None,
+    refs: Refs = None,
     node: At = None,
     as_json: Json = False,
 ) -> None:
@@ -31,7 +33,16 @@ def add(
 
     key, url = keys.read(file), url_of(context, node)
     holder = tokens.whose(url, user, repo, "key")
-    keys.add(url, holder, name or keys.name_of(file), key, Output(as_json), may="read" if read else "write", days=days)
+    keys.add(
+        url,
+        holder,
+        name or keys.name_of(file),
+        key,
+        Output(as_json),
+        may="read" if read else "write",
+        days=days,
+        refs=refs or (),
+    )
 
 
 @app.command("list")

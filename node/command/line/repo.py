@@ -12,6 +12,7 @@ from node.command.output import Output
 app = commands("Manage repositories and their permissions.")
 
 Who = Annotated[str, typer.Argument(help="An account or a group.", metavar="NAME")]
+ById = Annotated[bool, typer.Option("--id", help="The argument is an id from repo trash, not a name.")]
 Role = Annotated[Literal["read", "write", "admin", "none"], typer.Argument(help="none revokes access.")]
 
 
@@ -92,6 +93,29 @@ def show(context: typer.Context, name: RepoName, node: At = None, as_json: Json 
     from node.command import repos
 
     repos.show(url_of(context, node), name, Output(as_json))
+
+
+@app.command()
+def where(context: typer.Context, name: RepoName, node: At = None, as_json: Json = False) -> None:
+    """Show which nodes store a repository, and where it is moving."""
+    from node.command import where as locating
+
+    locating.where(url_of(context, node), name, Output(as_json))
+
+
+@app.command()
+def recover(
+    context: typer.Context,
+    name: RepoName,
+    source: Annotated[str, typer.Option("--from", help="The node whose copy continues.", metavar="NODE")],
+    accept_loss: Annotated[bool, typer.Option("--accept-loss", help="Do it. Otherwise only show what may be lost.")] = False,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Continue a repository from one copy, after most of its nodes are lost for good."""
+    from node.command import recover as recovering
+
+    recovering.recover(url_of(context, node), name, source, Output(as_json), accept_loss=accept_loss)
 
 
 @app.command()
@@ -189,6 +213,26 @@ def job(
 
 
 @app.command()
+def search(
+    context: typer.Context,
+    name: RepoName,
+    text: Annotated[str, typer.Argument(help="The text to find.")],
+    rev: Annotated[str, typer.Option(help="A branch, tag or commit.")] = "HEAD",
+    path: Annotated[str, typer.Option(help="Search only this file or directory.")] = "",
+    regex: Annotated[bool, typer.Option("--regex", "-E", help="TEXT is a POSIX extended regular expression.")] = False,
+    ignore_case: Annotated[bool, typer.Option("--ignore-case", "-i", help="Match upper and lower case alike.")] = False,
+    limit: Annotated[int, typer.Option(min=1, max=1000, help="Number of lines to show.")] = 100,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Find lines in a repository's text files, like git grep, without a clone."""
+    from node.command.search import search as run
+
+    url = url_of(context, node)
+    run(url, name, text, Output(as_json), rev=rev, path=path, regex=regex, ignore_case=ignore_case, limit=limit)
+
+
+@app.command()
 def reflog(
     context: typer.Context,
     name: RepoName,
@@ -244,8 +288,76 @@ def sweep(
 
 
 @app.command()
-def delete(context: typer.Context, name: RepoName, yes: Yes = False, node: At = None, as_json: Json = False) -> None:
-    """Delete a repository on every node. Asks for confirmation."""
+def rename(
+    context: typer.Context,
+    name: RepoName,
+    new: Annotated[str, typer.Argument(help="The new name. Another owner makes it a transfer.", metavar="OWNER/NEW")],
+    keep_access: Annotated[
+        bool, typer.Option("--keep-access", help="Keep grants, tokens, deploy keys and CI jobs in a transfer.")
+    ] = False,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Rename a repository, or transfer it. The old name keeps working until it is used again."""
+    from node.command import names
+
+    names.rename(url_of(context, node), name, new, Output(as_json), keep_access=keep_access)
+
+
+@app.command()
+def delete(
+    context: typer.Context,
+    name: RepoName,
+    permanent: Annotated[bool, typer.Option("--permanent", help="Bypass the trash. This cannot be undone.")] = False,
+    yes: Yes = False,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Delete a repository, into the trash if the cluster has one. Asks for confirmation."""
     from node.command import repos
 
-    repos.delete(url_of(context, node), name, Output(as_json), lambda question: yes or confirm(question, "delete"))
+    url = url_of(context, node)
+    repos.delete(url, name, Output(as_json), lambda question: yes or confirm(question, "delete"), permanent=permanent)
+
+
+@app.command()
+def trash(
+    context: typer.Context,
+    days: Annotated[
+        int | None, typer.Option(min=0, max=3650, help="Set how long later deletions are kept. 0 turns the trash off.")
+    ] = None,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """List the deleted repositories that you may undelete."""
+    from node.command import names
+
+    if days is None:
+        names.show_trash(url_of(context, node), Output(as_json))
+    else:
+        names.set_days(url_of(context, node), days, Output(as_json))
+
+
+@app.command()
+def undelete(
+    context: typer.Context,
+    name: RepoName,
+    as_: Annotated[str | None, typer.Option("--as", metavar="OWNER/NEW", help="Give it another name.")] = None,
+    by_id: ById = False,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Bring a repository back from the trash, with its settings."""
+    from node.command import names
+
+    names.undelete(url_of(context, node), name, Output(as_json), by_id=by_id, new=as_)
+
+
+@app.command()
+def purge(
+    context: typer.Context, name: RepoName, by_id: ById = False, yes: Yes = False, node: At = None, as_json: Json = False
+) -> None:
+    """Erase a repository in the trash. Asks for confirmation."""
+    from node.command import names
+
+    names.purge(url_of(context, node), name, Output(as_json), lambda question: yes or confirm(question, "erase"), by_id=by_id)

@@ -18,6 +18,11 @@ Days = Annotated[
         min=0, max=36_500, help="Days until it expires; 0: never. Default: 365 for an account, never for a repository."
     ),
 ]
+Minutes = Annotated[int | None, typer.Option(min=1, max=525_600, help="Minutes until it expires, instead of --days.")]
+Refs = Annotated[
+    list[str] | None,
+    typer.Option("--refs", help="Write only these refs: main, 'bot/*' or 'refs/tags/v*'. Repeatable.", metavar="PATTERN"),
+]
 
 
 @app.command()
@@ -31,6 +36,8 @@ def create(
         Literal["read", "write", "all"], typer.Option(help="Scope of the token. all includes settings and other tokens.")
     ] = "write",
     days: Days = None,
+    minutes: Minutes = None,
+    refs: Refs = None,
     node: At = None,
     as_json: Json = False,
 ) -> None:
@@ -39,7 +46,9 @@ def create(
 
     url = url_of(context, node)
     wanted = "read" if read else may
-    tokens.create(url, tokens.whose(url, user, repo), name, Output(as_json), may=wanted, days=days)
+    tokens.create(
+        url, tokens.whose(url, user, repo), name, Output(as_json), may=wanted, days=days, minutes=minutes, refs=refs or ()
+    )
 
 
 @app.command("list")
@@ -58,6 +67,7 @@ def rotate(
     user: User = None,
     repo: Repo = None,
     days: Days = None,
+    minutes: Minutes = None,
     node: At = None,
     as_json: Json = False,
 ) -> None:
@@ -65,7 +75,7 @@ def rotate(
     from node.command.access import tokens
 
     url = url_of(context, node)
-    tokens.rotate(url, tokens.whose(url, user, repo), name, Output(as_json), days=days)
+    tokens.rotate(url, tokens.whose(url, user, repo), name, Output(as_json), days=days, minutes=minutes)
 
 
 @app.command()

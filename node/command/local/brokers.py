@@ -57,6 +57,10 @@ class ClusterBroker(Protocol):
 
     def kill(self) -> None: ...
 
+    def stop_for_new_users(self) -> None:
+        """The next ``start`` creates the users of new nodes. Running nodes use HTTP meanwhile."""
+        ...
+
 
 def check_wanted(wanted: str) -> str:
     """Validates the value of ``--broker``.
@@ -226,6 +230,9 @@ class _Local:
     def kill(self) -> None:
         self._server.kill()
 
+    def stop_for_new_users(self) -> None:
+        self._server.stop()
+
 
 class _Docker:
     """A container. Its ports are chosen when it is created, and kept."""
@@ -262,6 +269,9 @@ class _Docker:
     def kill(self) -> None:
         self._container.kill()
 
+    def stop_for_new_users(self) -> None:
+        self._container.redefine(_definitions(self._home, self._cluster))
+
 
 class _Given:
     """A broker that is run by others, or several of one RabbitMQ cluster. It is only checked; one that answers is enough."""
@@ -288,6 +298,9 @@ class _Given:
     def kill(self) -> None:
         """Not this cluster's broker."""
 
+    def stop_for_new_users(self) -> None:
+        """All nodes share one user."""
+
 
 class _Direct:
     """No broker: nothing to run."""
@@ -308,6 +321,9 @@ class _Direct:
 
     def kill(self) -> None:
         """Nothing to kill."""
+
+    def stop_for_new_users(self) -> None:
+        """There are no users."""
 
 
 def _place(url: str) -> tuple[str, int, bool]:

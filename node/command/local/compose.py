@@ -35,7 +35,7 @@ from broker.topology import VHOST, definitions
 from node.command.local import shared_keys
 from node.command.local.brokers import passwords
 from node.command.local.home import SSH_ABOVE, BrokerChoice, Cluster, Home, write_private_text
-from node.command.local.init import check_name, toml_string
+from node.command.local.init import NEW_CLUSTER, check_name, toml_string
 from node.command.local.migration import missing_in_compose
 from node.command.observability import containers as watchers
 from node.command.observability.receiver import Receiver
@@ -259,6 +259,7 @@ class _Project:
             'transport = "amqp"',
             f"amqp_url = {toml_string(','.join(urls))}",
             f"queue_type = {toml_string(kind)}",
+            *NEW_CLUSTER,
         ]
         for peer, public in keys.items():
             url = toml_string(f"http://{peer}:{NODE_PORT}")

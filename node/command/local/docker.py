@@ -77,6 +77,11 @@ class Container:
             self.remove()  # it is recorded only once it serves, so no later command would find it
             raise
 
+    def redefine(self, definitions: Mapping[str, Any]) -> None:
+        """Replaces the definitions, and stops the container. It loads them at its next start."""
+        _docker("cp", "-", f"{self.name}:/", stdin=_archive(definitions))
+        _docker("stop", self.name)
+
     def exists(self) -> bool:
         try:
             _docker("inspect", "--format", "{{.Id}}", self.name)

@@ -246,8 +246,8 @@ class Home:
             settings = read_toml(self.config)
             me, url = settings["node_id"], settings.get("amqp_url", "")
             nodes = tuple(
-                NodePlace(each["id"], 0, self.folder if each["id"] == me else self.folder / each["id"], each["url"].rstrip("/"))
-                for each in settings["members"]
+                NodePlace(node, 0, self.folder if node == me else self.folder / node, address)
+                for node, address in self._addresses(settings).items()
             )
         except InvalidFile as error:
             raise CommandError(str(error)) from error
@@ -256,6 +256,15 @@ class Home:
         broker = urlsplit(url.partition(",")[0])
         choice = BrokerChoice("url", url, broker.port or 5672, host=broker.hostname or "") if url else BrokerChoice()
         return Cluster(settings.get("cluster", "gitquorum"), nodes, choice)
+
+    def _addresses(self, settings: dict[str, Any]) -> dict[str, str]:
+        """Of the members that this folder's node knew last."""
+        from node.storage.node_list import load_nodes
+
+        configured = {each["id"]: each["url"].rstrip("/") for each in settings["members"]}
+        if (listed := load_nodes(self.folder / settings.get("data_dir", "data"), self.folder / "key.pem")) is None:
+            return configured
+        return {node: each.address(configured.get(node)) for node, each in listed.nodes.items() if each.state != "removed"}
 
     def save(self, cluster: Cluster) -> None:
         self.make()

@@ -9,7 +9,9 @@ import json
 import re
 import shutil
 import tomllib
+from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 from node.command.local import shared_keys
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, BrokerChoice, Cluster, Home, NodePlace, write_private_text
@@ -21,6 +23,13 @@ NODES_MAX = 15
 """More than any sensible voter set. Each node is a process on this machine."""
 
 PORT = 3001
+
+NEW_CLUSTER = (
+    "# Initial values. Change them later with gitquorum node replicas and gitquorum repo trash --days.",
+    "replicas = 3",
+    "trash_days = 7",
+)
+"""Written to ``node.toml`` rather than made defaults, so that an upgraded cluster keeps its behavior."""
 
 
 def init(
@@ -48,7 +57,7 @@ def init(
     places = tuple(home.place(f"node-{number}", base_port + number - 1) for number in range(1, nodes + 1))
     _make_room(home, places, force)
     home.make()
-    keys = {place.id: _make_files(place) for place in places}
+    keys = {place.id: make_files(place) for place in places}
     shared_keys.complete(place.folder for place in places)
     for place in places:
         write_private_text(place.config, node_toml(place, name, places, keys, access))
@@ -77,7 +86,7 @@ def _make_room(home: Home, places: tuple[NodePlace, ...], force: bool) -> None:
     (home.folder / "prometheus.yml").unlink(missing_ok=True)  # it names the old nodes
 
 
-def _make_files(place: NodePlace) -> str:
+def make_files(place: NodePlace) -> str:
     """Makes the folders and the private key of one node; returns the public key."""
     place.folder.mkdir(mode=0o700)
     place.data.mkdir(mode=0o700)
@@ -98,6 +107,7 @@ def node_toml(place: NodePlace, cluster: str, places: tuple[NodePlace, ...], key
         f"data_dir = {toml_string(place.data.name)}",
         f"private_key = {toml_string(place.key.name)}",
         f"access = {toml_string(access)}",
+        *NEW_CLUSTER,
         "",
         "# Set by gitquorum up: it follows the broker that was chosen.",
         'transport = "direct"',
@@ -131,6 +141,24 @@ def set_transport(path: Path, amqp_url: str | None) -> None:
         raise CommandError(f"{path} could not be changed; set transport and amqp_url in it manually, then run it again")
     if text != read_text(path):
         write_private_text(path, text)
+
+
+def settings_toml(settings: Mapping[str, Any], made_by: str) -> str:
+    """A ``node.toml``. Settings are scalars, lists of scalars, or lists of flat tables."""
+    tables = {name: rows for name, rows in settings.items() if isinstance(rows, list) and rows and isinstance(rows[0], dict)}
+    return (
+        f"# Made by {made_by}. Every setting is described in docs/reference.md.\n"
+        + _toml_pairs({name: value for name, value in settings.items() if name not in tables})
+        + "".join(_toml_tables(name, rows) for name, rows in tables.items())
+    )
+
+
+def _toml_tables(name: str, rows: Sequence[Mapping[str, Any]]) -> str:
+    return "".join(f"\n[[{name}]]\n{_toml_pairs(row)}" for row in rows)
+
+
+def _toml_pairs(values: Mapping[str, Any]) -> str:
+    return "".join(f"{name} = {json.dumps(value, ensure_ascii=False)}\n" for name, value in values.items())
 
 
 def toml_string(text: str) -> str:

@@ -5,7 +5,8 @@
       key.pem                its private key
       hook.key  ssh.key      the key of webhooks and the host keys of SSH, the same in all folders
       gitquorum.service      a systemd unit for the folder's place on that machine
-      cert.pem  tls.pem      its TLS certificate and key, which the user adds
+      cert.pem  tls.pem      its TLS certificate and key, which the user may replace
+      ca.pem  ca.key         the authority that issued them, the same in all folders
 
 It writes to the current folder and overwrites nothing.
 """
@@ -16,9 +17,9 @@ from ipaddress import ip_address
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from node.command.local import shared_keys
+from node.command.local import authority, shared_keys
 from node.command.local.home import write_private_text
-from node.command.local.init import NODES_MAX, check_name, toml_string
+from node.command.local.init import NEW_CLUSTER, NODES_MAX, check_name, toml_string
 from node.command.output import CommandError, Exit, Output
 from node.config import Member
 from node.crypto.keys import write_private
@@ -45,13 +46,15 @@ def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) 
         folder.mkdir(mode=0o700)
         keys.append(write_private(folder / "key.pem"))
     shared_keys.complete(folders)
+    authority.create(*folders)
     members = [Member(id=node, url=url, public_keys=(key,)) for node, url, key in zip(nodes, urls, keys, strict=True)]
     for folder, member in zip(folders, members, strict=True):
+        authority.issue(folder, [urlsplit(member.url).hostname or ""])
         write_private_text(folder / "node.toml", _node_toml(member, members, name))
         write_private_text(folder / "gitquorum.service", UNIT.format(url=member.url, place=PLACE, program=PROGRAM))
     names = [folder.name for folder in folders]
     output.progress(f"made {', '.join(names)}: each has the private key of one node")
-    output.progress("next: add a TLS certificate to each, and copy them to their machines. docs/deployment.md has the commands")
+    output.progress("next: copy them to their machines. docs/deployment.md has the commands")
     return {"made": names}
 
 
@@ -72,14 +75,16 @@ def _node_toml(me: Member, members: Sequence[Member], cluster: str) -> str:
         "# Made by gitquorum init --url. Every setting is described in docs/reference.md.",
         f"node_id = {toml_string(me.id)}",
         f"cluster = {toml_string(cluster)}",
-        f"host = {toml_string(_host(me.url))}",
+        f"host = {toml_string(listen_host(me.url))}",
         f"port = {urlsplit(me.url).port or 443}",
         "# ssh_port = 3021  # turns on git over SSH: docs/ssh.md",
         'data_dir = "data"',
         'private_key = "key.pem"',
         'tls_certificate = "cert.pem"',
         'tls_key = "tls.pem"',
+        'mutual_tls = "strict"',
         'access = "tokens"',
+        *NEW_CLUSTER,
     ]
     for member in members:
         lines += ["", "[[members]]", f"id = {toml_string(member.id)}", f"url = {toml_string(member.url)}"]
@@ -87,7 +92,7 @@ def _node_toml(me: Member, members: Sequence[Member], cluster: str) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _host(url: str) -> str:
+def listen_host(url: str) -> str:
     """Where a node listens: everywhere, unless its URL has a loopback address."""
     host = urlsplit(url).hostname or ""
     with suppress(ValueError):  # a name

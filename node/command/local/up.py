@@ -11,7 +11,7 @@ from typing import Any
 
 from broker.topology import OPERATOR
 from node.command.client import NodeSilent, at_once, get
-from node.command.local import account, brokers, docker, processes, shared_keys, sockets
+from node.command.local import account, brokers, docker, grow, processes, shared_keys, sockets
 from node.command.local.home import SSH_ABOVE, Cluster, Home, NodePlace
 from node.command.local.init import PORT, init
 from node.command.local.migration import prepare_migration
@@ -24,6 +24,7 @@ from node.text.files import read_toml
 
 READY_TIMEOUT_S = 60.0
 POLL_S = 0.1
+WRITE_PROBE = "/readyz?role=write"
 OTHER_PORTS = "gitquorum up --base-port 3101"
 
 
@@ -55,10 +56,16 @@ def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = 
     with home.locked(make=True):
         fresh = not home.exists
         cluster = _find_or_make(home, options, output)
+        added = grow.new_places(home, cluster, options.nodes) if options.nodes and options.nodes > len(cluster.nodes) else []
+        check_ports(added)
         prepare_migration(cluster, output)
         started: list[str] = []
         if fresh or not _is_up(home, cluster, wanted, options.image):
             cluster, started = _start_missing(home, cluster, wanted, options.image, output, ready_timeout_s)
+        if added:
+            cluster = grow.prepare(home, cluster, added, options.image)
+            cluster, more = _start_missing(home, cluster, wanted, options.image, output, ready_timeout_s)
+            started += [name for name in more if name not in started]
         cluster = account.first(home, cluster, options.admin)
         for_prometheus(home, cluster)
     if not started:
@@ -86,11 +93,12 @@ def _find_or_make(home: Home, options: UpOptions, output: Output) -> Cluster:
         output.progress(f"made {home.folder}: {nodes} nodes, ports {base_port} to {base_port + nodes - 1}")
         return cluster
     cluster = home.load()
-    if options.nodes not in (None, len(cluster.nodes)) or options.base_port not in (None, cluster.nodes[0].port):
+    fewer = options.nodes is not None and options.nodes < len(cluster.nodes)
+    if fewer or options.base_port not in (None, cluster.nodes[0].port):
         raise CommandError(
             f"the cluster in {home.folder} has {counted(len(cluster.nodes), 'node')} from port {cluster.nodes[0].port} on; "
-            "--nodes and --base-port apply only to a new cluster. Start this one with: gitquorum up. To create a second one, "
-            "add --directory FOLDER before up. To add nodes, see docs/maintenance.md, Change the members",
+            "it keeps its ports, and --nodes can only grow it. Start it with: gitquorum up. To create a second one, add "
+            "--directory FOLDER before up. To shrink it, use gitquorum node drain and gitquorum node remove",
             Exit.USAGE,
         )
     return cluster
@@ -137,16 +145,34 @@ def _start_missing(
         if broker.ours and broker.running():
             started.append("broker")
     output.progress(f"broker: {cluster.broker.title}")
+    founding = not any((node.data / ".journal").exists() for node in cluster.nodes)
+    new = [node for node in cluster.nodes if grow.is_new(node)]
     for node in missing:
         processes.start(node)
         started.append(node.id)
     began = time.monotonic()
+    if new and (old := tuple(node for node in cluster.nodes if node not in new)):
+        with output.waiting(f"adding {', '.join(node.id for node in new)} …"):
+            wait_ready(old, ready_timeout_s)
+            wait_ready(tuple(new), ready_timeout_s, "/livez")
+        grow.admit(home, cluster, new, old[0].url, output)
     with output.waiting(f"starting {', '.join(node.id for node in missing) or 'nothing'}, waiting for a write quorum …"):
         wait_ready(cluster.nodes, ready_timeout_s)
+        if founding and "replicas" in read_toml(cluster.nodes[0].config):
+            _wait_listed(cluster.nodes[0], ready_timeout_s)
         if cluster.broker.kind != "direct" and broker.running():
             brokers.wait_connected(cluster, output)
     output.progress(f"{len(cluster.nodes)} nodes ready to write after {time.monotonic() - began:.1f} s")
     return cluster, started
+
+
+def _wait_listed(node: NodePlace, timeout_s: float) -> None:
+    """A new cluster needs all its nodes until it has written its lists. After that, the user may stop one."""
+    give_up_at = time.monotonic() + timeout_s
+    while (listed := get(node.url, "/-/nodes").body).get("version") == 0 or listed.get("settled") is False:
+        if time.monotonic() >= give_up_at:
+            raise CommandError(f"the nodes have not finished founding the cluster; see {node.log}", Exit.UNAVAILABLE)
+        time.sleep(POLL_S)
 
 
 def check_ports(nodes: list[NodePlace], or_else: str = "") -> None:
@@ -171,8 +197,8 @@ def _ports(node: NodePlace) -> list[int]:
     return [node.port, *(port for port in others if isinstance(port, int) and 0 < port < 65_536)]
 
 
-def wait_ready(nodes: tuple[NodePlace, ...], timeout_s: float) -> None:
-    """Waits until all of ``nodes`` have a reachable write quorum.
+def wait_ready(nodes: tuple[NodePlace, ...], timeout_s: float, probe: str = WRITE_PROBE) -> None:
+    """Waits until all of ``nodes`` pass the probe.
 
     Raises:
         CommandError: FAILED with the last words of a node that ended; UNAVAILABLE if it takes too long.
@@ -182,7 +208,7 @@ def wait_ready(nodes: tuple[NodePlace, ...], timeout_s: float) -> None:
     reasons: dict[str, str] = {}
     while waiting:
         asked = list(waiting.values())
-        for node, reason in zip(asked, at_once(why_not_ready, asked), strict=True):
+        for node, reason in zip(asked, at_once(lambda node: why_not_ready(node, probe), asked), strict=True):
             if reason is None:
                 del waiting[node.id]
                 continue
@@ -196,10 +222,10 @@ def wait_ready(nodes: tuple[NodePlace, ...], timeout_s: float) -> None:
             time.sleep(POLL_S)
 
 
-def why_not_ready(node: NodePlace) -> str | None:
-    """``None`` if the node can write."""
+def why_not_ready(node: NodePlace, probe: str = WRITE_PROBE) -> str | None:
+    """``None`` if the node passes the probe."""
     try:
-        answer = get(node.url, "/readyz?role=write", timeout_s=3.0)
+        answer = get(node.url, probe, timeout_s=3.0)
     except NodeSilent as error:
         return str(error)
     return None if answer.ok else answer.reason

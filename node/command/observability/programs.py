@@ -43,12 +43,15 @@ def init_observability(home: Home, receiver: Receiver | None, output: Output) ->
 def for_prometheus(home: Home, cluster: Cluster) -> Folder:
     """Makes ``prometheus.yml`` and ``rules.yml`` if they are missing, and every node has a port for metrics."""
     folder = Folder(home.folder)
-    ports = {node: _metrics_port(home, node) for node in cluster.nodes}
-    if all(ports.values()):
-        targets = {node.id: f"{_host(node)}:{port}" for node, port in ports.items()}
-        folder.add("prometheus.yml", prometheus_yml(cluster.name, targets, "127.0.0.1:9093"))
+    if all(_metrics_port(home, node) for node in cluster.nodes):
+        folder.add("prometheus.yml", prometheus_text(home, cluster))
         folder.copy({"rules.yml": "rules.yml"})
     return folder
+
+
+def prometheus_text(home: Home, cluster: Cluster) -> str:
+    targets = {node.id: f"{_host(node)}:{_metrics_port(home, node)}" for node in cluster.nodes}
+    return prometheus_yml(cluster.name, targets, "127.0.0.1:9093")
 
 
 def _metrics_port(home: Home, node: NodePlace) -> int | None:

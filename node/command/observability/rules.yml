@@ -195,6 +195,15 @@ groups:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} lacks part of the history; do not replace another node's disk"
           runbook: docs/alerts.md#historymissing
 
+      # A silent node is replaced after 15 minutes by default.
+      - alert: UnderReplicated
+        expr: sum by (cluster) (gitquorum_under_replicated) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $value }} repositories have too few copies"
+          runbook: docs/alerts.md#underreplicated
+
       # Every node knows of the same events.
       - alert: HooksLate
         expr: max by (cluster) (gitquorum_hook_oldest_seconds) > 3600

@@ -96,5 +96,7 @@ def _read_token(url: str) -> str:
 def _describe(who: dict[str, Any]) -> str:
     details = ["cluster admin" if who["cluster_admin"] else f"token scope: {who['may']}"]
     if who["ends"]:
-        details.append(f"expires {who['ends']}")
+        details.append(f"expires {who.get('expires_at') or who['ends']}")
+    if who.get("refs"):
+        details.append(f"writes only {' '.join(who['refs'])}")
     return f"{who['name']} ({', '.join(details)})"

@@ -3,7 +3,7 @@
 import os
 import re
 import ssl
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import lru_cache
 from pathlib import Path
@@ -14,6 +14,7 @@ from node.text.files import decode, read_limited
 
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----", re.ASCII)
 _chosen: list[Path | None] = []
+_local: list[tuple[Path, Callable[[str], bool]]] = []
 
 
 @contextmanager
@@ -26,11 +27,24 @@ def trusting(file: Path | None) -> Iterator[None]:
         _chosen.pop()
 
 
+@contextmanager
+def trusting_own(file: Path, is_member: Callable[[str], bool]) -> Iterator[None]:
+    """On a node's machine: uses the cluster's own CA for the URLs of its members."""
+    _local.append((file, is_member))
+    try:
+        yield
+    finally:
+        _local.pop()
+
+
 def ca_file(url: str) -> Path | None:
     if not url.startswith("https:"):
         return None
     if _chosen and _chosen[-1]:
         return _chosen[-1]
+    for file, is_member in _local:
+        if is_member(url):
+            return file
     if (login := store.find(url)) and login.ca_file.exists():
         return login.ca_file
     named = os.environ.get("SSL_CERT_FILE") or os.environ.get("GIT_SSL_CAINFO")

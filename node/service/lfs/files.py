@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from node.access.rules import Credential, Right
-from node.ports.errors import BucketFailed, DiskFailed, DiskFull, FileRefused, FileTooLarge, NodeError
+from node.ports.errors import BucketFailed, DiskFailed, DiskFull, FileRefused, FileTooLarge, NodeError, QuotaExceeded
 from node.ports.large_files import Bucket
 from node.protocol.change import ChangeKind, Request
 from node.protocol.ids import RepoId
@@ -21,6 +21,7 @@ from node.service.access import Access
 from node.service.concurrency_limiter import ConcurrencyLimiter
 from node.service.disk import Disk
 from node.service.lfs import in_bucket
+from node.service.quotas import QuotaService
 from node.service.write import Writes
 
 UPLOADS_MAX, UPLOADS_EACH_MAX, UPLOADS_WAITING_MAX = 32, 16, 128
@@ -36,8 +37,16 @@ class LargeFileService:
     """Of one node."""
 
     def __init__(
-        self, context: Context, relays: Relays, bucket: Bucket | None, disk: Disk, writes: Writes, access: Access
+        self,
+        context: Context,
+        relays: Relays,
+        bucket: Bucket | None,
+        disk: Disk,
+        writes: Writes,
+        access: Access,
+        quotas: QuotaService,
     ) -> None:
+        self._quotas = quotas
         self._context = context
         self._relays = relays
         self._bucket = bucket
@@ -62,6 +71,11 @@ class LargeFileService:
             if file.sha256 not in register.files or register.files[file.sha256].file in lost:
                 refusals[file] = refusal = self._refusal(register, file, coming)
                 coming += 0 if refusal else file.size_bytes
+        new = [file for file, refusal in refusals.items() if refusal is None and file.sha256 not in register.files]
+        try:
+            await self._quotas.check(register.repository, sum(file.size_bytes for file in new))
+        except QuotaExceeded as error:  # the push needs all of them
+            refusals |= dict.fromkeys(new, error)
         return refusals
 
     async def _lost(self, files: set[LargeFile]) -> set[LargeFile]:
@@ -95,13 +109,14 @@ class LargeFileService:
         account = RepoId(name.key if self._access.open else who.holder.partition("/")[0])
         if refusal := self._refusal(register, file):
             raise refusal
-        with context.store.files.kept([file]):
+        added_bytes = 0 if file.sha256 in register.files else file.size_bytes
+        with await self._quotas.reserve(register.repository, added_bytes), context.store.files.kept([file]):
             try:
                 async with self.limiter.turn(account):
-                    if obstacle := self._relays.obstacle():
+                    if obstacle := self._relays.obstacle(register):
                         raise NoQuorum(obstacle)
                     if self._bucket is None:
-                        await self._relays.on_quorum(name.key, file, txn, pieces)
+                        await self._relays.on_quorum(register, file, txn, pieces)
                     else:
                         await in_bucket.put(self._bucket, file := replace(file, upload=txn), pieces, context.config)
             except NoQuorum as error:

@@ -13,13 +13,14 @@ from node.ports.errors import BucketFailed, BucketUnavailable, FileRefused, Read
 from node.ports.large_files import Bucket
 from node.protocol.ids import NodeId
 from node.protocol.lfs import LargeFile
-from node.protocol.messages import Uploads
+from node.protocol.messages import UploadPage, Uploads
 from node.replica.context import Context
 from node.replica.file_copies import gathered
 
 UNNAMED_MS = 86_400_000
 """A younger file may belong to an upload whose change is still to come."""
 ASK_S = 10.0
+ROUNDS_MAX = 5
 LOOKUPS_MAX = 16
 """Concurrent requests to the bucket for one batch."""
 LOOKUP_S = 20.0
@@ -104,27 +105,49 @@ async def _checked(file: LargeFile, pieces: AsyncIterator[bytes]) -> AsyncIterat
         raise FileRefused("the bytes do not have that SHA-256")
 
 
-async def named(context: Context, prefix: str) -> tuple[str, ...]:
+async def named(context: Context, prefix: str) -> UploadPage:
     """The uploads whose files this node's journal names. Raises ``NodeError``."""
-    found = await context.journal.integrity.named_files(prefix)
+    journal, before = context.journal, _generation(context, prefix)
+    found = await journal.integrity.named_files(prefix)
+    uploads = tuple({file.upload for file in (*found.listed, *found.accepted) if file.upload})
+    generation = f"{before} {_generation(context, prefix)}"
+    return UploadPage(uploads, context.nodes.version, generation) if context.nodes.listed else UploadPage(uploads)
+
+
+def _generation(context: Context, prefix: str) -> str:
     context.fence.check()
-    return tuple({file.upload for file in (*found.listed, *found.accepted) if file.upload})
+    if context.fence.restoring:
+        raise ReadUnavailable(f"{context.config.me} is still restoring its repositories")
+    epoch = context.journal.epochs.epoch
+    return f"{epoch.incarnation}.{epoch.boot}.{epoch.boot_id}.{context.journal.files_removed.get(prefix, 0)}"
 
 
 async def unneeded(context: Context, bucket: Bucket, prefix: str) -> list[LargeFile]:
-    """Every node is asked: one may have learned that a repository was deleted, and not yet that it was forked."""
+    """Every node is asked twice, because a fork or a move can take a file to a node that has answered already.
 
-    async def ask(peer: NodeId) -> tuple[str, ...]:
-        try:
-            return (await context.peers.ask(peer, Uploads(prefix), timeout_s=ASK_S)).named
-        except TransportError as error:
-            raise ReadUnavailable(f"every node has to say which files it needs, and {peer} does not: {error}") from error
-
+    Between the two rounds, some node names each needed file. It still does in the second round, or its generation has changed.
+    """
     now_ms = await ClockQuorum(context.peers, context.clock).now_ms()
     old = [file async for file in bucket.older(prefix, now_ms - UNNAMED_MS)]
-    if not old:
-        return []
-    needed = set(await named(context, prefix))
-    for peer in sorted(context.peers.others):
-        needed.update(await ask(peer))
-    return [file for file in old if file.upload not in needed]
+    before = None
+    for _ in range(ROUNDS_MAX):
+        if not old:
+            return []
+        version, pages = context.nodes.version, await _ask_all(context, prefix)
+        needed = {upload for page in pages.values() for upload in page.named}
+        old = [file for file in old if file.upload not in needed]
+        state = {node: (page.nodes_version, page.generation) for node, page in pages.items()}
+        if state == before and all((page.nodes_version or 0) == version for page in pages.values()):
+            return old
+        before = state
+    raise ReadUnavailable("large files or nodes keep changing, so nothing was pruned; try again later")
+
+
+async def _ask_all(context: Context, prefix: str) -> dict[NodeId, UploadPage]:
+    pages = {context.config.me: await named(context, prefix)}
+    for peer in context.nodes.others:
+        try:
+            pages[peer] = await context.peers.ask(peer, Uploads(prefix), timeout_s=ASK_S)
+        except TransportError as error:
+            raise ReadUnavailable(f"every node has to say which files it needs, and {peer} does not: {error}") from error
+    return pages

@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from node.access.rules import Credential, Decision, Right, Ruling, holder_of_locks
+from node.access.rules import Credential, Decision, Right, Ruling, Who, holder_of_locks
 from node.ports.errors import AccessRefused
 from node.ports.service import Consistency
 from node.protocol.change import ChangeKind, Request
@@ -25,7 +25,7 @@ class LockService:
         self._access = access
 
     async def lock(self, name: RepositoryName, path: str, *, by: Credential) -> tuple[Outcome, Lock | None]:
-        context, admit = self._context, partial(self._access.require, by, Right.WRITE, name.key)
+        context, admit = self._context, partial(self._admit, by, Right.WRITE, name)
         who, txn, at_ms = await admit(), context.entropy.txn_id(), context.clock.wall_ms()
         lock = Lock(txn, path, holder_of_locks(who), at_ms)
         request = Request(txn, who.name, context.config.me, at_ms, lfs=LfsUpdate(locks=lock))
@@ -40,8 +40,15 @@ class LockService:
         if not own and not force:
             reason = f"{lock.holder} has locked {lock.path}: ask them, or an admin can use --force"
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
-        admit = partial(self._access.require, by, Right.WRITE if own else Right.ADMIN, name.key)
+        admit = partial(self._admit, by, Right.WRITE if own else Right.ADMIN, name)
         await admit()
         txn, at_ms = context.entropy.txn_id(), context.clock.wall_ms()
         request = Request(txn, who.name, context.config.me, at_ms, lfs=LfsUpdate(unlocks=lock))
         return await self._writes.submit(ChangeKind.LOCK, name, request, admit)
+
+    async def _admit(self, by: Credential, right: Right, name: RepositoryName) -> Who:
+        who = await self._access.require(by, right, name.key)
+        if who.refs:
+            reason = f"locks apply to all branches, and the {who.noun} {who.name} is limited to some refs: use another one"
+            raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
+        return who

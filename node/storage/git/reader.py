@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
-from node.ports.object_reader import Export, RemoteArchive
+from node.ports.object_reader import Export, Log, RemoteArchive
 from node.protocol.change import PackRef
 from node.protocol.ids import Oid
 from node.protocol.messages import InlinePack
@@ -59,7 +59,7 @@ class DiskReader:
     def upload_pack(self, name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
         return upload_pack(self._git, partial(self._repositories.locations.need, name), safe_protocol(protocol), request)
 
-    def export(self, name: str, wanted: Export | RemoteArchive) -> AsyncGenerator[bytes, None]:
+    def export(self, name: str, wanted: Export | RemoteArchive | Log) -> AsyncGenerator[bytes, None]:
         return export(self._git, partial(self._repositories.locations.need, name), wanted)
 
     async def size_bytes(self, name: str) -> int:

@@ -58,7 +58,7 @@ class DiskObjects:
         own = (QUARANTINE, STAGE, TRASH, *(f"{HOME}/{part}" for part in HOME_PARTS))
         self._own = [f"{self._data_dir}/{name}" for name in own]
         self._closed = False
-        self._free, self._free_at = shutil.disk_usage(self._data_dir).free, time.monotonic()
+        self._usage, self._free_at = shutil.disk_usage(self._data_dir), time.monotonic()
         self._threads = Threads(limits.pushes_max + limits.fetches_max + THREADS_SPARE)
         self._git = Git(self._data_dir / HOME, limits, self._threads)
         self._repositories = Repositories(self._data_dir)
@@ -211,10 +211,13 @@ class DiskObjects:
         if now - self._free_at > FREE_S and not self._closed:
             self._free_at = now
             self._threads.submit(self._check_free_space)
-        return self._free
+        return self._usage.free
+
+    def used_share(self) -> float:
+        return self._usage.used / max(1, self._usage.used + self.free_bytes())
 
     def _check_free_space(self) -> None:
-        self._free = shutil.disk_usage(self._data_dir).free
+        self._usage = shutil.disk_usage(self._data_dir)
         if not all(map(os.path.exists, self._own)):
             self._make_folders()
 

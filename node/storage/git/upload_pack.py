@@ -14,7 +14,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from node.ports.errors import FetchBroke, FetchRefused
-from node.ports.object_reader import Export, RemoteArchive
+from node.ports.object_reader import Export, Log, RemoteArchive
+from node.protocol.ids import ZERO_OID
 from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, git_words
 
 HELD_BYTES = 1024**2
@@ -64,12 +65,17 @@ def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request: byte
     return _streamed(git, spawn, request, HELD_QUIET_S if b"no-progress" in request else HELD_S)
 
 
-def export(git: Git, find: Callable[[], Path], wanted: Export | RemoteArchive) -> AsyncGenerator[bytes, None]:
+def export(git: Git, find: Callable[[], Path], wanted: Export | RemoteArchive | Log) -> AsyncGenerator[bytes, None]:
     """Raises as ``upload_pack``."""
     request = b""
     if isinstance(wanted, RemoteArchive):
         arguments = ["upload-archive", "."]
         request = wanted.request
+    elif isinstance(wanted, Log):
+        paths = ["--name-status", "--no-renames", "--diff-merges=first-parent"] if wanted.paths else []
+        revisions = [wanted.tip] if wanted.known == ZERO_OID else [wanted.tip, f"^{wanted.known}"]
+        order = ["--topo-order"] if wanted.count > 1 else []
+        arguments = ["log", "-z", f"-{wanted.count}", f"--format={wanted.format}", *order, *paths, *revisions, "--"]
     elif wanted.form == "blob":
         arguments = ["cat-file", "blob", wanted.oid]
     elif wanted.form == "patch":

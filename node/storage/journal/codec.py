@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import asdict
+from functools import lru_cache
 from typing import Any, TypeVar
 
 import msgspec
@@ -12,9 +13,18 @@ from node.protocol.acceptor import Accepted
 from node.protocol.certificate import Certificate
 from node.protocol.change import Change
 from node.protocol.epochs import JournalEpoch
+from node.protocol.ids import Position
 from node.protocol.quorum import VoterSet
 
 T = TypeVar("T")
+
+
+class VoterExtras(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What level 2 adds to a register's row. It shares the ``voters`` column, so rows and checksums keep their shape."""
+
+    labeled: int = 0
+    departed_at: Position | None = None
+    """See ``departures.py``."""
 
 
 def to_text(value: Accepted | Certificate | Change | TransactionRecord | VoterSet) -> str:
@@ -41,8 +51,17 @@ def read_transaction(text: str) -> TransactionRecord:
     return _decode(_TRANSACTION, text)
 
 
+@lru_cache(maxsize=4096)
 def read_voters(text: str) -> VoterSet:
     return _decode(_VOTERS, text)
+
+
+def read_extras(text: str | None) -> VoterExtras:
+    return _decode(_EXTRAS, text or "{}")
+
+
+def voters_to_text(voters: VoterSet, extras: VoterExtras) -> str:
+    return _ENCODER.encode(msgspec.to_builtins(voters) | msgspec.to_builtins(extras)).decode()
 
 
 _KEPT_AS = {"boot_id": "nonce", "writes_at_boot": "began"}
@@ -77,4 +96,5 @@ _ACCEPTED = msgspec.json.Decoder(Accepted)
 _CERTIFICATE = msgspec.json.Decoder(Certificate)
 _CHANGE = msgspec.json.Decoder(Change)
 _TRANSACTION = msgspec.json.Decoder(TransactionRecord)
+_EXTRAS = msgspec.json.Decoder(VoterExtras)
 _VOTERS = msgspec.json.Decoder(VoterSet)

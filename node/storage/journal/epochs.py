@@ -12,20 +12,23 @@ import asyncio
 import secrets
 import sqlite3
 import time
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
 import msgspec
 
-from node.ports.errors import StorageError
+from node.ports.errors import JournalDamaged, StorageError
 from node.protocol.epochs import JournalEpoch, MemberRecord, MemberState
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.incarnations import FIRST, Incarnations, merged
 from node.protocol.messages import Enrolment, HeldRecord
 from node.protocol.quorum import VoterSet
+from node.storage.journal import unrestored
 from node.storage.journal.codec import epoch_from_text, epoch_to_text, read_voters
-from node.storage.journal.rows import read_row, record_of, row_sum
+from node.storage.journal.departures import departure
+from node.storage.journal.rows import RegisterRow, read_row, record_of, row_sum
 
 Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
 Run = Callable[[Callable[[sqlite3.Connection], Any]], Coroutine[Any, Any, Any]]
@@ -67,6 +70,9 @@ def count_start(db: sqlite3.Connection) -> None:
         row = (MemberState.REJOINING.value, DAMAGED, since_ms)
         db.execute("INSERT OR IGNORE INTO life VALUES (1, 0, '', 0, 0, '', '[]', '', 0, 0, 0)")
         db.execute("UPDATE life SET state = ?, founders = '[]', reason = ?, since_ms = ?, tried = 0", row)
+    if unrestored.is_damaged(db):
+        mark_lost(db, "its list of unrestored repositories is damaged", time.time_ns() // 1_000_000)
+        unrestored.replace(db, ())
     db.execute("UPDATE life SET boot = boot + 1, nonce = ?, began = writes", (secrets.token_hex(8),))
     _seal(db)
     db.execute("COMMIT")
@@ -124,6 +130,7 @@ class SqliteEpochs:
         rows = db.execute("SELECT node, life, sum FROM seen").fetchall()
         whole = [(node, epoch) for node, epoch, kept in rows if row_sum("seen", node, epoch) == kept]
         self.seen: Mapping[NodeId, JournalEpoch] = {NodeId(node): epoch_from_text(epoch) for node, epoch in whole}
+        self.unrestored = unrestored.read(db)
         self._written = False  # the open transaction counted a write; used by the writer thread only
         self.forgot = False  # the open transaction dropped history; likewise
 
@@ -178,6 +185,19 @@ class SqliteEpochs:
         page: tuple[list[HeldRecord], bool] = await self._run(lambda db: read_records(db, after, limit, members))
         return page
 
+    async def records_of(self, repositories: Sequence[RepoId], members: VoterSet) -> Mapping[RepoId, HeldRecord | None]:
+        found: dict[RepoId, HeldRecord | None] = await self._run(lambda db: _read_named(db, repositories, members))
+        return found
+
+    async def set_unrestored(self, repositories: Collection[RepoId]) -> None:
+        await self._submit(lambda db: unrestored.replace(db, repositories))
+        self.unrestored.clear()
+        self.unrestored.update(repositories)
+
+    async def mark_restored(self, repository: RepoId) -> None:
+        await self._submit(lambda db: unrestored.remove(db, repository))
+        self.unrestored.discard(repository)
+
     def count(self, db: sqlite3.Connection) -> None:
         """Called in the transaction that writes an acceptor record."""
         db.execute("UPDATE life SET writes = writes + 1")
@@ -226,11 +246,27 @@ def read_records(db: sqlite3.Connection, after: str, limit: int, members: VoterS
         size_bytes += len(text or "")
         if len(page) == limit or (page and size_bytes > RECORDS_PAGE_BYTES_MAX):
             return page, True
-        record = record_of(row, text)
-        voters = read_voters(row.voters) if row.voters is not None else members
-        held = (record.promised, record.accepted, record.committed, bool(row.aside))
-        page.append(HeldRecord(RepoId(repository), voters, *held))
+        page.append(_held(row, text, members))
     return page, False
+
+
+def _read_named(db: sqlite3.Connection, repositories: Sequence[RepoId], members: VoterSet) -> dict[RepoId, HeldRecord | None]:
+    found: dict[RepoId, HeldRecord | None] = {}
+    size_bytes = 0
+    for repository in repositories:
+        with suppress(JournalDamaged):  # the scrub repairs it
+            row, text = read_row(db, repository)
+            if not size_bytes or size_bytes + len(text or "") <= RECORDS_PAGE_BYTES_MAX:
+                size_bytes += len(text or "")
+                found[repository] = None if row is None else _held(row, text, members)
+    return found
+
+
+def _held(row: RegisterRow, accepted: str | None, members: VoterSet) -> HeldRecord:
+    record, moved = record_of(row, accepted), departure(row)
+    voters = read_voters(row.voters) if row.voters is not None else members
+    committed = moved.committed if moved else record.committed
+    return HeldRecord(RepoId(row.repository), voters, record.promised, record.accepted, committed, bool(row.aside))
 
 
 def _enrol(db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:

@@ -22,7 +22,7 @@ may speak is not decided here; see ``docs/rules.md``.
 
 import asyncio
 import sqlite3
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -32,17 +32,17 @@ from weakref import WeakValueDictionary
 from node.common.bounded_dict import BoundedDict
 from node.common.counts import Histogram
 from node.ports.errors import DamagedPart, JournalDamaged, MembersChanged, OutOfResources, StorageError
-from node.ports.journal import Changed, Committed, Identity, Loaded, TransactionRecord
+from node.ports.journal import Changed, Committed, Held, Identity, Loaded, TransactionRecord
 from node.protocol.acceptor import AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.certificate import Certificate
 from node.protocol.change import PackRef
 from node.protocol.epochs import MemberState
 from node.protocol.ids import NodeId, RepoId, TxnId
-from node.protocol.messages import HistoryEntry, InlinePack, Summary
+from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.protocol.set_aside import SetAside
-from node.storage.journal import reads, skipped
+from node.storage.journal import departures, reads, skipped
 from node.storage.journal.clean_shutdown import is_sealed, seal
 from node.storage.journal.codec import to_text
 from node.storage.journal.deferred import Deferred, Notes
@@ -53,6 +53,7 @@ from node.storage.journal.group_commit import LINGER_S, WAITING_MAX, GroupCommit
 from node.storage.journal.integrity import SqliteIntegrity
 from node.storage.journal.levels import SqliteLevels
 from node.storage.journal.members import check_members
+from node.storage.journal.named_files import count_removals
 from node.storage.journal.path_guard import PathGuard
 from node.storage.journal.recovery import check_access, open_or_lose
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
@@ -89,6 +90,7 @@ class SqliteJournal:
         self._lock = lock
         self.epochs = SqliteEpochs(identity.journal, connection)
         self.levels = SqliteLevels(connection)
+        self.files_removed = count_removals(connection)
         self._sequence = reads.sequence(connection)
         self._transactions_max = transactions_max
         self._kept = transactions_max  # records since the last trim; this value makes the first notes cause one
@@ -257,6 +259,16 @@ class SqliteJournal:
             self._queued[op.repository] = written
         return written
 
+    async def depart(self, repository: RepoId, moved: Moved) -> bool:
+        def work(db: sqlite3.Connection) -> bool:
+            self._grown = True
+            self.epochs.count(db)
+            return departures.depart(db, repository, moved)
+
+        await self.flush()  # a waiting note must not mark a later copy as synced
+        with self._noticed():
+            return await self._writer.submit(work)
+
     async def set_aside(self, repository: RepoId, aside: SetAside) -> None:
         with self._noticed():
             await self._writer.submit(lambda db: set_aside(db, repository, aside))
@@ -318,6 +330,9 @@ class SqliteJournal:
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
         return await self._ask_history(lambda db: reads.repositories(db, after, limit))
 
+    async def sizes(self, repositories: Sequence[RepoId]) -> Mapping[RepoId, int]:
+        return await self._ask_history(lambda db: {each: reads.size_bytes(db, each) for each in repositories})
+
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
         return await self._ask_history(lambda db: reads.latest(db, before, limit))
 
@@ -326,6 +341,12 @@ class SqliteJournal:
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
         return await self._ask_history(lambda db: reads.summaries(db, since, limit))
+
+    async def changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:
+        return await self._ask_history(lambda db: reads.changed(db, since, limit))
+
+    async def held(self, after: str, limit: int) -> Sequence[Held]:
+        return await self._ask_history(lambda db: reads.held(db, after, limit))
 
     async def inline_pack(self, pack: PackRef) -> InlinePack | None:
         return await self._ask(lambda db: reads.inline_pack(db, pack.sha256))

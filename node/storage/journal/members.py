@@ -16,11 +16,12 @@ def check_members(db: sqlite3.Connection, members: VoterSet) -> None:
     """Raises ``MembersChanged`` if there are repositories and none of them has these voters.
 
     One match is enough: earlier releases accepted an edited list, and a journal with repositories of both lists must open.
+    A handover shows that the list of nodes has taken the place of ``members``.
     """
     stored = None
     for (repository,) in db.execute("SELECT repository FROM registers WHERE version > 0"):
         stored = _voters(db, repository) or stored
-        if stored == members:
+        if stored == members or (stored is not None and stored.number):
             return
     if stored is not None:
         raise MembersChanged(members.nodes, stored.nodes, "this node's data")

@@ -1,6 +1,7 @@
 """Which large files the journal names, over all repositories. The node keeps these, and removes the others."""
 
 import sqlite3
+from collections import Counter
 
 from node.ports.errors import DamagedPart, JournalDamaged
 from node.ports.integrity import NamedFiles
@@ -11,6 +12,17 @@ from node.storage.journal.rows import row_sum
 
 def prefixes(db: sqlite3.Connection) -> set[str]:
     return {prefix for (prefix,) in db.execute("SELECT DISTINCT substr(name, 1, 2) FROM files")}
+
+
+def count_removals(db: sqlite3.Connection) -> Counter[str]:
+    """``Journal.files_removed``, for the writer's connection. Triggers see every cause: changes, snapshots, moves, repairs."""
+    removed = Counter[str]()
+    db.create_function("file_removed", 1, lambda prefix: removed.update([prefix]))
+    count = "SELECT file_removed(substr({}.name, 1, 2))"
+    replaced = "FROM files WHERE repository = new.repository AND name = new.name"
+    db.execute(f"CREATE TEMP TRIGGER file_deleted AFTER DELETE ON main.files BEGIN {count.format('old')}; END")
+    db.execute(f"CREATE TEMP TRIGGER file_replaced BEFORE INSERT ON main.files BEGIN {count.format('new')} {replaced}; END")
+    return removed
 
 
 def named(db: sqlite3.Connection, prefix: str) -> NamedFiles:

@@ -12,8 +12,8 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import TypeVar
 
-from node.ports.errors import DamagedPart, DiskRefused, HistorySkipped, JournalDamaged, StorageError
-from node.ports.journal import Changed, Committed, Loaded, TransactionRecord
+from node.ports.errors import DamagedPart, DiskRefused, HistorySkipped, JournalDamaged, JournalRefused, StorageError
+from node.ports.journal import Changed, Committed, Held, Loaded, TransactionRecord
 from node.protocol.ids import ORIGIN, Digest, Position, RefName, RepoId, TxnId
 from node.protocol.lfs import NO_FILES, NO_LOCKS, FileTable, Lock
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
@@ -22,7 +22,8 @@ from node.protocol.refs import EMPTY, RefTable
 from node.protocol.register import NO_PACKS, Listed, Register
 from node.protocol.table import Table
 from node.storage.journal import versions
-from node.storage.journal.codec import read_certificate, read_change, read_transaction, read_voters
+from node.storage.journal.codec import read_certificate, read_change, read_extras, read_transaction, read_voters
+from node.storage.journal.departures import SEQUENCE, departure
 from node.storage.journal.errors import storage_error
 from node.storage.journal.rows import (
     HistoryRow,
@@ -106,6 +107,8 @@ def load(db: sqlite3.Connection, repository: RepoId, members: VoterSet) -> Loade
     """Verifies everything: a repository with damaged rows is not loaded."""
     row, accepted = read_row(db, repository)
     record = record_of(row, accepted)
+    if row is not None and (moved := departure(row)):
+        return Loaded(record, Register(repository, moved.voters), row.set_aside, departure=moved)
     if row is None or record.committed == ORIGIN:
         return Loaded(record, Register(repository, members), *((row.set_aside, row.synced) if row else ()))
     register = register_of(row, read_refs(db, row), read_packs(db, row), read_files(db, row), read_locks(db, row))
@@ -170,6 +173,13 @@ def repositories(db: sqlite3.Connection, after: str, limit: int) -> list[Registe
     return [register_of(row) for row, value_sum in found if row.value_sum == value_sum]
 
 
+def size_bytes(db: sqlite3.Connection, repository: RepoId) -> int:
+    """For quotas only: no checksum is looked at."""
+    packs = "SELECT total(size_bytes + index_size_bytes) FROM packs WHERE repository = ?"
+    files = "SELECT total(size_bytes) FROM files WHERE repository = ?"
+    return sum(int(db.execute(query, (repository,)).fetchone()[0]) for query in (packs, files))
+
+
 def latest(db: sqlite3.Connection, before: int | None, limit: int) -> list[Changed]:
     """For a list only: no checksum is looked at. A name that does not fit its key is left out."""
     rows = map(Changed._make, db.execute(_READ_LATEST, (2**62 if before is None else before, limit)))
@@ -182,14 +192,30 @@ def recent(db: sqlite3.Connection, limit: int) -> list[Committed]:
 
 
 def summaries(db: sqlite3.Connection, since: int, limit: int) -> tuple[int, list[Summary]]:
+    reached, page = changed(db, since, limit, departures=False)
+    return reached, [Summary(each.repository, each.position) for each in page]
+
+
+def changed(db: sqlite3.Connection, since: int, limit: int, *, departures: bool = True) -> tuple[int, list[Held]]:
     """The returned sequence is that of the last row of the page; for an empty page, the journal's own."""
-    rows = db.execute(_READ_SUMMARIES, (since, limit)).fetchall()
-    reached = rows[-1][0] if rows else sequence(db)
-    return reached, [Summary(RepoId(repository), Position(version, Digest(digest))) for _, repository, version, digest in rows]
+    rows = db.execute(_READ_CHANGED, (since, 0 if departures else 1, limit)).fetchall()
+    return rows[-1][0] if rows else sequence(db), [_held(*row[1:]) for row in rows]
+
+
+def held(db: sqlite3.Connection, after: str, limit: int) -> list[Held]:
+    return [_held(*row) for row in db.execute(_READ_HELD, (after, limit))]
+
+
+def _held(repository: RepoId, version: int, digest: Digest, voters: str | None, present: int) -> Held:
+    try:
+        known = read_voters(voters) if voters else None
+    except JournalRefused:
+        known = None  # the scrub repairs it
+    return Held(repository, Position(version, digest), known, bool(present))
 
 
 def sequence(db: sqlite3.Connection) -> int:
-    (highest,) = db.execute("SELECT COALESCE(MAX(sequence), 0) FROM history").fetchone()
+    (highest,) = db.execute(f"SELECT {SEQUENCE}").fetchone()
     return int(highest)
 
 
@@ -243,6 +269,7 @@ def register_of(
         files,
         row.dropped,
         locks,
+        read_extras(row.voters).labeled,
     )
 
 
@@ -269,5 +296,6 @@ _READ_LATEST = """
 _READ_RECENT = """
     SELECT h.repository, IIF(lower(r.name) = h.repository, r.name, h.repository), h.version, h.committed_at_ms
     FROM history h CROSS JOIN registers r USING (repository) ORDER BY h.sequence DESC LIMIT ?"""
-_READ_SUMMARIES = """
-    SELECT sequence, repository, version, digest FROM registers WHERE sequence > ? ORDER BY sequence LIMIT ?"""
+_HELD = "repository, version, digest, voters, present FROM registers"
+_READ_CHANGED = f"SELECT sequence, {_HELD} WHERE sequence > ? AND version >= ? ORDER BY sequence LIMIT ?"
+_READ_HELD = f"SELECT {_HELD} WHERE repository > ? ORDER BY repository LIMIT ?"

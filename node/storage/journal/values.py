@@ -8,13 +8,13 @@ from collections.abc import Mapping
 from typing import Any
 
 from node.ports.errors import DamagedPart, JournalDamaged
-from node.protocol.change import LFS, Change, ChangeKind, PackRef
+from node.protocol.change import ADMINISTRATIVE, LFS, Change, ChangeKind, PackRef
 from node.protocol.ids import ORIGIN, Digest, RepoId
 from node.protocol.lfs import NO_FILES, NO_LOCKS, FileTable, LargeFile, ListedFile, Lock
 from node.protocol.refs import Ref, RefTable
 from node.protocol.register import DEFAULT_HEAD, Listed, Register
 from node.protocol.table import Table
-from node.storage.journal.codec import to_text
+from node.storage.journal.codec import VoterExtras, read_extras, read_voters, voters_to_text
 from node.storage.journal.rows import RegisterRow, row_sum
 
 Columns = tuple[Any, ...]
@@ -107,7 +107,9 @@ def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, seque
         if change.voters is None:
             return row._replace(present=0, floor=row.version, marked=0)
         created = change.requests[0].head or DEFAULT_HEAD
-        return row._replace(present=1, name=change.name, head=created, voters=to_text(change.voters))
+        return row._replace(present=1, name=change.name, head=created, voters=_voters_after(row, change))
+    if change.kind in ADMINISTRATIVE:  # a handover may precede the creation
+        return row._replace(sequence=sequence, head=row.head or DEFAULT_HEAD, voters=_voters_after(row, change))
     if change.kind is ChangeKind.MARK:
         return row._replace(sequence=sequence, marked=row.version)
     if change.kind in LFS:
@@ -125,6 +127,12 @@ def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, seque
             packs[pack.name] = _columns(pack, row.version)
     sums = _REFS.change(db, repository, row.refs_sum, refs), _PACKS.change(db, repository, row.packs_sum, packs)
     return row._replace(sequence=sequence, head=head, refs_sum=sums[0], packs_sum=sums[1])
+
+
+def _voters_after(row: RegisterRow, change: Change) -> str:
+    (request, *_), before = change.requests, row.voters or ""
+    voters = request.handover.new if request.handover else change.voters or read_voters(before)
+    return voters_to_text(voters, VoterExtras(request.label.version if request.label else read_extras(before).labeled))
 
 
 def _store_lfs(db: sqlite3.Connection, row: RegisterRow, change: Change) -> RegisterRow:
@@ -146,7 +154,7 @@ def store_value(db: sqlite3.Connection, row: RegisterRow, value: Register) -> Re
         present=int(value.exists),
         name=value.name,
         head=value.head if created else "",
-        voters=to_text(value.voters) if created else None,
+        voters=voters_to_text(value.voters, VoterExtras(value.labeled)) if created else None,
         floor=value.deleted_at_version,
         marked=value.marked,
         refs_sum=_REFS.replace(db, row.repository, {name: (ref.oid, ref.peeled) for name, ref in value.refs.items()}),

@@ -24,6 +24,7 @@ from node.protocol.set_aside import SetAside, harder
 from node.storage.journal import values, versions
 from node.storage.journal.codec import to_text
 from node.storage.journal.deferred import Notes
+from node.storage.journal.departures import SEQUENCE
 from node.storage.journal.rows import (
     RegisterRow,
     accepted_sum,
@@ -248,9 +249,9 @@ def _mark(db: sqlite3.Connection, repository: RepoId, synced: int) -> None:
         _drop_unused(db, named)
 
 
-_ADD_HISTORY = """
+_ADD_HISTORY = f"""
     INSERT INTO history (sequence, repository, version, digest, change, certificate, committed_at_ms, sum, certificate_sum)
-    VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)"""
+    VALUES (COALESCE(?, {SEQUENCE} + 1), ?, ?, ?, ?, ?, ?, ?, ?)"""
 _ADD_TXN = "INSERT OR IGNORE INTO history_txns VALUES (?, ?, ?)"
 _ADD_KEY = """
     INSERT INTO history_keys VALUES (?, ?, ?)

@@ -27,7 +27,7 @@ def main(words: Sequence[str]) -> int:
     asked = _parser().parse_args(words)
     if asked.list:
         for bound in BOUNDS.values():
-            _say(f"{bound.name:22} {bound.voters} voters; {bound.what}")
+            _say(f"{bound.name:22} {bound.first or bound.voters} voters; {bound.what}")
         for name, plant in PLANTS.items():
             _say(f"--plant {name:22} {plant.what}")
         return 0

@@ -19,6 +19,7 @@ class Budget:
     gossips: int = 0
     wipes: int = 0
     snapshots: int = 0
+    leaves: int = 0
 
     def less(self, costs: tuple[Cost, ...]) -> "Budget | None":
         """What is left, or ``None`` if it is not enough."""
@@ -38,7 +39,8 @@ class Bound:
     what: str
     voters: int
     pushes: tuple[tuple[int, str], ...]
-    """(node's number, transaction). Each push may arrive at any time. A name that ends in p has a pack."""
+    """(node's number, transaction). Each push may arrive at any time. A name that ends in p has a pack. One that begins
+    with c is a creation, and h124 is a handover to the nodes 1, 2 and 4."""
     budget: Budget
     crashers: tuple[int, ...] = (1,)
     """The nodes that may crash, at any point. Each may start again at any time, if ``restarts``."""
@@ -60,6 +62,12 @@ class Bound:
     """Complete within seconds, so ``make test`` runs it."""
     reduced: bool = True
     """Whether messages that can have no effect any more are removed at once (``space.py``)."""
+    first: int = 0
+    """For handovers: only so many of the nodes vote at first, and a lost disk is restored by P14."""
+    spare: int = 1
+    """For handovers: how many nodes may be gone for good while the others settle."""
+    created: bool = True
+    """Whether the repository exists at the start."""
 
 
 ANYBODY = (1, 2, 3)
@@ -262,6 +270,95 @@ _TABLE = (
         ((1, "t1"),),
         Budget(crashes=1, timers=1, claims=2),
         settlers=(1, 2),
+        prompt=True,
+    ),
+    Bound(
+        "handover",
+        "1 replaces 3 by 4, then pushes; any losses and copies; no timer",
+        4,
+        ((1, "h124"), (1, "t1")),
+        Budget(claims=2),
+        first=3,
+        prompt=True,
+    ),
+    Bound(
+        "replace",
+        "1 replaces 3 by 4 while 2 pushes; any losses and copies; no timer",
+        4,
+        ((1, "h124"), (2, "t1")),
+        Budget(claims=3),
+        first=3,
+        prompt=True,
+    ),
+    Bound(
+        "replace-owner",
+        "1 replaces itself by 4, and crashes at any point; 2 takes over; 4 pushes; one timer",
+        4,
+        ((1, "h234"), (4, "t1")),
+        Budget(claims=3, crashes=1, timers=1),
+        first=3,
+        settlers=(2,),
+        prompt=True,
+    ),
+    Bound(
+        "grow",
+        "the only voter pushes and adds two; 2 pushes; anybody may catch up once",
+        3,
+        ((1, "t1"), (1, "h123"), (2, "t2")),
+        Budget(claims=2, gossips=1),
+        first=1,
+        spare=0,
+        prompt=True,
+    ),
+    Bound(
+        "there-and-back",
+        "of two voters, 2 is replaced by 3, may drop its copy, returns and pushes",
+        3,
+        ((1, "h13"), (1, "h12"), (2, "t1")),
+        Budget(claims=3, leaves=1, gossips=1),
+        first=2,
+        quick=True,
+        spare=0,
+        prompt=True,
+    ),
+    Bound(
+        "lost-disk",
+        "three of four nodes vote; a push; the disk of 2 is lost at any point, and it restores the repository",
+        4,
+        ((1, "t1"),),
+        Budget(wipes=1),
+        first=3,
+        wipers=(2,),
+        quick=True,
+        prompt=True,
+    ),
+    Bound(
+        "rejoin-in-handover",
+        "1 replaces 3 by 4, which pushes; the disk of 1 is lost at any point, and it restores the repository",
+        4,
+        ((1, "h124"), (4, "t1")),
+        Budget(claims=2, wipes=1),
+        first=3,
+        wipers=(1,),
+        prompt=True,
+    ),
+    Bound(
+        "snapshot-over-handover",
+        "1 pushes and replaces 3 by 4, which pushes; anybody who is two versions behind may take a snapshot",
+        4,
+        ((1, "t1"), (1, "h124"), (4, "t2")),
+        Budget(claims=2, snapshots=1),
+        first=3,
+        prompt=True,
+    ),
+    Bound(
+        "birth",
+        "2 creates the repository while 1 replaces 3 by 4 among its first voters",
+        4,
+        ((1, "h124"), (2, "c1")),
+        Budget(claims=2),
+        first=3,
+        created=False,
         prompt=True,
     ),
 )

@@ -18,13 +18,14 @@ from typing import Any
 
 from node.protocol.acceptor import SnapshotOp
 from node.protocol.change import Change
+from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 
 NOW = 0.0
 FAR = 1e6
 PAST = -1e6
 
-_PLAIN = (str, bytes, int, float, NoneType, Enum, frozenset, MappingProxyType)
+_PLAIN = (str, bytes, int, float, NoneType, Enum, frozenset, MappingProxyType, VoterSet)
 _FOR_PEOPLE = {("Doubt", "reason")}
 """Text that no rule reads."""
 _REASONS = {"noes", "others"}

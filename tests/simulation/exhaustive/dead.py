@@ -4,7 +4,7 @@ A message that waits for its delivery doubles the states of everything else. The
 * replies at a ballot whose count is over at their coordinator: ballots only rise, so it is never counted again;
 * claims, prepares and aborts that their voter can only refuse or answer as before, if the coordinator that would get the answer
   has left that ballot for ever;
-* commits that their voter has committed already, with its certificate;
+* commits that their voter has committed already, with its certificate, or that are of an earlier voter set;
 * everything to or for a node that is down for good.
 
 This is not assumed but tried: the message is delivered to a copy, and must change nothing and cause no answer that counts.
@@ -62,7 +62,8 @@ def _answered_in_vain(message: Claim | Prepare | Abort, receiver: Local, sender:
     assert receiver.voter is not None
     record = receiver.voter.record
     least = record.promised if isinstance(message, Claim) else record.accepted_ballot
-    if message.ballot >= record.promised and (writes or message.ballot != least):
+    moved = message.ballot.set_number < receiver.register.voters.number
+    if not moved and message.ballot >= record.promised and (writes or message.ballot != least):
         return False
     left = sender.coordinator is None or sender.coordinator._ballot != message.ballot
     return left and sender.record.promised >= message.ballot
@@ -70,6 +71,8 @@ def _answered_in_vain(message: Claim | Prepare | Abort, receiver: Local, sender:
 
 def _over(message: object, receiver: Local) -> bool:
     if isinstance(message, Commit):
+        if message.certificate.ballot.set_number < receiver.register.voters.number:
+            return True
         version = message.position.version
         return version <= len(receiver.history) and receiver.history[version - 1].certificate is not None
     coordinator = receiver.coordinator

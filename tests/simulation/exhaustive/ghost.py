@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 
 from node.protocol.ids import Digest, TxnId
 from node.protocol.outcome import OutcomeKind
+from node.protocol.quorum import VoterSet
 from tests.scenarios.laws import Broken
 from tests.scenarios.values import stem
 from tests.simulation.exhaustive.happenings import Aborted, Committed, Decided, Fact, Told
@@ -31,6 +32,11 @@ class Ghost:
     """Changes that were acknowledged to a client."""
     seen: int = 0
     """The highest version that was acknowledged."""
+    sets: tuple[tuple[int, VoterSet], ...] = ()
+    """The first voters and those of each decided handover, with the version from which they are in force."""
+
+    def in_force(self, version: int) -> VoterSet:
+        return next(voters for since, voters in reversed(self.sets) if since <= version)
 
     def after(self, facts: Iterable[Fact]) -> "Ghost":
         """Raises ``Broken`` if the facts contradict what was said before."""
@@ -67,7 +73,8 @@ class Ghost:
         decided = dict(self.decided)
         if decided.setdefault(version, digest) != digest or dict(self.history).get(version, digest) != digest:
             raise Broken(f"two changes were decided for version {version}")
-        return replace(self, decided=tuple(sorted(decided.items())))
+        sets = dict(self.sets) | ({version: fact.hands_over_to} if fact.hands_over_to else {})
+        return replace(self, decided=tuple(sorted(decided.items())), sets=tuple(sorted(sets.items())))
 
     def _aborted(self, fact: Aborted) -> "Ghost":
         digest = fact.position.digest

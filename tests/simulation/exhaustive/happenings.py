@@ -16,6 +16,7 @@ from node.protocol.messages import (
     TransportRequest,
 )
 from node.protocol.outcome import OutcomeKind
+from node.protocol.quorum import VoterSet
 
 
 class Cost(Enum):
@@ -30,6 +31,7 @@ class Cost(Enum):
     GOSSIP = "gossips"
     WIPE = "wipes"
     SNAPSHOT = "snapshots"
+    LEAVE = "leaves"
 
 
 TaggedMessage = TransportRequest | TransportReply | Enrol | AcceptorRecords | Enrolment | AcceptorPage
@@ -110,6 +112,30 @@ class Start:
 class Wipe:
     """R4: the whole disk is lost. The node comes back at once and knows that it must rejoin."""
 
+    by_repository: bool = False
+    """P14: it has its new incarnation at once, which no other node knows yet, and must restore the repository."""
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """P14: a source that has stored the new incarnation reports its record."""
+
+    sender: NodeId
+    page: AcceptorPage
+
+
+@dataclass(frozen=True, slots=True)
+class Confirm:
+    """P3: these new voters stand at the base of the handover."""
+
+    nodes: tuple[NodeId, ...]
+    base: Position
+
+
+@dataclass(frozen=True, slots=True)
+class Leave:
+    """P7, P13: a replaced voter drops its copy and its acceptor record."""
+
 
 @dataclass(frozen=True, slots=True)
 class Restored:
@@ -119,7 +145,7 @@ class Restored:
     deleted_at_version: int
 
 
-Happening = Parcel | Submit | Hear | Staged | Timer | Learn | Skip | Crash | Start | Wipe | Restored
+Happening = Parcel | Submit | Hear | Staged | Timer | Learn | Skip | Crash | Start | Wipe | Restored | Page | Confirm | Leave
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,6 +162,7 @@ class Decided:
 
     position: Position
     quorum: int
+    hands_over_to: VoterSet | None = None
 
 
 @dataclass(frozen=True, slots=True)

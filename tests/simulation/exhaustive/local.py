@@ -18,8 +18,9 @@ from collections.abc import Hashable, Iterable
 from dataclasses import dataclass, replace
 from typing import Any
 
+from node.protocol import rejoin_repository
 from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp, RejoinOp, SnapshotOp, WriteVerdict
-from node.protocol.catch_up import HistoryRefused, steps
+from node.protocol.catch_up import HistoryRefused, deciders, steps
 from node.protocol.certificate import Certificate, SignedVote, Statement, StatementKind
 from node.protocol.change import Change, ChangeKind, PackRef, Request
 from node.protocol.coordinator import Coordinator
@@ -28,6 +29,7 @@ from node.protocol.effects import (
     Alarm,
     Answer,
     Apply,
+    AskReady,
     Broke,
     CatchUp,
     CheckHistory,
@@ -49,6 +51,7 @@ from node.protocol.events import (
     Enrolled,
     Event,
     ObjectsStaged,
+    Ready,
     Received,
     Requested,
     SettleNow,
@@ -56,7 +59,8 @@ from node.protocol.events import (
     Tick,
     Written,
 )
-from node.protocol.ids import NodeId, Position, TxnId
+from node.protocol.handover import Handover
+from node.protocol.ids import NO_BALLOT, NodeId, Position, TxnId
 from node.protocol.incarnations import FIRST, Incarnations, merged
 from node.protocol.lfs import LfsUpdate
 from node.protocol.messages import (
@@ -70,6 +74,7 @@ from node.protocol.messages import (
     HeldRecord,
     HistoryEntry,
     HistoryPage,
+    Moved,
     Prepare,
     Promise,
     TransportReply,
@@ -126,6 +131,12 @@ class Local:
         """The highest incarnation that it has ever asked for; durable."""
         self.inputs: tuple[TxnId, ...] = ()
         """Pushes whose clients have not come yet."""
+        self.first_voters = register.voters
+        self.members = register.voters.nodes
+        self.departure: Moved | None = None
+        """P7, durable."""
+        self.unrestored = False
+        """P6, durable: it rejoins by repository."""
         self.lost()
 
     def lost(self) -> None:
@@ -136,6 +147,7 @@ class Local:
         self.rejoin: Rejoin | None = None
         self.rejoin_key: Hashable = ()
         self.restoring: tuple[Restore, ...] = ()
+        self.pages: tuple[hp.Page, ...] = ()
         self.voter_key: Hashable = ()
         self.coordinator_key: Hashable = ()
         self.register = self.durable_register
@@ -159,14 +171,23 @@ class Local:
         """Whether history or a snapshot is being written."""
         return any(isinstance(under.op, CommitOp | SnapshotOp) for under in self.awaited)
 
-    def wiped(self) -> None:
+    def wiped(self, by_repository: bool) -> None:
         """The disk is empty except for the mark."""
-        voters = self.register.voters
+        self.incarnation = self.incarnation + 1 if by_repository else FIRST
+        self.enrolled, self.tried, self.rejoining, self.unrestored, self.departure = (), 0, True, by_repository, None
+        self.emptied()
+
+    def emptied(self) -> None:
         self.record = AcceptorRecord()
-        self.durable_register = Register(REPOSITORY, voters)
-        self.history = ()
-        self.incarnation, self.enrolled, self.tried, self.rejoining = FIRST, (), 0, True
+        self.durable_register = Register(REPOSITORY, self.first_voters)
         self.lost()
+
+    def page(self) -> AcceptorPage:
+        """P14: its answer as a source."""
+        held = HeldRecord(REPOSITORY, self.register.voters, self.record.promised, self.record.accepted, self.register.position)
+        if self.departure and self.departure.committed.version > held.committed.version:
+            held = HeldRecord(REPOSITORY, self.departure.voters, NO_BALLOT, None, self.departure.committed)
+        return AcceptorPage(True, (held,), False, self.incarnation, self.incarnations)
 
     def ignores(self, parcel: hp.Parcel) -> bool:
         """Whether the message is ignored. A rejoining node handles only answers to its own questions, and only such a node
@@ -209,6 +230,7 @@ class Local:
             self.voter_key,
             self.coordinator_key,
             (self.rejoin_key, self.incarnation, self.enrolled, self.rejoining, self.tried, self.restoring),
+            (self.departure, self.unrestored, self.pages),
         )
 
 
@@ -290,6 +312,8 @@ class Step:
                 self._own_rejoin()
                 fire_at(happening, local.rejoin)
                 self._feed_rejoin(Tick())
+            case hp.Timer() if local.unrestored:
+                self._announce()
             case hp.Timer():
                 self._senders_of_sessions()
                 self.now_due = "voter" if fire(happening, self.voter, self.coordinator) is self.voter else "coordinator"
@@ -302,8 +326,17 @@ class Step:
                 self._crash(durable)
             case hp.Start():
                 self._start()
-            case hp.Wipe():
-                local.wiped()
+            case hp.Wipe(by_repository):
+                local.wiped(by_repository)
+                self._start()
+            case hp.Page():
+                self._on_page(happening)
+            case hp.Confirm(nodes, base):
+                for node in nodes:
+                    self._feed(Ready(node, base))
+            case hp.Leave():
+                local.departure = Moved(local.register.position, local.register.voters)
+                local.emptied()
                 self._start()
             case hp.Restored(entries, deleted_at_version):
                 self._restore(entries, deleted_at_version)
@@ -319,7 +352,8 @@ class Step:
         if not isinstance(message, Claim | Prepare | Abort | Commit):
             self._feed(Received(sender, message, known))
             return
-        if isinstance(message, Commit) and (flaw := message.certificate.flaw(local.register.voters, genuine)):
+        checkable = isinstance(message, Commit) and message.voters == local.register.voters.digest
+        if checkable and (flaw := message.certificate.flaw(local.register.voters, genuine)):
             raise Broken(f"a commit of {sender} carries a worthless certificate: {flaw}")
         self._senders_of_sessions()
         number = len(self.senders) + 1
@@ -327,6 +361,14 @@ class Step:
         self._feed(Requested(number, sender, message))
 
     def _submit(self, txn: TxnId) -> None:
+        if txn.startswith("h"):
+            old = self.local.register.voters
+            handover = Handover(old, old.successor((NodeId(f"node-{n}") for n in txn[1:]), 0))
+            self._feed(Submitted(ChangeKind.HANDOVER, Request(txn, "alice", self.local.me, 0, handover=handover), FAR))
+            return
+        if txn.startswith("c"):
+            self._feed(Submitted(ChangeKind.CREATE, Request(txn, "alice", self.local.me, 0), FAR, name=REPOSITORY))
+            return
         if txn.endswith("f"):
             upload = Request(txn, "alice", self.local.me, 0, lfs=LfsUpdate(adds=(file(txn),)))
             self._feed(Submitted(ChangeKind.UPLOAD, upload, FAR))
@@ -339,13 +381,17 @@ class Step:
         local = self.local
         local.up = True
         local.register = local.durable_register
+        if local.unrestored:
+            self._announce()
+            return
         if local.rejoining:
             local.rejoin = Rejoin(local.me, local.register.voters, incarnation=local.incarnation, tried=local.tried)
             self._feed_rejoin(Begin())
             return
         number, table = local.incarnation, local.incarnations
+        departed = local.departure.voters.number if local.departure else 0
         local.voter, local.coordinator = machines(
-            local.me, local.record, local.register, TIMING, now=NOW, incarnation=number, incarnations=table
+            local.me, local.record, local.register, TIMING, now=NOW, incarnation=number, incarnations=table, departed=departed
         )
         self.owns_voter = self.owns_coordinator = True
         self.now_due = "voter"
@@ -394,7 +440,6 @@ class Step:
         self._senders_of_sessions()
         if refused:
             local.writes = (*commits, *local.writes)  # J2
-            self.costs.append(hp.Cost.REFUSAL)
             self._feed(Written(under.op, WriteVerdict.REFUSED, self.voter.record))
             return
         for commit in commits:
@@ -407,10 +452,9 @@ class Step:
         local = self.local
         page = HistoryPage(REPOSITORY, entries, entries[-1].change.position, deleted_at_version)
         known = (*local.known_committed, known_committed) if known_committed else local.known_committed
-        if known_committed is not None:
-            self.costs.append(hp.Cost.GOSSIP)
+        voters = deciders(local.register, entries)
         try:
-            learned = steps(local.register.position, page, lambda _, c: c.flaw(local.register.voters, genuine), known)
+            learned = steps(local.register.position, page, lambda change, c: c.flaw(voters[change.base], genuine), known)
         except HistoryRefused as error:
             raise Broken(f"{local.me} refuses a peer's history: {error}") from error
         for step in learned:
@@ -422,6 +466,36 @@ class Step:
         self.local.writes = (*self.local.writes, Under(op, snapshot.entry.certificate, skipped=skip.skipped))
 
     # ------------------------------------------------------------ rejoining (R4)
+
+    def _announce(self) -> None:
+        """P14: asks every member to store the new incarnation. Their answers are ``Parts.asks``."""
+        local = self.local
+        question = AcceptorRecords(local.incarnation, "attempt", repositories=(REPOSITORY,))
+        for node in local.members:
+            if node != local.me:
+                self._leave(hp.Parcel(local.me, node, question))
+
+    def _on_page(self, page: hp.Page) -> None:
+        local = self.local
+        pages = dict(sorted({each.sender: each.page for each in (*local.pages, page)}.items()))
+        local.pages = tuple(hp.Page(*each) for each in pages.items())
+        wanted = rejoin_repository.decide(local.me, REPOSITORY, local.first_voters, pages)
+        if not isinstance(wanted, Restore):
+            return
+        local.pages = ()
+        if local.me in wanted.voters.nodes:
+            local.restoring = (replace(wanted, holders=()),)
+        else:
+            local.departure = Moved(wanted.committed, wanted.voters)
+            self._restored()
+
+    def _restored(self, problem: str = "") -> None:
+        local = self.local
+        if not local.unrestored:
+            self._feed_rejoin(Restored(REPOSITORY, problem))
+        elif not problem:
+            local.unrestored = local.rejoining = False
+            self._start()
 
     def _own_rejoin(self) -> None:
         local = self.local
@@ -461,6 +535,8 @@ class Step:
         if isinstance(message, Enrol):
             self._leave(hp.Parcel(local.me, sender, Enrolment(granted, known[0])))
             return
+        if message.repositories:
+            return
         record = local.record
         held = HeldRecord(REPOSITORY, local.register.voters, record.promised, record.accepted, record.committed)
         page = AcceptorPage(granted, (held,) if granted else (), False, local.incarnation, local.incarnations)
@@ -473,8 +549,8 @@ class Step:
         local.restoring = tuple(rest)
         if entries:
             page = HistoryPage(REPOSITORY, entries, entries[-1].change.position, deleted_at_version)
-            voters = local.register.voters
-            for step in steps(local.register.position, page, lambda _, c: c.flaw(voters, genuine), {wanted.committed}):
+            voters, known = deciders(local.register, entries), {wanted.committed}
+            for step in steps(local.register.position, page, lambda change, c: c.flaw(voters[change.base], genuine), known):
                 self._make_durable(Under(CommitOp(REPOSITORY, step.change), step.certificate))
         local.register = local.durable_register
         self._note()
@@ -482,11 +558,11 @@ class Step:
         if verdict is WriteVerdict.DIVERGENT:
             raise Broken(f"{local.me} rejoins, and one ballot or one version has two values")
         if verdict is WriteVerdict.MOVED or local.register.position.version < wanted.committed.version:
-            self._feed_rejoin(Restored(wanted.repository, "history is too short"))
+            self._restored("history is too short")
             return
         local.record = record
         self._note()
-        self._feed_rejoin(Restored(wanted.repository))
+        self._restored()
 
     def _clear(self, effect: Clear) -> None:
         local = self.local
@@ -558,7 +634,7 @@ class Step:
                 raise Broken(f"{local.me} raises an alarm: {effect}")
             case Broke(error):
                 raise error
-            case Wake() | Note() | Discard():
+            case Wake() | Note() | Discard() | AskReady():
                 pass
 
     def _leave(self, what: hp.Parcel | hp.Fact) -> None:
@@ -580,7 +656,7 @@ class Step:
         certificate = Certificate(REPOSITORY, digest, effect.quorum, position, effect.ballot, votes, decision)
         if flaw := certificate.flaw(local.register.voters, genuine):
             raise Broken(f"{local.me} makes a worthless certificate: {flaw}")
-        self.facts.append(hp.Decided(position, effect.quorum))
+        self.facts.append(hp.Decided(position, effect.quorum, handover.new if (handover := effect.change.handover) else None))
         return Decided(effect.change, certificate)
 
     def _signed(self, kind: StatementKind, effect: Decide) -> SignedVote:

@@ -39,7 +39,7 @@ class Parts:
     def __init__(self, bound: Bound) -> None:
         self.bound = bound
         self.names = tuple(NodeId(f"node-{n}") for n in range(1, bound.voters + 1))
-        self.voters = VoterSet.of(self.names)
+        self.voters = VoterSet.of(self.names[: bound.first or None])
         self.locals: list[Local] = []
         self.up: list[bool] = []
         self.under_way: list[bool] = []
@@ -63,6 +63,8 @@ class Parts:
         self._restores: dict[tuple[int, int], Way] = {}
         self._learning: dict[tuple[int, int, bool], Way] = {}
         self._skipping: dict[tuple[int, int], Way] = {}
+        self._answers: dict[tuple[int, hp.Happening], Way] = {}
+        self._pages: dict[tuple[int, int], Way | None] = {}
         self._parcel_of: dict[hp.Parcel, int] = {}
         self._deliveries: dict[tuple[int, int], tuple[hp.Result, ...]] = {}
         self._beyond: dict[tuple[int, hp.Happening], tuple[hp.Result, ...]] = {}
@@ -71,7 +73,7 @@ class Parts:
         self._crashers = {n - 1 for n in bound.crashers} if bound.budget.crashes else set()
 
     def first(self) -> list[int]:
-        """Every node after its first start: the repository exists, and nothing else has happened."""
+        """Every node after its first start: each has a copy of the new repository, unless the bound creates it."""
         change = creation(self.voters)
         certificate = founding_certificate(change, self.voters)
         record, _ = CommitOp(REPOSITORY, change).on(AcceptorRecord())
@@ -79,6 +81,9 @@ class Parts:
         row = []
         for n, name in enumerate(self.names, 1):
             local = Local(name, record, register, (HistoryEntry(change, certificate, 0),))
+            if not self.bound.created:
+                local.emptied()
+            local.members = self.names
             local.inputs = tuple(TxnId(txn) for at, txn in self.bound.pushes if at == n)
             step = Step.on(local, prompt=self.bound.prompt)
             step.take(hp.Start())
@@ -179,12 +184,15 @@ class Parts:
             yield Way(hp.Staged(), None)
             if budget.refusals:
                 yield Way(hp.Staged("nobody in reach has the objects"), hp.Cost.REFUSAL)
-        for txn in local.inputs if not local.rejoining else ():
+        inputs = local.inputs
+        if self.bound.first:  # in their order, and only at a voter: any other node refuses at once
+            inputs = inputs[:1] if local.voter and not local.voter.abstains else ()
+        for txn in inputs if not local.rejoining else ():
             yield Way(hp.Submit(txn), None)
         if n in self._timed and budget.timers:
             yield from (Way(timer, hp.Cost.TIMER) for timer in self.timers(local) if timer.name not in self.bound.unsettled)
         if n in self._wipers:
-            yield Way(hp.Wipe(), hp.Cost.WIPE)
+            yield Way(hp.Wipe(self.bound.first > 0), hp.Cost.WIPE)
         if n in self._crashers:
             yield from (Way(hp.Crash(durable), hp.Cost.CRASH) for durable in range(len(local.writes) + 1))
 
@@ -192,6 +200,8 @@ class Parts:
     def timers(local: Local) -> list[hp.Timer]:
         if local.rejoin is not None:
             return list(pending_at(local.rejoin))
+        if local.unrestored:
+            return [hp.Timer("rejoin ask again")]
         assert local.voter is not None
         assert local.coordinator is not None
         return list(pending(local.voter, local.coordinator))
@@ -242,6 +252,43 @@ class Parts:
                 entries = peer.history[here : peer.register.position.version]
                 way = self._restores[number, other] = Way(hp.Restored(entries, peer.register.deleted_at_version), None)
             yield way
+
+    def asks(self, number: int, row: Sequence[int]) -> Iterator[Way]:
+        """Answers over direct HTTP: the records of sources (P14), and that a majority of the new voters is ready (P3)."""
+        local = self.locals[number]
+        if local.up and local.unrestored and not local.restoring:
+            yield from filter(None, (self._page(number, other) for other in row))
+        readiness = local.coordinator and local.coordinator._readiness
+        if readiness and not readiness.ready:
+            ready = self._having(readiness.voters, readiness.base.version, row)
+            if len(ready) >= readiness.voters.majority:
+                confirm = hp.Confirm(ready[: readiness.voters.majority], readiness.base)
+                yield self._answers.setdefault((number, confirm), Way(confirm, None))
+
+    def leaves(self, number: int, row: Sequence[int]) -> Iterator[Way]:
+        """P13, at the first moment or any later one."""
+        local = self.locals[number]
+        voters, version = local.register.voters, local.register.position.version
+        if (
+            local.voter
+            and voters.number
+            and local.me not in voters.nodes
+            and self._having(voters, version, row) == voters.nodes
+        ):
+            yield self._answers.setdefault((number, hp.Leave()), Way(hp.Leave(), hp.Cost.LEAVE))
+
+    def _having(self, voters: VoterSet, version: int, row: Sequence[int]) -> tuple[NodeId, ...]:
+        peers = (self.locals[other] for other in row)
+        return tuple(peer.me for peer in peers if peer.me in voters.nodes and peer.voter and len(peer.history) >= version)
+
+    def _page(self, number: int, other: int) -> Way | None:
+        if (number, other) not in self._pages:
+            local, peer, way = self.locals[number], self.locals[other], None
+            if peer.up and (local.me, local.incarnation) in peer.incarnations:
+                page = hp.Page(peer.me, peer.page())
+                way = None if page in local.pages else self._answers.setdefault((number, page), Way(page, None))
+            self._pages[number, other] = way
+        return self._pages[number, other]
 
     def _learn(self, number: int, other: int, *, told: bool) -> Way:
         way = self._learning.get((number, other, told))

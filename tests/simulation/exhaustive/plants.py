@@ -11,7 +11,7 @@ from typing import Any
 from unittest.mock import patch
 
 from node.protocol import barrier as reads
-from node.protocol import quorum
+from node.protocol import quorum, rejoin_repository
 from node.protocol.acceptor import AcceptOp, AcceptorRecord, PromiseOp, SnapshotOp, WriteVerdict
 from node.protocol.barrier import Barrier
 from node.protocol.clients import Clients
@@ -24,6 +24,7 @@ from node.protocol.quorum import Verdict, tally
 from node.protocol.reach import Reach
 from node.protocol.rejoin import Rejoin, Restore
 from node.protocol.voter import Voter
+from tests.simulation.planted.hunt import named
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,10 +74,10 @@ def _quorum_minus_one() -> Iterator[None]:
 def _late_votes() -> Iterator[None]:
     right = Coordinator._on_vote
 
-    def on_vote(self: Coordinator, sender: Any, vote: Any, now: float) -> None:
+    def on_vote(self: Coordinator, sender: Any, vote: Any, known: Any, now: float) -> None:
         doubt = self._clients.doubt
         if doubt is None or vote.ballot != doubt.proposal.ballot or self._proposal is doubt.proposal:
-            right(self, sender, vote, now)
+            right(self, sender, vote, known, now)
             return
         if vote.kind is VoteKind.YES:
             first = doubt.proposal
@@ -197,6 +198,10 @@ def _snapshot_forgets() -> Iterator[None]:
         yield
 
 
+def _any_sources() -> AbstractContextManager[Any]:
+    return patch.object(rejoin_repository, "_missing", lambda me, voters, pages: "" if len(pages) > 1 else "too few")
+
+
 _TABLE = (
     Plant("finish-first", "C3: a change that a claim found is not finished first", "push", _finish_first),
     Plant("forget-on-abort", "V4, V5: an abort forgets the accepted change, and keeps no ballot", "push", _forget_on_abort),
@@ -211,6 +216,9 @@ _TABLE = (
     Plant("careless-read", "R5: a read looks at committed versions only", "push", _read_what_is_committed),
     Plant("skipped-doubt-stays", "K9: a later version settles a push that was skipped", "snapshot-apart", _skipped_doubt_stays),
     Plant("snapshot-forgets", "K9: a snapshot begins a new record", "snapshot-apart", _snapshot_forgets),
+    Plant("not-ready", "P3: a handover does not wait for the new voters", "grow", named("new_voters_not_asked").planted),
+    Plant("read-once", "P4: a read does not ask the new voters", "handover", named("read_stops_at_the_handover").planted),
+    Plant("any-sources", "P14: a repository is restored from any two members", "lost-disk", _any_sources),
 )
 
 PLANTS = {plant.name: plant for plant in _TABLE}

@@ -32,6 +32,8 @@ class Found:
     """Every state that can be reached by this many events was expanded."""
     depth: int = 0
     """The longest of the shortest paths to a state."""
+    decided_most: int = 0
+    """The most changes that one run has decided. A bound that is too tight never gets to its last request."""
     at_rest: int = 0
     """States without any running work. From each of them, all messages were dropped, and every majority continued alone."""
     settlings: int = 0
@@ -118,6 +120,8 @@ class Search:
         found.depth += bool(out_of_time)
         found.states, found.seconds = len(parent), clock() - began
         found.cpu_seconds, found.surprises = time.process_time() - cpu_began, space.dead.surprises
+        reached = {space.unpacked(state)[-1] for state in parent}
+        found.decided_most = max(len(space.said[said][0].decided) for said in reached)
         found.settlings, found.rounds_most = self._settling.runs, self._settling.rounds_most
         found.parts, found.steps, found.beyond = len(space.parts.locals), space.parts.steps, space.beyond
         found.memory_mib = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss // 1024

@@ -3,6 +3,7 @@
 All messages on their way are dropped. Every majority of the voters continues alone: its nodes that are down start, and all
 other nodes are gone for good. Events happen one after another, messages in the order in which they were sent. If nothing is
 left to do, one timer fires, on each member in turn. No node may stay in doubt or busy, and all must end at one position.
+With handovers, all nodes continue except any ``Bound.spare`` of them.
 """
 
 from collections import deque
@@ -31,7 +32,8 @@ class Settling:
     def problem(self, row: Sequence[int], said: int) -> str:
         """What stays unsettled from here, or the law that is broken on the way; empty if every majority settles everything."""
         members = range(len(row))
-        least = len(row) // 2 + 1
+        bound = self._space.bound
+        least = len(row) - bound.spare if bound.first else len(row) // 2 + 1
         for size in sorted({least, len(row)}):
             for live in combinations(members, size):
                 if sum(not self._space.parts.locals[row[n]].rejoining for n in live) < least:
@@ -120,6 +122,8 @@ class _Run:
                 if way.happening in (hp.Hear(), hp.Staged()):
                     yield n, way
             for way in space.parts.learns(self._row[n], [self._row[m] for m in self._live], gossip=False):
+                yield n, way
+            for way in space.parts.asks(self._row[n], [self._row[m] for m in self._live]):
                 yield n, way
             for way in space.parts.restores(self._row[n], [self._row[m] for m in self._live]):
                 yield n, way

@@ -17,6 +17,7 @@ Equal states are equal bytes, and two different ones are never taken for one.
 """
 
 from bisect import insort
+from itertools import chain
 from struct import Struct
 
 from tests.scenarios.laws import Broken
@@ -70,7 +71,7 @@ class Space:
     def first(self) -> bytes:
         local = self.parts.first()
         position = self.parts.locals[0].record.committed
-        ghost = Ghost(history=((position.version, position.digest),), placed=(("t0", 1),))
+        ghost = Ghost(history=((position.version, position.digest),), placed=(("t0", 1),), sets=((0, self.parts.voters),))
         return self._pack(*local, self._keep_net(()), self._keep_said(ghost, self.bound.budget))
 
     def _keep_net(self, net: Net) -> int:
@@ -124,6 +125,10 @@ class Space:
                     self._take(out, row, n, net, said, result, way.happening, doubled=False)
             if parts.restoring[number]:
                 for way in parts.restores(number, row):
+                    for result in parts.results(number, way):
+                        self._take(out, row, n, net, said, result, way.happening, doubled=False)
+            if self.bound.first:
+                for way in chain(parts.asks(number, row), parts.leaves(number, row) if budget.leaves else ()):
                     for result in parts.results(number, way):
                         self._take(out, row, n, net, said, result, way.happening, doubled=False)
             if budget.snapshots:

@@ -81,6 +81,12 @@ def _words(happening: hp.Happening, op: Op | None) -> str:
             return "WIPED: its disk is empty"
         case hp.Restored():
             return "takes over what its sources hold"
+        case hp.Page(sender):
+            return f"gets the record of {sender}"
+        case hp.Confirm(nodes, base):
+            return f"hears that {', '.join(nodes)} stand at version {base.version}"
+        case hp.Leave():
+            return "drops its copy"
         case hp.Staged(problem):
             return f"staging ended: {problem or 'objects are here'}"
 

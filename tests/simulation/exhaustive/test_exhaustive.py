@@ -33,6 +33,7 @@ def test_no_interleaving_within_a_quick_bound_breaks_a_law(bound: object) -> Non
     assert not found.broken, "\n".join(found.story)
     assert found.complete
     assert found.surprises == 0
+    assert found.decided_most == len(bound.pushes)
     assert found.at_rest > 100
     assert found.settlings > 100
 

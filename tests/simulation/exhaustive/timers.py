@@ -43,6 +43,8 @@ def pending(voter: Voter, coordinator: Coordinator) -> Iterable[Timer]:
             yield Timer("deadline")
         yield Timer("send again")
     clients = coordinator._clients
+    if coordinator._readiness is not None and clients.queued:
+        yield Timer("not ready")
     doubted = clients.doubt.pendings if clients.doubt is not None else []
     if any(not one.answered for one in doubted) or clients._queue:
         yield Timer("give up")
@@ -74,6 +76,8 @@ def fire(timer: Timer, voter: Voter, coordinator: Coordinator) -> Voter | Coordi
         case "too late":
             voter._sessions[timer.request].deadline_at = PAST
             return voter
+        case "not ready":
+            coordinator._readiness.deadline_at = PAST
         case "resume":
             coordinator._resume_at = PAST
         case "claim over":

@@ -14,8 +14,8 @@ from node.protocol import barrier as reads
 from node.protocol.ids import Digest, NodeId
 from node.protocol.incarnations import Incarnations, merged
 from node.protocol.messages import Status
+from node.protocol.quorum import VoterSet
 from tests.scenarios.laws import Broken
-from tests.scenarios.values import REPOSITORY
 from tests.simulation.exhaustive.ghost import Ghost
 from tests.simulation.exhaustive.local import Local
 
@@ -33,6 +33,8 @@ class View:
     """Its answer to R5's question; none while it is down."""
     known: Incarnations
     """What the envelope of that answer says."""
+    departed_at: int
+    """P7: the version up to which it has left the repository to other voters."""
 
 
 def view_of(local: Local) -> View:
@@ -40,39 +42,36 @@ def view_of(local: Local) -> View:
     held = {entry.change.position.digest for entry in local.history[: record.committed.version]}
     if record.accepted is not None and record.accepted.change is not None:
         held.add(record.accepted.change.position.digest)
-    return View(frozenset(held), local.register.position.version, local.rejoining, _status(local), local.incarnations)
-
-
-def _status(local: Local) -> Status | None:
-    if local.voter is None or local.voter.aside:
-        return None
-    record, accepted = local.voter.record, local.voter.record.accepted
-    return Status(
-        REPOSITORY,
-        local.register.voters.digest,
-        local.incarnation,
-        record.committed,
-        record.accepted_ballot,
-        accepted.base if accepted else record.committed,
-        accepted is not None and accepted.change is not None,
-        local.register.position.version,
-    )
+    version = local.register.position.version
+    status = None if local.voter is None or local.voter.aside else local.voter.status(version)
+    departed_at = local.departure.committed.version if local.departure else 0
+    return View(frozenset(held), version, local.rejoining, status, local.incarnations, departed_at)
 
 
 def check(views: Sequence[View], ghost: Ghost) -> None:
-    """Raises ``Broken`` if a decided (so every acknowledged) change is not on a quorum of disks, or a read could miss one."""
-    majority = len(views) // 2 + 1  # computed here, independently of the tested code
-    for version, digest in ghost.decided:
-        holders = sum(digest in view.held or view.rejoining for view in views)
-        if holders < majority:
-            raise Broken(f"version {version} was decided, and is on {holders} of {len(views)} disks")
+    """Raises ``Broken`` if a decided (so every acknowledged) change is not on a quorum of disks, or a read could miss one.
+
+    The last change counts among those who decided it, all earlier ones among the voters in force (P3).
+    """
+    of = {NodeId(f"node-{n}"): view for n, view in enumerate(views, 1)}
     least = max(ghost.seen, *(view.committed for view in views), *(version for version, _ in ghost.decided))
-    answers = [(NodeId(f"node-{n}"), view.status, view.known) for n, view in enumerate(views, 1) if view.status is not None]
+    for version, digest in ghost.decided:
+        voters = [of[node] for node in ghost.in_force(version - 1 if version == least else least).nodes]
+        holders = sum(digest in view.held or view.rejoining or view.departed_at >= version for view in voters)
+        if holders <= len(voters) // 2:  # computed here, independently of the tested code
+            raise Broken(f"version {version} was decided, and is on {holders} of {len(voters)} disks")
+    for _, asked in ghost.sets:
+        _check_reads(of, asked, ghost, least)
+
+
+def _check_reads(of: dict[NodeId, View], asked: VoterSet, ghost: Ghost, least: int) -> None:
+    majority = len(asked.nodes) // 2 + 1
+    statuses = ((node, of[node].status) for node in asked.nodes)
+    answers = [(node, status) for node, status in statuses if status and status.voters == asked.digest and not status.set_aside]
     for some in combinations(answers, majority):
-        known = merged(*(known for _, _, known in some))
-        counted = reads.fresh({node: status for node, status, _ in some}, known)
+        counted = reads.fresh(dict(some), merged(*(of[node].known for node, _ in some)))
         if len(counted) < majority:
             continue  # R4: they do not count together
         wall = reads.barrier(counted.values())
-        if wall.applied < least:
+        if wall.applied < least and wall.holds(asked, ghost.in_force(wall.applied)):
             raise Broken(f"a read would be served at version {wall.applied}, and version {least} is known already")

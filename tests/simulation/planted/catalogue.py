@@ -8,6 +8,7 @@ rule is kept by ``node/replica/host.py``, ``node/replica/reads.py``, ``node/memb
 # ruff: noqa: E501 - the text of a method is not wrapped
 
 from node.protocol import barrier as reads
+from node.protocol import rejoin
 from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, RejoinOp
 from node.protocol.barrier import Barrier
 from node.protocol.batch import Pending
@@ -26,6 +27,7 @@ from tests.scenarios.cluster_node import Node
 from tests.scenarios.learner import Learner
 from tests.scenarios.membership import Membership
 from tests.scenarios.reader import Reader
+from tests.simulation.planted.handovers import HANDOVERS
 from tests.simulation.planted.packs import PACKS
 from tests.simulation.planted.planting import Mutation, Patch, replaced, rewritten
 from tests.simulation.weather import Weather
@@ -762,7 +764,7 @@ READS = (
         "read_without_majority",
         "R5",
         "a majority is asked",
-        (replaced(Reader, "majority", lambda self: 1),),
+        (replaced(Reader, "majority", lambda self, voters: 1),),
         profile="readers",
     ),
     Mutation(
@@ -956,8 +958,8 @@ REJOINING = (
         "the highest ballot",
         (
             rewritten(
-                Rejoin,
-                "_gathered",
+                rejoin,
+                "combined",
                 ("accepted = max(\n        (record.accepted", "accepted = min(\n        (record.accepted"),
             ),
         ),
@@ -968,7 +970,7 @@ REJOINING = (
         "rejoined_without_history",
         "R4.3",
         "the highest committed version is caught up to",
-        (rewritten(Membership, "_restore", ("self._learn(wanted) or self._take_over(wanted)", "self._learn(wanted) and ''")),),
+        (rewritten(Membership, "restore", ("self._learn(wanted) or self._take_over(wanted)", "self._learn(wanted) and ''")),),
         profile="amnesia",
     ),
     Mutation(
@@ -1051,4 +1053,15 @@ LIVENESS = (
     ),
 )
 
-CATALOGUE: tuple[Mutation, ...] = (*DISK, *VOTER, *COORDINATOR, *QUEUED_COMMITS, *READS, *REJOINING, *PROOF, *LIVENESS, *PACKS)
+CATALOGUE: tuple[Mutation, ...] = (
+    *DISK,
+    *VOTER,
+    *COORDINATOR,
+    *QUEUED_COMMITS,
+    *READS,
+    *REJOINING,
+    *PROOF,
+    *LIVENESS,
+    *PACKS,
+    *HANDOVERS,
+)

@@ -1,7 +1,4 @@
-"""The part of the catalogue about packs and snapshots (K1, K3, K6, K9, K10), and large files (L1, L5).
-
-P5 has no entry. While the voters of a repository never change, the rule before it is safe too, so no law can break.
-"""
+"""The part of the catalogue about packs and snapshots (K1, K3, K6, K9, K10), and large files (L1, L5)."""
 
 from node.protocol import batch, catch_up, snapshot
 from node.protocol.acceptor import SnapshotOp

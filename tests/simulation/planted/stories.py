@@ -2,7 +2,7 @@
 
 Some rules are nearly always covered by others, so random schedules need too many tries: two rules must fail to help at the same
 moment, or five voters and one order of messages are needed. The commands are those of ``tests/scenarios/script.py``. A story
-fails if a law is broken, if at its end (or at ``settled``) a node that is up is in doubt, closed, or at another position than
+fails if a law is broken, if at its end (or at ``settled``) a voter that is up is in doubt, closed, or at another position than
 the others, or if a push that is named by ``answered`` is not committed yet.
 """
 
@@ -364,11 +364,113 @@ STORIES: dict[str, str] = {
         answered t1
         crash node-3
     """,
+    # node-2 and node-4 miss the handover. node-3 tells node-2, whose claim tells node-4.
+    "missed handover": """
+        placed 4 3
+        drop prepare node-1 node-2 9
+        drop commit node-1 node-2
+        drop commit node-1 node-4
+        handover node-1 h1 1 2 4
+        run 0.5
+        crash node-1
+        push node-2 t1 main - a
+        run 1.5
+        answered h1 t1
+    """,
+    # node-2 and node-3 still have the handover in doubt when node-1 and node-4 acknowledge t1.
+    "read across a handover": """
+        placed 4 3
+        hold commit node-1 node-2
+        drop commit node-1 node-2
+        drop commit node-1 node-3
+        handover node-1 h1 1 2 4
+        run 0.2
+        drop claim node-1 node-2 9
+        drop prepare node-1 node-2 9
+        push node-1 t1 main - a
+        run 0.3
+        answered t1
+        cut node-1
+        read node-2
+        run 0.02
+        release
+    """,
+    # node-1 and node-3 acknowledge t1. node-3 loses its disk, and a majority of the members, without node-1, takes it back.
+    "sources without a copy": """
+        placed 6 3 amnesia
+        cut node-2
+        push node-1 t1 main - a
+        run 0.3
+        answered t1
+        heal
+        cut node-1
+        wipe node-3
+        start node-3
+        run 3
+        push node-2 t2 topic - b
+        run 3
+    """,
+    # node-2 has missed two handovers. node-3 has dropped its record, and must not help it to decide version 2 again.
+    "left and asked again": """
+        placed 5 3
+        cut node-2
+        handover node-1 h1 1 3 4
+        run 0.5
+        handover node-1 h2 1 4 5
+        run 0.5
+        leave node-3
+        heal
+        cut node-1
+        push node-2 t1 main - a
+        run 3
+    """,
+    # node-3 replaces itself, its commits are lost, and node-1 fails for good. node-2 needs node-3 to learn of the decision.
+    "only the replaced voter knows": """
+        placed 4 3
+        drop commit node-3 node-1
+        drop commit node-3 node-2
+        drop commit node-3 node-4
+        drop prepare node-3 node-2
+        handover node-3 h1 1 2 4
+        run 0.5
+        leave node-3
+        crash node-1
+        push node-2 t1 main - a
+        run 3
+        answered h1 t1
+    """,
+    "dead voter replaced": """
+        placed 4 3 all
+        crash node-3
+        suspect node-1 node-3
+        handover node-1 h1 1 2 4
+        run 1
+        answered h1
+    """,
+    # node-1 decides the handover, acknowledges t1 with node-4, and loses its disk. Its sources know only the old voters.
+    "lost after a handover": """
+        placed 5 3 amnesia
+        drop commit node-1 node-2 2
+        drop commit node-1 node-3
+        handover node-1 h1 1 2 4
+        run 0.1
+        drop claim node-1 node-2
+        drop prepare node-1 node-2
+        push node-1 t1 main - a
+        run 0.3
+        answered t1
+        cut node-4
+        wipe node-1
+        start node-1
+        run 4
+        push node-2 t2 topic - b
+        run 3
+    """,
 }
 
 
 AFTERWARDS = "calm", "run 8", "push {node} last last - d", "run 4"
-"""Everything works again, and one more push brings all nodes to one history. The last node that is up pushes."""
+"""Everything works again, and one more push brings all nodes to one history. The last voter that is up pushes."""
 
 
 def play(name: str, script: Script | None = None) -> None:
@@ -381,14 +483,14 @@ def play(name: str, script: Script | None = None) -> None:
             _answered(script.world, line.split()[1:])
         elif line:
             script.do(line)
-    last = [node.name for node in script.world.nodes.values() if node.open][-1]
+    last = [name for name in script.world.laws.truth.voters.nodes if script.world.nodes[name].open][-1]
     for line in AFTERWARDS:
         script.do(line.format(node=last))
     _check(script.world)
 
 
 def _check(world: World) -> None:
-    nodes = [node for node in world.nodes.values() if node.up]
+    nodes = [node for node in world.nodes.values() if node.up and node.name in world.laws.truth.voters.nodes]
     for node in nodes:
         world.laws.kept(node.name, node.disk)
         record = node.disk.record

@@ -48,6 +48,13 @@ QUICK = (
     "files_not_checked",
     "push_from_before_the_drop",
     "drop_from_before_the_push",
+    "old_promises_counted",
+    "owner_goes_on",
+    "new_voters_not_asked",
+    "rounds_go_on",
+    "handover_checked_against_the_new_set",
+    "copy_dropped_for_a_majority",
+    "label_not_checked",
 )
 BOUND = 600
 SECONDS_MAX = 15.0

@@ -11,7 +11,7 @@ from node.access.rules import identify
 from node.access.snapshot import Snapshot
 from node.protocol.change import RefUpdate
 from node.protocol.ids import RefName, RepoId
-from tests.kit.access import TODAY, access, group, shows, tokens, user
+from tests.kit.access import NOW, access, group, shows, tokens, user
 from tests.scenarios.values import oid
 
 MAIN = RefName("refs/heads/main")
@@ -41,7 +41,7 @@ def judged(protect: dict[str, Any], who: str, *wanted: str) -> RefusedUpdates:
         how, ref = each.split()
         updates.append(RefUpdate(RefName(f"refs/{ref}"), *map(oid, UPDATES[how])))
     records = world(protect)
-    return refused(records, identify(records, shows(who), TODAY), WEB, MAIN, updates)
+    return refused(records, identify(records, shows(who), NOW), WEB, MAIN, updates)
 
 
 def told(protect: dict[str, Any], who: str, wanted: str) -> str:

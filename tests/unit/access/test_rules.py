@@ -11,7 +11,7 @@ from node.access.records import Name, check_name
 from node.access.rules import CLUSTER, Credential, Login, Right, Ruling, decide, hidden, identify, right_of, roles_of
 from node.access.snapshot import Snapshot
 from node.protocol.ids import NodeId, RepoId
-from tests.kit.access import TODAY, access, group, shows, tokens, user
+from tests.kit.access import NOW, access, group, shows, tokens, user
 from tests.unit.access.worlds import ACCOUNTS, REPOSITORIES, World, role, weaker, worlds
 
 OPERATOR, NOBODY = Credential(operator=NodeId("node-1")), Credential()
@@ -34,7 +34,7 @@ WORLD = access(
 
 def asked(who: Credential | str, right: Right, on: str, world: Snapshot = WORLD) -> Ruling:
     name: Name = CLUSTER if on == CLUSTER else check_name(on)
-    return decide(world, who if isinstance(who, Credential) else shows(who), TODAY, right, name).answer
+    return decide(world, who if isinstance(who, Credential) else shows(who), NOW, right, name).answer
 
 
 @pytest.mark.parametrize(
@@ -93,12 +93,12 @@ def test_what_each_client_may_do(who: Credential | str, private: Right, public: 
 )
 def test_a_refusal_says_what_to_do(who: Credential | str, right: Right, on: str, answer: str, reason: str) -> None:
     credential = who if isinstance(who, Credential) else shows(who)
-    decision = decide(WORLD, credential, TODAY, right, CLUSTER if on == CLUSTER else check_name(on))
+    decision = decide(WORLD, credential, NOW, right, CLUSTER if on == CLUSTER else check_name(on))
     assert (decision.answer.value, decision.reason) == (answer, reason)
 
 
 def test_a_repository_that_does_not_exist_is_answered_like_a_hidden_one() -> None:
-    decision = decide(WORLD, shows("eve-all"), TODAY, Right.FETCH, RepoId("acme/web"))
+    decision = decide(WORLD, shows("eve-all"), NOW, Right.FETCH, RepoId("acme/web"))
     assert decision == hidden(decision.who, RepoId("acme/web"))
 
 
@@ -109,22 +109,22 @@ def test_an_archived_repository_can_be_read_and_opened_again() -> None:
 
 
 def test_history_has_the_name_of_the_token() -> None:
-    names = [identify(WORLD, each, TODAY).name for each in (shows("bob-all"), shows("acme/web-read"), OPERATOR, NOBODY)]
+    names = [identify(WORLD, each, NOW).name for each in (shows("bob-all"), shows("acme/web-read"), OPERATOR, NOBODY)]
     assert names == ["bob/all", "acme/web/read", "operator/node-1", "anonymous"]
 
 
 def test_a_token_works_until_its_last_day_ends() -> None:
-    token = {"sha256": shows("old").sha256, "ends": TODAY.isoformat()}
+    token = {"sha256": shows("old").sha256, "ends": NOW.date().isoformat()}
     world = access({"bob": {"kind": "user", "tokens": {"old": token}}})
-    assert decide(world, shows("old"), TODAY, Right.ADMIN, check_name("bob")).answer is Ruling.FORBIDDEN
-    assert identify(world, shows("old"), TODAY).ends == TODAY
-    late = decide(world, shows("old"), TODAY + timedelta(days=1), Right.READ, check_name("bob/x"))
+    assert decide(world, shows("old"), NOW, Right.ADMIN, check_name("bob")).answer is Ruling.FORBIDDEN
+    assert identify(world, shows("old"), NOW).ends == NOW.date()
+    late = decide(world, shows("old"), NOW + timedelta(days=1), Right.READ, check_name("bob/x"))
     assert (late.answer, late.reason) == (Ruling.UNIDENTIFIED, "the token bob/old ended on 2027-06-01: use another one")
 
 
 def test_a_disabled_account_can_do_nothing_and_its_repositories_tokens_go_on() -> None:
     world = access({"bob": user("bob", disabled=True), "bob/x": {"public": True, "tokens": tokens("bob/x", "write")}})
-    decision = decide(world, shows("bob-all"), TODAY, Right.FETCH, check_name("bob/x"))
+    decision = decide(world, shows("bob-all"), NOW, Right.FETCH, check_name("bob/x"))
     assert decision.answer is Ruling.UNIDENTIFIED
     assert decision.reason == "the account bob is disabled: ask a cluster admin"
     assert asked("bob/x-write", Right.WRITE, "bob/x", world) is Ruling.ALLOWED
@@ -141,7 +141,7 @@ def test_repo_access_lists_who_may_what_and_why() -> None:
         "acme": group(carol="admin", eve="admin"),
         "acme/web": {"public": True, "grants": {"bob": "write", "qa": "read"}, "tokens": tokens("acme/web", "read")},
     }
-    table = "\n".join(f"{who} {may} {why}" for who, may, why in roles_of(access(records), RepoId("acme/web"), TODAY))
+    table = "\n".join(f"{who} {may} {why}" for who, may, why in roles_of(access(records), RepoId("acme/web"), NOW))
     assert table == (
         "ada admin cluster admin\n"
         "bob write granted\n"
@@ -157,14 +157,14 @@ def test_rights_are_those_of_the_slow_model(world: World, account: str, reposito
     snapshot, right = access(world), Right.NONE
     if account in world and not world[account]["disabled"]:
         right = Right[weaker(role(world, account, repository), "admin" if may == "all" else may).upper()]
-    who = identify(snapshot, shows(f"{account}-{may}"), TODAY)
+    who = identify(snapshot, shows(f"{account}-{may}"), NOW)
     assert right_of(snapshot, who, RepoId(repository)) is right
 
 
 @given(worlds, st.sampled_from(REPOSITORIES))
 def test_repo_access_tells_the_same_as_the_slow_model(world: World, repository: str) -> None:
     """Accounts that have no more than everybody may be left out."""
-    told = {who: str(may) for who, may, _ in roles_of(access(world), RepoId(repository), TODAY)}
+    told = {who: str(may) for who, may, _ in roles_of(access(world), RepoId(repository), NOW)}
     for account in ACCOUNTS:
         active = account in world and not world[account]["disabled"]
         assert told.get(account, told.get("everybody", "none") if active else "none") == (
@@ -186,7 +186,7 @@ def test_less_in_the_records_never_gives_a_right(pair: tuple[World, World]) -> N
     before, after = map(access, pair)
     for secret in [f"{holder}-{may}" for holder in (*ACCOUNTS, *REPOSITORIES) for may in ("read", "all")]:
         for repository in map(RepoId, REPOSITORIES):
-            now, then = (right_of(each, identify(each, shows(secret), TODAY), repository) for each in (after, before))
+            now, then = (right_of(each, identify(each, shows(secret), NOW), repository) for each in (after, before))
             assert now <= then, (secret, repository)
 
 
@@ -211,15 +211,15 @@ def signed(issuer: str, subject: str, **claims: str) -> Credential:
 
 def test_a_linked_login_is_the_account() -> None:
     bob = signed("corp", "00u1")
-    assert identify(LOGINS, bob, TODAY).name == "bob/corp"
+    assert identify(LOGINS, bob, NOW).name == "bob/corp"
     assert asked(bob, Right.ADMIN, "bob", LOGINS) is Ruling.ALLOWED
-    assert identify(LOGINS, bob, TODAY, RepoId("eve/trap")).holder == "bob", "no repository takes it over"
+    assert identify(LOGINS, bob, NOW, RepoId("eve/trap")).holder == "bob", "no repository takes it over"
     for stranger in (signed("github", "00u1"), signed("corp", "00u2"), signed("corp", "bob")):
         assert asked(stranger, Right.FETCH, "bob/x", LOGINS) is Ruling.UNIDENTIFIED
 
 
 def test_an_unlinked_login_shows_what_an_admin_has_to_type() -> None:
-    told = decide(LOGINS, signed("corp", "auth0|5; rm"), TODAY, Right.FETCH, RepoId("bob/x")).reason
+    told = decide(LOGINS, signed("corp", "auth0|5; rm"), NOW, Right.FETCH, RepoId("bob/x")).reason
     assert "gitquorum user link NAME corp 'auth0|5; rm'" in told
     assert "gitquorum repo job bob/x NAME corp 'auth0|5; rm'" in told
 
@@ -230,9 +230,9 @@ def test_a_job_may_use_what_names_it_and_all_its_claims() -> None:
     for on, highest in (("acme/web", Right.WRITE), ("acme/docs", Right.READ), ("acme/api", Right.NONE)):
         allowed = [right for right in Right if asked(job, right, on, LOGINS) is Ruling.ALLOWED]
         assert allowed == [right for right in Right if right <= highest], on
-    assert identify(LOGINS, job, TODAY, RepoId("acme/web")).name == "acme/web/deploy"
+    assert identify(LOGINS, job, NOW, RepoId("acme/web")).name == "acme/web/deploy"
     for other in ({**said, "repository_id": "457"}, {"repository_id": "456"}, {}):
         assert asked(signed("github", SUBJECT, **other), Right.FETCH, "acme/web", LOGINS) is Ruling.UNIDENTIFIED
     assert asked(signed("github", f"{SUBJECT}x", **said), Right.FETCH, "acme/web", LOGINS) is Ruling.UNIDENTIFIED
     assert asked(signed("corp", SUBJECT, **said), Right.FETCH, "acme/web", LOGINS) is Ruling.UNIDENTIFIED
-    assert ("deploy", Right.WRITE, "CI job, by github") in roles_of(LOGINS, RepoId("acme/web"), TODAY)
+    assert ("deploy", Right.WRITE, "CI job, by github") in roles_of(LOGINS, RepoId("acme/web"), NOW)

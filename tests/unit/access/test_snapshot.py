@@ -9,7 +9,7 @@ from node.access.records import KEYS_TAG, tag_of
 from node.access.rules import CLUSTER, Right, Ruling, decide
 from node.access.snapshot import Snapshot
 from node.protocol.ids import OwnerId, RefName, RepoId
-from tests.kit.access import TODAY, access, group, shows, tokens, user
+from tests.kit.access import NOW, access, group, shows, tokens, user
 from tests.unit.access.worlds import World, worlds
 
 WORLD = {
@@ -51,8 +51,8 @@ def test_a_node_that_cannot_read_a_record_never_says_no_to_a_token(tag: str) -> 
     world = access(WORLD).updated({RefName(tag): b'{"kind":"user","from":"a newer version"}'})
     assert list(world.unreadable) == [tag]
     for secret in ("wrong", "bob-read"):
-        assert decide(world, shows(secret), TODAY, Right.ADMIN, OwnerId("acme")).answer is Ruling.UNKNOWN
-    assert decide(world, shows("bob-write"), TODAY, Right.WRITE, RepoId("acme/web")).answer is Ruling.ALLOWED
+        assert decide(world, shows(secret), NOW, Right.ADMIN, OwnerId("acme")).answer is Ruling.UNKNOWN
+    assert decide(world, shows("bob-write"), NOW, Right.WRITE, RepoId("acme/web")).answer is Ruling.ALLOWED
     assert access(WORLD) == world.updated({RefName(tag): None} | blobs({"eve": user("eve")}))
 
 
@@ -66,5 +66,5 @@ def test_an_unreadable_record_closes_what_it_describes() -> None:
         ("eve-all", Right.FETCH, Ruling.UNKNOWN),
         ("bob-all", Right.FETCH, Ruling.UNKNOWN),
     ):
-        assert decide(world, shows(secret), TODAY, right, RepoId("acme/web")).answer is answer, (secret, right)
-    assert decide(world, shows("ada-all"), TODAY, Right.ADMIN, CLUSTER).answer is Ruling.ALLOWED
+        assert decide(world, shows(secret), NOW, right, RepoId("acme/web")).answer is answer, (secret, right)
+    assert decide(world, shows("ada-all"), NOW, Right.ADMIN, CLUSTER).answer is Ruling.ALLOWED

@@ -15,7 +15,7 @@ from node.access.ssh_keys import fingerprint_of_line, public_key
 from node.crypto.host_keys import new_pair
 from node.protocol.ids import RepoId
 from node.protocol.outcome import Outcome
-from tests.kit.access import TODAY, access, user
+from tests.kit.access import NOW, access, user
 from tests.kit.runtime import A, B, C
 from tests.kit.site import OPERATOR, site
 from tests.kit.ssh import need, new_key, public_line
@@ -83,7 +83,7 @@ def test_a_key_in_two_records_opens_neither() -> None:
     """S3."""
     world, by = access({"ada": user("ada", **DESK), "bob": user("bob", **DESK)}), Credential(key=fingerprint_of_line(KEY))
     for name in ("ada/web", "bob/web"):
-        assert decide(world, by, TODAY, Right.FETCH, RepoId(name)).answer is Ruling.UNIDENTIFIED
+        assert decide(world, by, NOW, Right.FETCH, RepoId(name)).answer is Ruling.UNIDENTIFIED
 
 
 async def test_of_additions_of_one_key_on_three_nodes_at_once_one_succeeds(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from node.access.rules import CLUSTER, Right, Ruling, decide, identify, right_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import Token, added, sha256_of
 from node.protocol.ids import OwnerId, RepoId
-from tests.kit.access import TODAY, access, group, shows, tokens, user
+from tests.kit.access import NOW, access, group, shows, tokens, user
 from tests.unit.access.worlds import ACCOUNTS, GROUPS, REPOSITORIES, World, worlds
 
 
@@ -37,8 +37,8 @@ def test_only_a_secret_is_a_password() -> None:
     world = access(records)
     shown = {"", "operator/node-1", "anonymous", CLUSTER, key, sha256_of(key), *records}
     for word in shown.union(json.dumps(records).split('"')):
-        assert decide(world, shows(word), TODAY, Right.FETCH, RepoId("ada/web")).answer is Ruling.UNIDENTIFIED, word
-    assert decide(world, shows("ada-all"), TODAY, Right.ADMIN).answer is Ruling.ALLOWED
+        assert decide(world, shows(word), NOW, Right.FETCH, RepoId("ada/web")).answer is Ruling.UNIDENTIFIED, word
+    assert decide(world, shows("ada-all"), NOW, Right.ADMIN).answer is Ruling.ALLOWED
 
 
 def test_nothing_new_inherits_old_rights() -> None:
@@ -51,15 +51,15 @@ def test_nothing_new_inherits_old_rights() -> None:
         }
     )
     # The repository is deleted, its record is still there: bob cannot create it again.
-    assert decide(world, shows("bob-all"), TODAY, Right.ADMIN, OwnerId("acme")).answer is Ruling.FORBIDDEN
+    assert decide(world, shows("bob-all"), NOW, Right.ADMIN, OwnerId("acme")).answer is Ruling.FORBIDDEN
     # Whoever creates it removes the record first.
     new = after(world, {"acme/web": None})
     for secret in ("bob-all", "acme/web-write"):
-        assert decide(new, shows(secret), TODAY, Right.FETCH, RepoId("acme/web")).answer is not Ruling.ALLOWED
+        assert decide(new, shows(secret), NOW, Right.FETCH, RepoId("acme/web")).answer is not Ruling.ALLOWED
     # A grant to bob stays, and his name is never given to somebody else.
     gone = after(world, {"bob": None})
     assert gone.repository("acme/web").grants == {"bob": "admin"}
-    assert decide(gone, shows("bob-all"), TODAY, Right.FETCH, RepoId("acme/web")).answer is Ruling.UNIDENTIFIED
+    assert decide(gone, shows("bob-all"), NOW, Right.FETCH, RepoId("acme/web")).answer is Ruling.UNIDENTIFIED
     for kind in ("user", "group"):
         with pytest.raises(RecordRefused, match="never used again"):
             after(gone, {"bob": {"kind": kind}})
@@ -74,15 +74,15 @@ def test_nothing_new_inherits_old_rights() -> None:
 def test_no_token_creates_a_stronger_one(world: World, maker: str, holder: str, may: str) -> None:
     """Whoever may create a token for ``holder`` could do before all that it allows."""
     before = access(world)
-    if decide(before, shows(maker), TODAY, Right.ADMIN, check_name(holder)).answer is not Ruling.ALLOWED:
+    if decide(before, shows(maker), NOW, Right.ADMIN, check_name(holder)).answer is not Ruling.ALLOWED:
         return
-    patch = added("new", Token(sha256_of("new"), may), None, TODAY)  # type: ignore[arg-type]
+    patch = added("new", Token(sha256_of("new"), may), None, NOW)  # type: ignore[arg-type]
     try:
         now = after(before, {holder: {"tokens": patch}})
     except RecordRefused:
         return
     for on in (CLUSTER, *map(check_name, (*ACCOUNTS, *GROUPS, *REPOSITORIES))):
-        new, old = (right_of(now, identify(now, shows(secret), TODAY), on) for secret in ("new", maker))
+        new, old = (right_of(now, identify(now, shows(secret), NOW), on) for secret in ("new", maker))
         assert new <= old, on
 
 
@@ -90,10 +90,10 @@ def test_no_token_creates_a_stronger_one(world: World, maker: str, holder: str, 
 def test_everything_is_closed_by_default(world: World, on: str, right: Right) -> None:
     """Without records a client has no right, and on what has no record only the owner and admins have one."""
     name = check_name(on)
-    assert decide(access(world), shows("a guess"), TODAY, right, name).answer is Ruling.UNIDENTIFIED
-    assert decide(Snapshot(), shows("ada-all"), TODAY, right, name).answer is Ruling.UNIDENTIFIED
+    assert decide(access(world), shows("a guess"), NOW, right, name).answer is Ruling.UNIDENTIFIED
+    assert decide(Snapshot(), shows("ada-all"), NOW, right, name).answer is Ruling.UNIDENTIFIED
     owners = access({owner: record for owner, record in world.items() if "/" not in owner and not record.get("admin")})
     for account in ACCOUNTS:
-        if decide(owners, shows(f"{account}-all"), TODAY, right, name).answer is Ruling.ALLOWED:
+        if decide(owners, shows(f"{account}-all"), NOW, right, name).answer is Ruling.ALLOWED:
             owner = on.split("/")[0]
             assert account == owner or account in world[owner]["members"]

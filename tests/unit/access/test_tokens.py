@@ -1,11 +1,11 @@
 """Secrets, and what becomes of a token that is replaced."""
 
-from datetime import date, timedelta
+from datetime import UTC, date, datetime, timedelta
 
 from node.access.edit import merged
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
 
-TODAY = date(2027, 6, 1)
+NOW = datetime(2027, 6, 1, tzinfo=UTC)
 OLD, NEW = sha256_of("old"), sha256_of("new")
 
 
@@ -19,21 +19,21 @@ def test_any_text_can_be_shown_as_a_secret() -> None:
 
 
 def test_a_token_ends_after_its_last_day() -> None:
-    assert not Token(OLD, ends=TODAY).ended(TODAY)
-    assert Token(OLD, ends=TODAY).ended(TODAY + timedelta(days=1))
-    assert not Token(OLD).ended(date.max)
+    assert not Token(OLD, ends=NOW.date()).ended(NOW)
+    assert Token(OLD, ends=NOW.date()).ended(NOW + timedelta(days=1))
+    assert not Token(OLD).ended(datetime.max.replace(tzinfo=UTC))
 
 
 def test_a_replaced_token_works_until_tomorrow_ends() -> None:
-    patch = added("laptop", Token(NEW), Token(OLD, "all", date(2028, 1, 1)), TODAY)
-    assert patch["laptop~"] == {"sha256": OLD, "may": "all", "ends": date(2027, 6, 2), "by": ""}
+    patch = added("laptop", Token(NEW), Token(OLD, "all", date(2028, 1, 1)), NOW)
+    assert patch["laptop~"] == {"sha256": OLD, "may": "all", "ends": date(2027, 6, 2), "by": "", "expires_at": None, "refs": ()}
 
 
 def test_a_replaced_token_never_lives_longer_than_before() -> None:
-    patch = added("laptop", Token(NEW), Token(OLD, ends=TODAY), TODAY)
-    assert patch["laptop~"] == {"sha256": OLD, "may": "write", "ends": TODAY, "by": ""}
+    patch = added("laptop", Token(NEW), Token(OLD, ends=NOW.date()), NOW)
+    assert patch["laptop~"] == {"sha256": OLD, "may": "write", "ends": NOW.date(), "by": "", "expires_at": None, "refs": ()}
 
 
 def test_a_new_token_takes_nothing_over_from_one_of_its_name() -> None:
     kept = {"ci": {"sha256": OLD, "may": "all", "ends": "2020-01-01", "by": "eve"}}
-    assert merged(kept, added("ci", Token(NEW), None, TODAY)) == {"ci": {"sha256": NEW, "may": "write", "by": ""}}
+    assert merged(kept, added("ci", Token(NEW), None, NOW)) == {"ci": {"sha256": NEW, "may": "write", "by": "", "refs": ()}}

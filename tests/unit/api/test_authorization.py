@@ -4,7 +4,7 @@ import json
 from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import suppress
-from datetime import date
+from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -36,6 +36,7 @@ WORLD = access(
         "eve": user("eve"),
         "gone": user("gone", disabled=True),
         "late": {"kind": "user", "tokens": {"old": tokens("late", "all")["all"] | {"ends": "2027-05-31"}}},
+        "job": {"kind": "user", "admin": True, "tokens": {"t": tokens("job", "write")["write"] | {"refs": ["refs/heads/x"]}}},
         "acme": group(ada="admin", bob="write"),
         "rivals": group(eve="admin"),
         "acme/web": {"tokens": tokens("acme/web", "read")},
@@ -54,6 +55,7 @@ COLUMNS = {
     "revoked": "what",
     "root": "root-all",
     "operator": "gqo_",
+    "limited": "job-write",  # a cluster admin's token for some refs
 }
 """Who comes, and what they show."""
 
@@ -64,7 +66,8 @@ OK, NO, HIDDEN, ACCOUNT = 0, 403, 404, 401
 
 def expected(line: str) -> dict[str, int]:
     words = {".": OK, "401": ACCOUNT, "403": NO, "404": HIDDEN}
-    return dict(zip(COLUMNS, (words[word] for word in line.split()), strict=True))
+    row = [words[word] for word in line.split()]
+    return dict(zip(COLUMNS, (*row, row[2]), strict=True))  # a limited token gets as far as a writer
 
 
 # What the authorizer says. "." lets in; the handler may still refuse.
@@ -91,12 +94,22 @@ TABLE = {
     ("GET", "/repos/{owner}/{repo}/history"): READERS,
     ("GET", "/repos/{owner}/{repo}/reflog"): READERS,
     ("POST", "/repos/{owner}/{repo}/restore-ref"): WRITERS,
+    ("GET", "/repos/{owner}/{repo}/voters"): READERS,
+    ("POST", "/repos/{owner}/{repo}/commits"): WRITERS,
     ("GET", "/repos/{owner}/{repo}/replicas"): READERS,
+    ("GET", "/repos/{owner}/{repo}/search"): READERS,
+    ("GET", "/repos/{owner}/{repo}/quota"): READERS,
+    ("GET", "/-/quotas/{owner}"): ANYBODY | {"reader": NO, "rival": NO},
     ("GET", "/repos/{owner}/{repo}/access"): ADMINS,
     ("GET", "/repos/{owner}/{repo}/sweep"): READERS,
     ("POST", "/repos/{owner}/{repo}/sweep"): ADMINS,
     ("PATCH", "/repos/{owner}/{repo}"): ADMINS,
     ("DELETE", "/repos/{owner}/{repo}"): ADMINS,
+    ("POST", "/repos/{owner}/{repo}/rename"): ADMINS,
+    ("GET", "/-/trash"): ANYBODY,
+    ("PATCH", "/-/trash"): ROOTS,
+    ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,
+    ("DELETE", "/-/trash/{owner}/{repo}"): ANYBODY,
     ("GET", "/transactions/{transaction_id}"): ANYBODY,
     ("GET", "/access"): ANYBODY,
     ("GET", "/access/log"): ANYBODY,
@@ -106,6 +119,8 @@ TABLE = {
     ("POST", "/hooks"): ANYBODY,
     ("DELETE", "/hooks/{hook}"): ANYBODY,
     ("POST", "/hooks/{hook}/test"): ANYBODY,
+    ("GET", "/-/copies"): ROOTS,
+    ("GET", "/-/copies/{owner}/{repo}"): ROOTS,
     ("GET", "/snapshots"): ROOTS,
     ("GET", "/snapshots/{member}"): ROOTS,
     ("GET", "/snapshots/{owner}/{repo}"): ROOTS,
@@ -124,7 +139,15 @@ TABLE = {
     ("GET", "/drill/isolation"): ROOTS,
     ("PUT", "/drill/isolation"): ROOTS,
     ("DELETE", "/drill/isolation"): ROOTS,
+    ("POST", "/-/recover"): OPERATORS,
     ("POST", "/rejoin"): OPERATORS,
+    ("GET", "/-/nodes"): ROOTS,
+    ("POST", "/-/nodes"): OPERATORS,
+    ("PATCH", "/-/nodes"): OPERATORS,
+    ("PATCH", "/-/nodes/{node}"): OPERATORS,
+    ("DELETE", "/-/nodes/{node}"): OPERATORS,
+    ("POST", "/-/invitations"): OPERATORS,
+    ("POST", "/-/join"): EVERYBODY,
 }
 
 
@@ -454,7 +477,7 @@ async def test_a_push_warns_in_the_last_14_days_of_its_token(
     committed = await service.create(RepositoryName("late", "web"), by=Credential(), head=None, key=None)
     service.push = AsyncMock(return_value=committed)
     service.access = earlier = FakeAccess(WORLD)
-    earlier.today = date(2027, 5, day)
+    earlier.now = datetime(2027, 5, day, tzinfo=UTC)
     body = pkt(f"{'1' * 40} {'0' * 40} refs/heads/x\0report-status side-band-64k quiet".encode()) + FLUSH_PKT
     headers = {"Authorization": "Bearer late-all", "Content-Type": "application/x-git-receive-pack-request"}
     answer = await ask(app_of(service, tmp_path), "POST", "/late/web.git/git-receive-pack", body, headers)

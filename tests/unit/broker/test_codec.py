@@ -299,7 +299,7 @@ def test_a_signed_body_still_has_to_be_a_legal_message(body: bytes) -> None:
 
 def test_oversize_is_refused_by_kind_on_both_sides() -> None:
     envelope = json.loads(sealed(Ping()))
-    envelope["letters"][0]["body"] = {"pad": "x" * 20_000}
+    envelope["letters"][0]["body"] = {"pad": "x" * 100_000}
     assert reason_of(codec(TWO), signed(envelope)) == "oversize"
     assert reason_of(codec(TWO), b" " * (ENVELOPE_BYTES_MAX + 1)) == "oversize"
     with pytest.raises(EnvelopeRefused, match="oversize"):

@@ -11,7 +11,7 @@ import pytest
 
 from broker import http_exchange
 from broker.http_exchange import OVERHEAD_BYTES_MAX, REFUSAL_BYTES_MAX, Dropped, HttpPeer, MalformedAnswer, Unreachable
-from node.crypto.tls import ServerCertificate
+from node.crypto.tls import ServerCertificate, peer_context
 from tests.kit.certificates import certify
 from tests.kit.runtime import until
 from tests.kit.stalls import ignore_stalls
@@ -283,7 +283,8 @@ async def test_a_peer_behind_tls_is_asked_if_its_certificate_is_good_or_only_too
     answering = Server(OK)
     server = await asyncio.start_server(answering, "127.0.0.1", 0, ssl=ServerCertificate(certificate, key).context)
     port = server.sockets[0].getsockname()[1]
-    stranger = HttpPeer(f"https://localhost:{port}", 1)
+    distrusting = peer_context()
+    stranger = HttpPeer(f"https://localhost:{port}", 1, lambda: distrusting)
     monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
     trusted, otherwise_named = HttpPeer(f"https://localhost:{port}", 1), HttpPeer(f"https://127.0.0.1:{port}", 1)
     try:

@@ -1,6 +1,7 @@
 """``gitquorum dataloss``: which refs only a silent node's disk has, and whether there may be losses that nobody can name."""
 
 import shutil
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -14,6 +15,7 @@ from node.command.local.home import NodePlace
 from node.command.output import CommandError
 from node.ports.errors import JournalDamaged
 from node.protocol.ids import RepoId
+from node.protocol.quorum import VoterSet
 from node.storage.journal.journal import SqliteJournal
 from tests.kit.journal_values import MAIN, ME, REPO, accept, ballot, commit, create, oid, point, update
 
@@ -164,3 +166,17 @@ def test_a_log_that_is_begun_anew_while_it_is_copied_is_copied_again(monkeypatch
     monkeypatch.setattr(shutil, "copy2", checkpointed)
     journals._copy(database, folder)
     assert (folder / database.name).read_bytes() == b"old and new"
+
+
+@pytest.mark.parametrize(
+    ("voters", "proposed", "unrestored", "certain"),
+    [("125", "", "", True), ("156", "", "", False), ("125", "156", "", False), ("125", "", "2", False)],
+)
+def test_four_known_nodes_of_six_prove_nothing_unless_they_are_voters(voters, proposed, unrestored, certain):
+    held = replace(OLD, voters=VoterSet.of(f"node-{n}" for n in voters))
+    held.next_voters = held.voters.successor((f"node-{n}" for n in proposed), 1) if proposed else None
+    known = [
+        source("node-1", "disk", held),
+        *(Source(f"node-{n}", "answers", unrestored={"alice/one"} if n == unrestored else set()) for n in "234"),
+    ]
+    assert command._certain("alice/one", [*known, Source("node-5", "nothing"), Source("node-6", "nothing")], known) == certain

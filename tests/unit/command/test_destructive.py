@@ -86,7 +86,7 @@ def test_purging_a_folder_without_a_cluster_deletes_nothing(tmp_path):
 
 
 def test_no_advice_deletes_the_cluster(home, capsys):
-    assert main(["up", "--nodes", "3"]) == Exit.USAGE
+    assert main(["up", "--base-port", "4001"]) == Exit.USAGE
     assert main(["init"]) == Exit.FAILED
     home.file.write_text("{")
     assert main(["status"]) == Exit.FAILED

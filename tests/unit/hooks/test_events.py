@@ -26,6 +26,7 @@ async def test_one_push_is_one_signed_event_and_earlier_ones_are_none() -> None:
         (posted,) = world.receiver.tried
         assert (posted.url, posted.node) == (URL, world.sender("bob/web"))
         assert posted.data == {
+            "id": "bob/web",
             "repository": "bob/Web",
             "exists": True,
             "created": False,

@@ -140,12 +140,12 @@ async def test_a_sender_that_missed_the_end_of_a_grant_tells_nothing_of_a_new_re
         await world.hook("eve/web")
         await world.settle()
         access = world[world.sender("eve/web")].service.access
-        old, refs, version = access.snapshot, access.refs, access._version
+        old, refs, taken = access.snapshot, access.refs, access._taken
         await world.drop("eve/web")
         await world.make("eve/web")
         await world.move("eve/web", ["secret"])
         await world.settle(0.001)
-        access.snapshot, access.refs, access._version = old, refs, version  # as if it had not heard
+        access.snapshot, access.refs, access._taken = old, refs, taken  # as if it had not heard
         await world.settle()
         assert not [posted for posted in world.receiver.tried if posted.data["exists"]]
 

@@ -73,7 +73,7 @@ def test_a_repository_that_cannot_be_read_keeps_no_other_from_being_followed(
     fault: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """[the same page was asked for at every heartbeat, and nothing of it or after it was ever caught up with]"""
-    monkeypatch.setattr("node.service.peers.SUMMARY_PAGE", 4)
+    monkeypatch.setattr("node.service.peer_history.SUMMARY_PAGE", 4)
 
     @simulated
     async def run() -> None:

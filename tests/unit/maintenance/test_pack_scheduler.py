@@ -15,16 +15,17 @@ from node.command import dataloss
 from node.command.audit import audit
 from node.common.counts import Load
 from node.hooks import events
-from node.maintenance import obsolete_packs, pack_scheduler
+from node.maintenance import handovers, obsolete_packs, pack_scheduler, rebalancer
 from node.protocol.change import Change, ChangeKind, PackRef
 from node.protocol.ids import NodeId
-from node.protocol.messages import Commit, Vote
+from node.protocol.messages import Commit, Stage, Vote
 from node.protocol.register import Register
 from node.replica import applier
 from node.storage.git import repacker
 from tests.fakes.fakes import pack_of
 from tests.kit import insides
 from tests.kit.access import user
+from tests.kit.moves import node_ids
 from tests.kit.repacked import files_of, pack_files, push, replacing
 from tests.kit.runtime import A, B, C, Cluster, until
 from tests.kit.storage import MAIN, NAME, Thing, git, history
@@ -262,3 +263,22 @@ def test_a_join_is_no_event_no_loss_and_one_row_of_an_audit() -> None:
     assert (span.is_event, span.exists, span.pushes, span.by) == (False, True, 0, set())
     assert dataloss._moved(change) == ()
     assert [(row["what"], row["change"]) for row in audit._of_request(change, change.requests[0])] == [("packs", "2 joined")]
+
+
+@pytest.mark.slow
+async def test_after_a_move_only_the_new_voters_have_files_and_check_a_repack(tmp_path, monkeypatch):
+    monkeypatch.setattr(handovers, "KEEP_S", 0.1)
+    monkeypatch.setattr(rebalancer, "PASS_S", 0.05)
+    async with Cluster(node_ids(4), disks=tmp_path, replicas=3, **SOON) as cluster:
+        await until(lambda: all(insides.context(box.runtime).catalog.complete for box in cluster.boxes.values()), 60, 0.05)
+        await cluster.create(A, NAME)
+        leaver, stayer, _ = (await cluster[A].replica(NAME)).voters.nodes
+        tip = await pushes(cluster, [leaver] * 2)
+        await until(cluster[leaver].store.path(str(NAME)).exists)
+        await cluster.drain(leaver)
+        await until(lambda: not cluster[leaver].store.path(str(NAME)).exists(), 60, 0.05)
+        await pushes(cluster, [stayer] * 2, tip)
+        cluster.nodes = tuple(node for node in cluster.nodes if node != leaver)
+        await tidy(cluster, 1)
+        stages = [(to, message) for _, to, message in cluster.network.log if isinstance(message, Stage)]
+        assert set() < {to for to, message in stages if message.repository == NAME.key} <= set(cluster.nodes)

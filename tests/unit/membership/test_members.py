@@ -28,7 +28,7 @@ async def start(data, members, *changes):
 @pytest.mark.parametrize("edited", [FIVE, VoterSet.of([A]), VoterSet.of([A, B, "node-9"])])
 async def test_an_edited_list_is_refused_until_it_is_restored(tmp_path, edited):
     await start(tmp_path, MEMBERS, CREATED)
-    with pytest.raises(MembersChanged, match=r"data has node-1, node-2, node-3\. .*gitquorum backup"):
+    with pytest.raises(MembersChanged, match=r"data has node-1, node-2, node-3\. .*gitquorum node"):
         await start(tmp_path, edited)
     journal = await start(tmp_path, MEMBERS)
     assert journal.sequence == 1

@@ -32,8 +32,16 @@ def kept(thing: object, seen: set[int]) -> Iterator[str]:
 
 
 @simulated
-async def test_two_listeners_are_the_only_functions_that_one_room_keeps_of_another() -> None:
+async def test_packages_keep_only_the_known_functions_of_each_other() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await asyncio.sleep(1)
-        assert sorted(kept(cluster[A].runtime, set())) == ["Peers.on_change", "Peers.on_pong"]
+        assert sorted(kept(cluster[A].runtime, set())) == [
+            "IncomingCopies._copy_marks",  # webhooks and maintenance are one layer
+            "Locator.answer",  # a node answers its own question as it answers a peer's
+            "NodeService._probe",  # an adapter
+            "Nodes._save",  # an adapter
+            "Peers.on_change",
+            "Peers.on_pong",
+            "Transfers.clients_wait",  # moves slow down for the service's writes
+        ]

@@ -68,7 +68,7 @@ def test_deletion_is_a_version_and_keeps_the_voter_set() -> None:
     assert gone.refuses(pushed(update("main", "-", "a"), register=gone)) == "repository does not exist"
     again = Change(REPOSITORY, gone.position, ChangeKind.CREATE, (Request(TxnId("c"), "alice", A, 0),), str(REPOSITORY), VOTERS)
     assert gone.refuses(again) is None
-    assert gone.refuses(replace(again, voters=VoterSet.of([A, B]))) == "the voter set of a repository never changes"
+    assert gone.refuses(replace(again, voters=VoterSet.of([A, B]))) == "a creation never changes the voter set"
     assert gone.applied(again).refs == {}
 
 

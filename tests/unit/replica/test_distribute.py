@@ -7,6 +7,7 @@ from typing import Any
 from node.protocol.change import PackRef
 from node.protocol.ids import Digest, NodeId
 from node.protocol.messages import Stage, Staged
+from node.protocol.register import Register
 from node.replica.distribute import Distributor
 from tests.kit.runtime import A, B, C, Cluster, simulated
 from tests.kit.storage import NAME
@@ -23,9 +24,11 @@ async def checked(takes_s: float, silent: frozenset[NodeId] = frozenset()) -> tu
 
     now = asyncio.get_running_loop().time
     peers = SimpleNamespace(ask=ask, suspected=frozenset(), silent=silent)
-    context: Any = SimpleNamespace(config=Cluster().config(A), clock=SimpleNamespace(now=now), peers=peers)
+    context: Any = SimpleNamespace(config=Cluster().config(A), clock=SimpleNamespace(now=now), peers=peers, quorum=lambda *_: 2)
     began_at = now()
-    problem = await Distributor(context).on_peers(NAME, (LARGE,), lambda _: None, replaces=("pack-" + "d" * 40,))
+    problem = await Distributor(context).on_peers(
+        Register(NAME.key, context.config.voters), (LARGE,), lambda _: None, replaces=("pack-" + "d" * 40,)
+    )
     return problem, now() - began_at
 
 

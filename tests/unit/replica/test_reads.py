@@ -101,6 +101,7 @@ async def test_a_node_that_is_no_voter_of_a_repository_does_not_count_itself() -
         for node in cluster.nodes:
             replica = await cluster[node].replica()
             replica._machine.register = replace(replica.register, voters=VoterSet.of((A, B, NodeId("node-0"))))
+            replica.voter.register = replica.register
         assert await cluster.main(C) == 0
         cluster.network.cut = {frozenset((C, A))}
         with pytest.raises(ReadUnavailable, match="2 of 3 voters"):

@@ -249,11 +249,11 @@ async def test_an_accepted_loss_keeps_a_copy_of_packs_that_no_journal_knows(jour
     context: Any = SimpleNamespace(config=CONFIG, journal=journal, store=store, clock=LoopClock(), moves=DirtySet(128))
     wanted = Restore(NAME.key, CONFIG.voters, NO_BALLOT, None, value.position, ())
     rescued = store.path(str(NAME)).parents[1] / ".rescued"
-    assert await Restoring(context, wanted, lossy=True).restore() == ""
+    assert await Restoring(context, wanted, context.config.voters, lossy=True).restore() == ""
     assert not rescued.exists()
     await journal.epochs.forget(NAME.key)
     for _ in range(2):
-        assert await Restoring(context, replace(wanted, committed=ORIGIN), lossy=True).restore() == ""
+        assert await Restoring(context, replace(wanted, committed=ORIGIN), context.config.voters, lossy=True).restore() == ""
     (copy,) = rescued.iterdir()
     assert refs_by_git(copy) == refs_of(value)
     assert len(list(copy.glob("objects/pack/*.pack"))) == 1

@@ -159,7 +159,7 @@ async def test_one_clock_that_jumps_by_a_year_ends_no_token() -> None:
     """Git would forget the password."""
     async with closed() as cluster:
         access = cluster[A].service.access
-        ends = (access.today + timedelta(days=30)).isoformat()
+        ends = (access.now.date() + timedelta(days=30)).isoformat()
         ada = user("ada")
         ada["tokens"]["read"]["ends"] = ends
         await edit(cluster, {"ada": ada})
@@ -175,10 +175,10 @@ async def test_one_clock_that_jumps_by_a_year_ends_no_token() -> None:
 @simulated
 async def test_of_two_clocks_the_earlier_counts() -> None:
     async with Cluster((A, B)) as cluster:
-        today = cluster[A].service.access.today
+        today = cluster[A].service.access.now.date()
         cluster[B].clock.ahead_ms = YEAR_MS
         await asyncio.sleep(2)
-        assert [cluster[node].service.access.today for node in (A, B)] == [today, today]
+        assert [cluster[node].service.access.now.date() for node in (A, B)] == [today, today]
 
 
 @simulated

@@ -16,7 +16,7 @@ from node.common.tasks import Tasks
 from node.config import Issuer
 from node.protocol.ids import OwnerId
 from node.service.issuers import AGAIN_S, KEPT_S, REFRESH_S, Issuers
-from tests.kit.access import TODAY, access, user
+from tests.kit.access import NOW, access, user
 from tests.kit.issuer import KEY, NOW_S, FakeIssuer, issuer, jwk, other_key
 
 DAY_S = 24 * 3600
@@ -50,7 +50,7 @@ class Node:
 
     async def answer(self, secret: str) -> Ruling:
         """Whether this is bob."""
-        return decide(WORLD, await self.shown(secret), TODAY, Right.ADMIN, OwnerId("bob")).answer
+        return decide(WORLD, await self.shown(secret), NOW, Right.ADMIN, OwnerId("bob")).answer
 
 
 @pytest_asyncio.fixture
@@ -196,4 +196,4 @@ async def test_a_job_matches_by_a_subject_with_ids_and_by_claims_that_are_not_st
     job = {"issuer": "corp", "sub": subject, "claims": {"runner_id": rule}}
     world = access({"bob": user("bob"), "bob/web": {"jobs": {"ci": job}}})
     shown = await node.shown(node.corp.signs(sub=subject, runner_id=claim))
-    assert (decide(world, shown, TODAY, Right.WRITE, "bob/web").answer is Ruling.ALLOWED) == allowed
+    assert (decide(world, shown, NOW, Right.WRITE, "bob/web").answer is Ruling.ALLOWED) == allowed

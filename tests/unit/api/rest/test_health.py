@@ -81,3 +81,8 @@ async def test_the_sampler_knows_what_judges_pushes_also_after_it_was_replaced(t
     assert (len(first), take(config).pre_receive) == (64, first)
     program.write_text("exit 11")
     assert take(config).pre_receive != first
+
+
+async def test_a_node_is_not_ready_until_it_has_restored_every_repository(app, service):
+    service.node = replace(service.state(), unrestored=1)
+    assert (await ask(app, "GET", "/readyz")).status == 503

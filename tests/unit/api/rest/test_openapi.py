@@ -21,15 +21,26 @@ def test_the_committed_document_is_what_the_code_says() -> None:
     assert committed.read_text() == openapi.text(bare_app()), "run: python docs/generate_openapi.py"
 
 
-def test_every_path_of_the_issue_is_there_and_no_internal_one() -> None:
+def test_every_public_path_is_there_and_no_internal_one() -> None:
     one = "/repos/{owner}/{repo}"
     found = {(method.upper(), path) for path, methods in DOCUMENT["paths"].items() for method in methods}
     assert found == {
+        ("GET", "/repos/{owner}/{repo}/search"),
+        ("GET", "/repos/{owner}/{repo}/quota"),
+        ("GET", "/-/quotas/{owner}"),
         ("GET", "/health"),
         ("GET", "/-/ssh"),
         ("GET", "/-/upgrade"),
         ("POST", "/-/upgrade/finalize"),
         ("GET", "/livez"),
+        ("GET", "/-/nodes"),
+        ("POST", "/-/nodes"),
+        ("PATCH", "/-/nodes"),
+        ("PATCH", "/-/nodes/{node}"),
+        ("DELETE", "/-/nodes/{node}"),
+        ("POST", "/-/invitations"),
+        ("POST", "/-/join"),
+        ("POST", "/-/recover"),
         ("GET", "/readyz"),
         ("GET", "/problems/{slug}"),
         ("POST", "/repos"),
@@ -37,13 +48,20 @@ def test_every_path_of_the_issue_is_there_and_no_internal_one() -> None:
         ("GET", one),
         ("PATCH", one),
         ("DELETE", one),
+        ("POST", f"{one}/rename"),
+        ("GET", "/-/trash"),
+        ("PATCH", "/-/trash"),
+        ("POST", "/-/trash/{owner}/{repo}/undelete"),
+        ("DELETE", "/-/trash/{owner}/{repo}"),
         ("GET", f"{one}/refs"),
         ("GET", f"{one}/replicas"),
+        ("GET", f"{one}/voters"),
         ("GET", f"{one}/sweep"),
         ("POST", f"{one}/sweep"),
         ("GET", f"{one}/history"),
         ("GET", f"{one}/reflog"),
         ("POST", f"{one}/restore-ref"),
+        ("POST", f"{one}/commits"),
         ("GET", "/transactions/{transaction_id}"),
         ("GET", "/whoami"),
         ("GET", "/access"),

@@ -14,7 +14,8 @@ from tests.kit.asgi import Answer, ask
 from tests.kit.fake_service import FakeService, make_config
 
 READS = {path: methods["get"] for path, methods in openapi.document(bare_app())["paths"].items() if "get" in methods}
-NOT_KEPT = {"/-/ssh", "/-/upgrade", "/health", "/livez", "/readyz", "/problems/{slug}"}
+NOT_KEPT = {"/-/nodes", "/-/ssh", "/-/upgrade", "/health", "/livez", "/readyz", "/problems/{slug}"}
+NEEDS_A_DISK = {"/repos/{owner}/{repo}/search"}
 PARTS = {"owner": "ada", "repo": "web", "transaction_id": "tx-1", "slug": "busy"}
 REPO = "/repos/ada/web"
 
@@ -35,7 +36,7 @@ def stable_headers(answer: Answer) -> dict[str, str]:
     return {name: value for name, value in answer.headers.items() if not name.startswith(("content-", "x-request-id"))}
 
 
-@pytest.mark.parametrize("template", sorted(READS.keys() - NOT_KEPT))
+@pytest.mark.parametrize("template", sorted(READS.keys() - NOT_KEPT - NEEDS_A_DISK))
 async def test_a_read_that_the_client_has_is_304_with_the_same_headers(app: Any, template: str) -> None:
     first = await ask(app, "GET", template.format_map(PARTS))
     assert (first.status, first.headers["cache-control"]) == (200, "private, no-cache")

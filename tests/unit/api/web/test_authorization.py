@@ -42,7 +42,7 @@ SIGNED_IN = {
 ADMINS = {"/settings": 200, f"/restore?ref=refs/heads/topic&to={'1' * 40}": 200}
 
 OF_A_REPOSITORY = OPEN | SIGNED_IN | ADMINS
-OF_THE_SITE = ("/", "/?q=e", "/acme", "/-/sign-in", "/-/new", "/-/account", "/-/cluster", "/-/push/20260101-0")
+OF_THE_SITE = ("/", "/?q=e", "/acme", "/-/sign-in", "/-/new", "/-/trash", "/-/account", "/-/cluster", "/-/push/20260101-0")
 
 ROLES = {
     # viewer: (what of the public repository, what of the private one)
@@ -118,7 +118,7 @@ async def test_a_session_that_has_ended_or_lost_its_token_is_a_strangers(world: 
     long_ago_s = here.cluster[A].clock.wall_ms() // 1000 - sessions.ACCOUNT_S - 1
     old = sessions.begin(Credential.of(reader.token), "gitquorum", A, long_ago_s, here.cluster.signers[A].sign)
     await check(Visitor(reader.app, old), "stranger")
-    yesterday = (here.service.access.today - timedelta(days=1)).isoformat()
+    yesterday = (here.service.access.now.date() - timedelta(days=1)).isoformat()
     await here.edit({"reader": {"tokens": {"browser": None}}, "owner": {"disabled": True}})
     await here.edit({"boss": {"tokens": {"browser": {"ends": yesterday}}}})
     await asyncio.gather(*(check(world.viewers[role], "stranger") for role in ("reader", "owner", "boss")))

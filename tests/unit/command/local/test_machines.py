@@ -1,6 +1,7 @@
 """``gitquorum init --url``: each folder is a whole node, and nothing is overwritten."""
 
 import stat
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,7 @@ from node.command.output import Exit, Output
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
 from node.protocol.ids import NodeId
+from tests.kit.certificates import certify
 
 URLS = ("https://git1.example.org", "https://git2.example.org", "https://git3.example.org:8443")
 
@@ -78,3 +80,17 @@ def test_a_node_with_a_loopback_address_listens_only_there(tmp_path: Path) -> No
     init_machines(tmp_path, [f"https://{name}" for name in hosts], "berlin", Output())
     for name, host in hosts.items():
         assert f'host = "{host}"' in (tmp_path / name / "node.toml").read_text()
+
+
+def test_a_renewed_certificate_has_all_names_and_a_foreign_one_is_kept(capsys):
+    assert init("https://192.0.2.1") == Exit.OK
+    folder = Path("192.0.2.1")
+    (folder / "node.toml").write_text('public_url = "https://git.example.org"\n' + (folder / "node.toml").read_text())
+    assert command.main(["-C", str(folder), "renew-certificate"]) == Exit.OK
+    names = ["-verify_ip", "192.0.2.1", "-verify_hostname", "git.example.org"]
+    subprocess.run(["openssl", "verify", "-x509_strict", *names, "-CAfile", "ca.pem", "cert.pem"], cwd=folder, check=True)
+
+    foreign = certify(folder)[0].read_bytes()
+    assert command.main(["-C", str(folder), "renew-certificate"]) == Exit.FAILED
+    assert "was not issued by the cluster's CA" in capsys.readouterr().err
+    assert (folder / "cert.pem").read_bytes() == foreign

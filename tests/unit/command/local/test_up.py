@@ -93,7 +93,7 @@ def test_up_that_never_gets_ready_is_unavailable_and_says_why(home: Home, option
 
 def test_up_refuses_another_number_of_nodes_or_broker_than_runs(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
-    for other in (UpOptions(nodes=5), UpOptions(base_port=4001), UpOptions(broker="local")):
+    for other in (UpOptions(nodes=2), UpOptions(base_port=4001), UpOptions(broker="local")):
         with pytest.raises(CommandError) as refused:
             up(home, other, Recorder())
         assert refused.value.code is Exit.USAGE

@@ -12,8 +12,9 @@ from node.ports.errors import StorageError
 from node.ports.journal import Loaded, TransactionRecord
 from node.protocol.acceptor import AcceptorRecord, Op, WriteVerdict
 from node.protocol.certificate import Certificate
-from node.protocol.change import Change
+from node.protocol.change import Change, ChangeKind
 from node.protocol.ids import NO_BALLOT, ORIGIN, Position, RefName, RepoId, TxnId
+from node.protocol.lfs import LargeFile, LfsUpdate
 from node.protocol.messages import InlinePack, Summary
 from node.protocol.outcome import OutcomeKind, VoterReport
 from node.protocol.register import Register
@@ -36,6 +37,7 @@ from tests.kit.journal_values import (
     pack,
     point,
     promise,
+    request,
     update,
 )
 
@@ -168,6 +170,20 @@ async def test_a_commit_stores_history_value_certificate_and_indexes_at_once(ben
     assert await bench.journal.find_key(REPO, "once") == entries[0]
     assert await bench.journal.find_key(REPO, "never") is None
     assert await bench.journal.find_key(RepoId("bob/other"), "once") is None
+
+
+async def test_sizes_and_removals_of_large_files_are_counted(bench: Bench) -> None:
+    created, (packed, inline) = create(), pack(1)
+    pushed = update(created, "tx-2", point(MAIN, 0, 1), packs=(packed,))
+    upload = replace(request("tx-3"), lfs=LfsUpdate(adds=(LargeFile(packed.sha256, 1000),)))
+    uploaded = Change(REPO, pushed.position, ChangeKind.UPLOAD, (upload,))
+    await bench.commit_all(created, pushed, uploaded)
+    assert await bench.journal.sizes([REPO, "no/such"]) == {REPO: len(inline.pack + inline.index) + 1000, "no/such": 0}
+    assert not bench.journal.files_removed
+    again = Change(REPO, uploaded.position, ChangeKind.UPLOAD, (replace(upload, txn="tx-4"),))
+    await bench.commit_all(again, delete(again, "tx-5"))
+    assert bench.journal.files_removed == {packed.sha256[:2]: 2}
+    assert await bench.journal.sizes([REPO]) == {REPO: 0}
 
 
 async def test_a_commit_twice_is_repeated_ahead_is_moved_and_beside_is_divergent(bench: Bench) -> None:

@@ -43,7 +43,7 @@ async def test_the_format_changes_when_the_node_is_prepared_and_levels_never_fal
     assert await reopened(tmp_path, INITIAL) == INITIAL
     assert sql(tmp_path, "SELECT schema FROM identity") == [(10,)]
     assert await reopened(tmp_path, Levels(2, 2)) == Levels(2, 2, 1, 1)
-    assert sql(tmp_path, "SELECT schema FROM identity") == [(11,)]
+    assert sql(tmp_path, "SELECT schema FROM identity") == [(max(levels.FORMATS),)]
     assert await reopened(tmp_path) == Levels(2, 2, 2, 1)
     assert await reopened(tmp_path, FINAL, Levels(2, 2)) == FINAL
     assert await reopened(tmp_path) == FINAL

@@ -3,6 +3,7 @@
 import asyncio
 import tempfile
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,8 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp
-from node.protocol.change import Change, ChangeKind, RefUpdate, Request
+from node.protocol.change import Change, ChangeKind, Label, RefUpdate, Request
+from node.protocol.handover import Handover
 from node.protocol.ids import ORIGIN, ZERO_OID, NodeId, RefName, RepoId, TxnId
 from node.protocol.register import Register
 from node.storage.journal.journal import SqliteJournal
@@ -114,6 +116,9 @@ def candidates() -> list[Change]:
         uploading = values.upload(first, f"t-{repository[-1]}-9", 1, 2)
         changes += [uploading, values.drop(uploading, f"t-{repository[-1]}-10", 1)]
         changes += [values.lock(uploading, f"t-{repository[-1]}-11", 1)]
+        for kind, part in (("label", Label(3)), ("handover", Handover(OTHERS, OTHERS.successor(MEMBERS.nodes, 1)))):
+            request = replace(values.request(f"t-{repository[-1]}-{kind}"), **{kind: part})
+            changes += [Change(repository, first.position, ChangeKind(kind), (request,))]
     return changes
 
 

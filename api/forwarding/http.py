@@ -1,0 +1,261 @@
+"""Forwards HTTP requests: git, Git LFS, REST and pages alike.
+
+Every request starts on the node that received it. Its handler checks the client's rights, and raises ``Elsewhere`` if the
+repository is not stored here. The original request then goes to a voter, which runs the same handler and checks the same
+credential. It never forwards a second time. The voter counts and logs the request, and this node only a failure to forward.
+"""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from http import HTTPStatus
+from urllib.parse import quote, quote_from_bytes
+
+import aiohttp
+import msgspec
+from starlette.requests import ClientDisconnect
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from api.forwarding.upstream import CONTEXT_HEADER, PATH, SIGNATURE_HEADER, Outgoing, Upstream, VoterLost
+from api.git.exchange import LINGER_S, NO_CACHE
+from api.git.pkt import FLUSH_PKT, pkt
+from api.git.receive_pack import LINGER_S as PUSH_LINGER_S
+from api.git.side_band import RESULT
+from api.problems import Problem, problem
+from api.request_log import log_entry_of
+from node.config import Config
+from node.ports.errors import ReadUnavailable
+from node.ports.routing import Elsewhere, RoutedRequest
+from node.protocol.ids import RepoId
+
+KEPT_BYTES_MAX = 64 * 1024
+
+_HTTP = f"{PATH}http"
+_HOP_BY_HOP = frozenset(
+    (b"connection", b"keep-alive", b"te", b"trailer", b"transfer-encoding", b"upgrade", b"expect", b"host", b"date")
+) | {b"x-request-id", CONTEXT_HEADER.encode(), SIGNATURE_HEADER.encode()}
+_PRINTABLE = bytes(range(0x21, 0x7F)).replace(b"#", b"")
+_END: Message = {"type": "http.request", "body": b"", "more_body": False}
+
+
+class _Context(msgspec.Struct, frozen=True):
+    """The parts of a client's request that the hop changes."""
+
+    method: str
+    scheme: str
+    host: str | None
+    address: str
+
+
+class HttpForwarding:
+    """Both ends of the hop."""
+
+    def __init__(self, upstream: Upstream, config: Config) -> None:
+        self._upstream = upstream
+        self._config = config
+
+    def around(self, app: ASGIApp) -> ASGIApp:
+        """Middleware for an application that serves repositories. It belongs inside ``RequestMiddleware``."""
+
+        async def routed(scope: Scope, receive: Receive, send: Send) -> None:
+            if scope["type"] != "http":
+                return await app(scope, receive, send)
+            request = scope.get("forwarded") or RoutedRequest(self._upstream.routing)
+            body = _Body(receive)
+            try:
+                with request:
+                    return await app(scope, body.receive, send)
+            except Elsewhere as elsewhere:
+                if request.via is not None:
+                    log_entry_of(scope).route = "peer"
+                    raise problem("not-a-voter") from None
+                if body.lost:
+                    raise problem("body-too-large", f"This request may have at most {KEPT_BYTES_MAX} bytes.") from None
+                repository = elsewhere.repository
+            if failure := await _Relay(self._upstream, self._config, scope, body, send).run(repository):
+                with RoutedRequest(request.routing, failure=failure):
+                    await app(scope, body.replay, send)
+
+        return routed
+
+    def unwrap(self, scope: Scope, receive: Receive, send: Send) -> tuple[Scope, Receive, Send]:
+        """The client's request, from one that a peer has forwarded. Raises ``Problem``."""
+        request, signed = self._upstream.accept(scope)
+        context = msgspec.json.decode(signed, type=_Context)
+        headers = [pair for pair in scope["headers"] if pair[0] != b"host"]
+        if context.host is not None:
+            headers.append((b"host", context.host.encode("latin-1")))
+        withheld, answered = any(name == b"expect" for name, _ in headers), False
+
+        async def receive_body() -> Message:
+            nonlocal withheld
+            never_comes, withheld = withheld and answered, False
+            return _END if never_comes else await receive()
+
+        async def send_answer(message: Message) -> None:
+            nonlocal answered
+            if message["type"] == "http.response.start" and message["status"] != HTTPStatus.MISDIRECTED_REQUEST:
+                message = {**message, "headers": [*message["headers"], (SIGNATURE_HEADER.encode(), b"accepted")]}
+            answered = True
+            await send(message)
+
+        original = {
+            **scope,
+            "method": context.method,
+            "scheme": context.scheme,
+            "client": (context.address, 0),
+            "path": scope["path"].removeprefix(_HTTP),
+            "raw_path": scope["raw_path"].partition(_HTTP.encode())[2],
+            "headers": headers,
+            "state": {},
+            "forwarded": request,
+        }
+        return original, receive_body, send_answer
+
+
+class _Body:
+    """Keeps a small body, because the handlers that create and fork find their repository in it."""
+
+    def __init__(self, receive: Receive) -> None:
+        self.kept = bytearray()
+        self.ended = self.lost = False
+        self.next = receive
+
+    async def receive(self) -> Message:
+        message = await self.next()
+        piece = message.get("body", b"")
+        self.lost |= len(self.kept) + len(piece) > KEPT_BYTES_MAX
+        if not self.lost:
+            self.kept += piece
+            self.ended = not message.get("more_body")
+        return message
+
+    async def replay(self) -> Message:
+        return {**_END, "body": bytes(self.kept)} if self.ended else await self.next()
+
+
+class _Relay:
+    """Streams one request to a voter, and the response to the client."""
+
+    def __init__(self, upstream: Upstream, config: Config, scope: Scope, body: _Body, send: Send) -> None:
+        self._upstream = upstream
+        self._config = config
+        self._scope = scope
+        self._body = body
+        self._send = send
+        self._log_entry = log_entry_of(scope)
+        self._pushes = self._log_entry.route == "push"
+        self._started = self._finished = False
+        self._sent = asyncio.Event()
+        """Set when the client's body has been read to its end, or the client has gone."""
+
+    async def run(self, repository: RepoId) -> Problem | ReadUnavailable | None:
+        """Returns the error to report, unless the client has been answered."""
+        relaying = asyncio.create_task(self._relay(self._outgoing(repository)))
+        watching = asyncio.create_task(self._client_gone())
+        try:
+            await asyncio.wait((relaying, watching), return_when=asyncio.FIRST_COMPLETED)
+            if not (relaying.done() or self._finished):
+                raise ClientDisconnect
+            await relaying
+            self._log_entry.route = "peer"
+        except ReadUnavailable as error:
+            return error
+        except VoterLost as lost:
+            if not self._pushes:
+                return self._failure(lost)
+            await self._report_unknown(lost)
+        finally:
+            relaying.cancel()
+            watching.cancel()
+            await asyncio.gather(relaying, watching, return_exceptions=True)
+        if not self._finished:
+            await self._finish()
+        return None
+
+    def _outgoing(self, repository: RepoId) -> Outgoing:
+        scope, given = self._scope, dict(self._scope["headers"])
+        method, host = scope["method"], given.get(b"host")
+        safe = method in ("GET", "HEAD")
+        has_body = not safe and bool(given.get(b"content-length", b"").strip(b"0") or b"transfer-encoding" in given)
+        if not has_body:
+            self._body.ended = True
+            self._sent.set()
+        dropped = _HOP_BY_HOP if has_body else _HOP_BY_HOP | {b"content-length"}
+        headers = [(name.decode(), value.decode(errors="replace")) for name, value in scope["headers"] if name not in dropped]
+        address = scope["client"][0] if scope.get("client") else ""
+        context = _Context(method, scope["scheme"], None if host is None else host.decode("latin-1"), address)
+        query = quote_from_bytes(scope["query_string"], _PRINTABLE)
+        return Outgoing(
+            repository,
+            method if safe else "POST",
+            f"http{quote(scope['path'])}?{query}",
+            json.dumps(msgspec.to_builtins(context)),
+            write="git-receive-pack" in query or not (safe or self._log_entry.route == "clone"),
+            headers=[*headers, ("x-request-id", self._log_entry.request_id)],
+            body=self._pieces if has_body else None,
+            buffered=self._body.ended,
+        )
+
+    async def _pieces(self) -> AsyncIterator[bytes]:
+        body = self._body
+        if body.kept:
+            yield bytes(body.kept)
+        while not body.ended:
+            message = await body.next()
+            if message["type"] != "http.request":
+                self._sent.set()
+                await asyncio.Future()  # until ``run`` cancels the exchange: the voter must not see a complete body
+            body.ended = not message.get("more_body")
+            if message.get("body"):
+                yield message["body"]
+        self._sent.set()
+
+    async def _client_gone(self) -> None:
+        await self._sent.wait()
+        while (await self._body.next())["type"] != "http.disconnect":
+            pass
+
+    async def _relay(self, request: Outgoing) -> None:
+        async with self._upstream.exchange(request) as response:
+            await self._start(response.status, self._headers(response))
+            async for piece in response.content.iter_any():
+                await self._send({"type": "http.response.body", "body": piece, "more_body": True})
+            if self._body.ended:  # at once: a client that knows the length sends its next request now
+                await self._finish()
+
+    def _headers(self, response: aiohttp.ClientResponse) -> list[tuple[bytes, bytes]]:
+        return [(name.lower(), value) for name, value in response.raw_headers if name.lower() not in _HOP_BY_HOP]
+
+    async def _start(self, status: int, headers: list[tuple[bytes, bytes]]) -> None:
+        self._started = True
+        await self._send({"type": "http.response.start", "status": status, "headers": headers})
+
+    async def _finish(self) -> None:
+        """A client that is still sending would see a reset instead of the answer. git sends its whole pack first."""
+        in_band = self._pushes and self._log_entry.status == HTTPStatus.OK
+        with suppress(TimeoutError):
+            async with asyncio.timeout(PUSH_LINGER_S if in_band else LINGER_S):
+                while not self._body.ended:
+                    self._body.ended = not (await self._body.next()).get("more_body")
+        self._finished = True
+        await self._send({"type": "http.response.body", "body": b"", "more_body": False})
+
+    def _failure(self, lost: VoterLost) -> Problem | None:
+        if self._started:  # the server cuts an unfinished answer, so that the client knows
+            self._log_entry.tell("failed", str(lost))
+            return None
+        if self._scope["method"] in ("GET", "HEAD"):
+            return problem("no-answer", f"The node {lost}. Try again.")
+        # Not through the handler again: after a deletion, it would answer 404.
+        raise problem("no-answer", f"The node {lost}. The request may or may not have taken effect.")
+
+    async def _report_unknown(self, lost: VoterLost) -> None:
+        """On the error side-band, because git shows only the number of a status."""
+        self._log_entry.transaction = lost.txn
+        self._log_entry.tell("unknown", str(lost))
+        if not self._started:
+            await self._start(HTTPStatus.OK, [(b"content-type", RESULT), *NO_CACHE])
+        report = pkt(f"\x03{lost.for_push(self._config.client_url)}\n".encode()) + FLUSH_PKT
+        await self._send({"type": "http.response.body", "body": report, "more_body": True})

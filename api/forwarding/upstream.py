@@ -1,0 +1,194 @@
+"""One signed, streaming request to a voter, with failover for as long as that is safe.
+
+The body is sent only after ``100 Continue``. So a voter that is down, frozen, overloaded or replaced never gets it, and the
+next one can be tried. Once a body has been sent, the outcome is the voter's answer, or unknown.
+"""
+
+import asyncio
+import ssl
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import aclosing, asynccontextmanager, suppress
+from dataclasses import dataclass
+from http import HTTPStatus
+from typing import Any
+
+import aiohttp
+from starlette.types import Scope
+from yarl import URL
+
+from api.problems import problem
+from node.ports.errors import ReadUnavailable
+from node.ports.routing import RoutedRequest, Routing
+from node.protocol.ids import NodeId, RepoId, TxnId
+
+PATH = "/replicate/forward/"
+CONTEXT_HEADER, SIGNATURE_HEADER = "x-gitquorum-forwarded", "x-gitquorum-signature"
+
+CONNECT_S, IDLE_S = 2.0, 12.0
+SILENT_S = 5.0
+"""How long a voter that has taken a request may be considered down before the request is given up."""
+STALL_S = 3600.0
+"""How long a live voter may send nothing after the end of the request."""
+PIECE_BYTES = 256 * 1024
+
+_ERRORS = (aiohttp.ClientError, OSError)
+
+
+class VoterLost(Exception):
+    """The connection to a voter failed after it may have acted on the request."""
+
+    def __init__(self, node: NodeId, txn: TxnId) -> None:
+        super().__init__(f"{node}, which stores this repository, stopped answering")
+        self.txn = txn
+
+    def for_push(self, url: str) -> str:
+        return f"outcome unknown, transaction {self.txn}; see {url}/transactions/{self.txn}, or fetch ({self})"
+
+
+@dataclass(slots=True)
+class Outgoing:
+    """A request to forward."""
+
+    repository: RepoId
+    method: str
+    """GET or HEAD if it is safe to repeat, otherwise POST: aiohttp retries PUT and DELETE by itself."""
+    target: str
+    """Percent-encoded path below ``PATH``, with the query."""
+    context: str
+    """What this node vouches for, in ASCII. It is signed together with the target."""
+    write: bool
+    headers: Sequence[tuple[str, str]] = ()
+    body: Callable[[], AsyncIterator[bytes]] | None = None
+    buffered: bool = False
+    """Whether ``body`` can be read again, for a voter that says that it has not acted on it."""
+
+
+class Upstream:
+    """This node's connections for forwarding. There is at most one for each client request."""
+
+    def __init__(self, routing: Routing, tls: Callable[[NodeId], ssl.SSLContext | None]) -> None:
+        self.routing = routing
+        self._tls = tls
+        self._session: aiohttp.ClientSession | None = None
+
+    async def close(self) -> None:
+        if self._session is not None:
+            await self._session.close()
+
+    @asynccontextmanager
+    async def exchange(self, request: Outgoing) -> AsyncIterator[aiohttp.ClientResponse]:
+        """The response of the first voter that takes the request.
+
+        Raises:
+            ReadUnavailable: none did, and nothing was changed.
+            VoterLost: also while the response is read.
+        """
+        failures: list[str] = []
+        async with aclosing(self.routing.voters(request.repository, write=request.write)) as voters:
+            async for node in voters:
+                attempt = _Attempt(self.routing, node, request)
+                tls = self._tls(node) if self.routing.url(node).startswith("https:") else None
+                try:
+                    async with attempt.watched(), await attempt.send(self._connections(), tls) as response:
+                        if not attempt.refused(response):
+                            attempt.taken = True
+                            yield response
+                            return
+                        failures.append(f"{node} refused it")
+                except _ERRORS as error:
+                    if attempt.taken or attempt.may_have_acted(error):
+                        raise VoterLost(node, attempt.txn) from error
+                    failures.append(f"{node} did not answer")
+        raise ReadUnavailable(f"no node that stores this repository took the request ({', '.join(failures)}); try again")
+
+    def accept(self, scope: Scope) -> tuple[RoutedRequest, bytes]:
+        """The receiving side: the request's state and its context. Raises ``Problem`` unless a member has signed it."""
+        headers: Mapping[bytes, bytes] = dict(scope["headers"])
+        context, signature = headers.get(CONTEXT_HEADER.encode(), b""), headers.get(SIGNATURE_HEADER.encode(), b"")
+        target = scope["raw_path"].partition(PATH.encode())[2] + b"?" + scope["query_string"]
+        signed = self.routing.verify(signature.decode("latin-1"), b"%b %b" % (target, context))
+        if signed is None:
+            raise problem("not-a-voter", "Only nodes of this cluster may forward requests.")
+        return RoutedRequest(self.routing, *signed), context
+
+    def _connections(self) -> aiohttp.ClientSession:
+        self._session = self._session or aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_S),
+            cookie_jar=aiohttp.DummyCookieJar(),
+            timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_S, sock_read=STALL_S),
+            skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type", "User-Agent"),
+            auto_decompress=False,
+            request_class=_Request,
+            read_bufsize=PIECE_BYTES,
+        )
+        return self._session
+
+
+class _Request(aiohttp.ClientRequest):
+    """aiohttp leaks a task's exception if the connection closes before ``100 Continue``. The response reports that anyway."""
+
+    async def write_bytes(self, *args: Any, **kwargs: Any) -> None:
+        with suppress(ConnectionError):
+            await super().write_bytes(*args, **kwargs)
+
+
+class _Attempt:
+    """One request to one voter."""
+
+    def __init__(self, routing: Routing, node: NodeId, request: Outgoing) -> None:
+        self._signature, self.txn = routing.sign(node, f"{request.target} {request.context}".encode())
+        self.taken = False
+        """Whether the voter has asked for the body, or has answered."""
+        self._routing = routing
+        self._node = node
+        self._request = request
+
+    async def send(self, session: aiohttp.ClientSession, tls: ssl.SSLContext | None) -> aiohttp.ClientResponse:
+        request = self._request
+        return await session.request(
+            request.method,
+            URL(f"{str(URL(self._routing.url(self._node))).rstrip('/')}{PATH}{request.target}", encoded=True),
+            headers=[*request.headers, (CONTEXT_HEADER, request.context), (SIGNATURE_HEADER, self._signature)],
+            data=request.body and self._body(request.body),
+            expect100=request.body is not None,
+            allow_redirects=False,
+            ssl=tls or True,
+        )
+
+    async def _body(self, body: Callable[[], AsyncIterator[bytes]]) -> AsyncIterator[bytes]:
+        self.taken = True
+        async for piece in body():
+            yield piece
+
+    def refused(self, response: aiohttp.ClientResponse) -> bool:
+        """Whether another voter should get the request. Only answers of the handler itself echo the signature."""
+        if SIGNATURE_HEADER in response.headers:
+            return False
+        certain = response.status == HTTPStatus.MISDIRECTED_REQUEST
+        if (self.taken and not (certain and self._request.buffered)) or (self._acts_at_once and not certain):
+            raise VoterLost(self._node, self.txn)
+        return True
+
+    def may_have_acted(self, error: Exception) -> bool:
+        return self._acts_at_once and not isinstance(error, aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError)
+
+    @property
+    def _acts_at_once(self) -> bool:
+        return self._request.method == "POST" and self._request.body is None
+
+    @asynccontextmanager
+    async def watched(self) -> AsyncIterator[None]:
+        """Raises ``TimeoutError`` when the voter's heartbeats fail. A slow request to a live voter has no deadline."""
+
+        async def watch() -> None:
+            await self._routing.silence(self._node, 0)
+            if self.taken or self._acts_at_once:
+                await self._routing.silence(self._node, SILENT_S)
+            deadline.reschedule(0)
+
+        async with asyncio.timeout(None) as deadline:
+            watcher = asyncio.create_task(watch())
+            try:
+                yield
+            finally:
+                watcher.cancel()

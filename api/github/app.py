@@ -1,0 +1,156 @@
+"""``/api/v3`` as an ASGI application: its routes, the rights that they need, and errors in GitHub's form."""
+
+import re
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+from starlette.routing import compile_path
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+from api.authorization import ANYBODY, EVERYBODY, Authorizer, Needs, On
+from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, freshness_of
+from api.github import contents, refs, repositories
+from api.github.pushes import UNKNOWN
+from api.github.request import NOT_OFFERED, PREFIX, ApiRequest, Backend
+from api.hosts import check_host
+from api.problems import DETAIL_LENGTH_MAX, Problem, problem, shortened
+from api.rate_limiter import RateLimiter
+from api.request_log import RequestLog, log_entry_of
+from api.rest.bodies import check_media_type
+from api.server.middleware import RequestMiddleware, noted
+from api.web.addresses import ADMIN, FETCH, WRITE
+from api.web.app import Web
+from node.access.rules import Right
+
+
+class Route:
+    def __init__(self, method: str, path: str, needs: Needs, answer: Callable[[ApiRequest], Awaitable[ASGIApp]]) -> None:
+        self.method, self.needs, self.answer = method, needs, answer
+        self.pattern, self.path, _ = compile_path(PREFIX + path)
+
+
+_ONE = "/repos/{owner}/{repo}"
+
+ROUTES = (
+    Route("GET", "/user", ANYBODY, repositories.user),
+    Route("GET", "/user/repos", ANYBODY, repositories.index),
+    Route("POST", "/user/repos", ANYBODY, repositories.create),
+    Route("GET", "/users/{owner}", EVERYBODY, repositories.user),
+    Route("GET", "/users/{owner}/repos", EVERYBODY, repositories.index),
+    Route("GET", "/orgs/{owner}", EVERYBODY, repositories.organization),
+    Route("GET", "/orgs/{owner}/repos", EVERYBODY, repositories.index),
+    Route("POST", "/orgs/{owner}/repos", ANYBODY, repositories.create),  # the service asks for admin on the owner
+    Route("GET", _ONE, FETCH, repositories.show),
+    Route("DELETE", _ONE, ADMIN, repositories.delete),
+    Route("POST", _ONE + "/forks", Needs(Right.READ, On.REPOSITORY), repositories.fork),  # the service asks for more
+    Route("GET", _ONE + "/contents", FETCH, partial(contents.read_file, "contents")),
+    Route("GET", _ONE + "/contents/{path:path}", FETCH, partial(contents.read_file, "contents")),
+    Route("PUT", _ONE + "/contents/{path:path}", WRITE, partial(contents.write_file, "put_file")),
+    Route("DELETE", _ONE + "/contents/{path:path}", WRITE, partial(contents.write_file, "delete_file")),
+    Route("GET", _ONE + "/readme", FETCH, partial(contents.read_file, "readme")),
+    Route("GET", _ONE + "/readme/{path:path}", FETCH, partial(contents.read_file, "readme")),
+    Route("GET", _ONE + "/branches", FETCH, refs.branches),
+    Route("GET", _ONE + "/branches/{ref:path}", FETCH, refs.branch),
+    Route("GET", _ONE + "/tags", FETCH, refs.tags),
+    Route("GET", _ONE + "/commits", FETCH, contents.log),
+    Route("GET", _ONE + "/commits/{rev:path}", FETCH, contents.commit),
+    Route("GET", _ONE + "/compare/{rev:path}", FETCH, contents.compare),
+    Route("POST", _ONE + "/merges", WRITE, contents.merge),
+    Route("GET", _ONE + "/git/blobs/{rev}", FETCH, partial(contents.read_object, "blob")),
+    Route("GET", _ONE + "/git/trees/{rev:path}", FETCH, partial(contents.read_object, "tree")),
+    Route("GET", _ONE + "/git/commits/{rev}", FETCH, partial(contents.read_object, "git_commit")),
+    Route("GET", _ONE + "/git/tags/{rev}", FETCH, partial(contents.read_object, "tag")),
+    Route("POST", _ONE + "/git/blobs", WRITE, partial(contents.create_object, "create_blob")),
+    Route("POST", _ONE + "/git/trees", WRITE, contents.create_tree),
+    Route("POST", _ONE + "/git/commits", WRITE, partial(contents.create_object, "create_commit")),
+    Route("POST", _ONE + "/git/tags", WRITE, partial(contents.create_object, "create_tag")),
+    Route("GET", _ONE + "/git/ref/{ref:path}", FETCH, refs.one),
+    Route("GET", _ONE + "/git/matching-refs", FETCH, refs.matching),
+    Route("GET", _ONE + "/git/matching-refs/{ref:path}", FETCH, refs.matching),
+    Route("GET", _ONE + "/git/refs", FETCH, refs.matching),
+    Route("GET", _ONE + "/git/refs/{ref:path}", FETCH, refs.one_or_matching),
+    Route("POST", _ONE + "/git/refs", WRITE, refs.create),
+    Route("PATCH", _ONE + "/git/refs/{ref:path}", WRITE, refs.update),
+    Route("DELETE", _ONE + "/git/refs/{ref:path}", WRITE, refs.delete),
+    Route("GET", _ONE + "/tarball", FETCH, partial(contents.archive_link, "tar.gz")),
+    Route("GET", _ONE + "/tarball/{rev:path}", FETCH, partial(contents.archive_link, "tar.gz")),
+    Route("GET", _ONE + "/zipball", FETCH, partial(contents.archive_link, "zip")),
+    Route("GET", _ONE + "/zipball/{rev:path}", FETCH, partial(contents.archive_link, "zip")),
+    Route("GET", _ONE + "/archive/{form}/{rev}", FETCH, contents.archive),
+)
+
+
+_ROOTS = frozenset(route.path.split("/")[3] for route in ROUTES)
+_BELOW_REPOSITORY = re.compile(rb"(.*?/api/v3/repos/[^/]+/[^/]+/[^/]+/)(.*)")
+_CONTROL = re.compile(r"[\x00-\x1f]")
+
+
+class GitHubApi:
+    def __init__(
+        self,
+        backend: Backend,
+        rate_limiter: RateLimiter,
+        request_log: RequestLog,
+        web: Web | None,
+        routed: Callable[[ASGIApp], ASGIApp],
+    ) -> None:
+        self._backend = backend
+        self._rate_limiter = rate_limiter
+        self._web = web
+        needs = {(route.method, route.path): route.needs for route in ROUTES}
+        self._authorizer = Authorizer(lambda: backend.service.access, rate_limiter, needs)
+        self._app = RequestMiddleware(routed(self._serve), request_log, explain=_explain)
+
+    def takes(self, scope: Scope) -> bool:
+        """A repository named ``api/v3`` keeps its pages."""
+        path = f"{scope['path']}/"
+        return path.startswith(f"{PREFIX}/") and (path.split("/")[3] in _ROOTS or not (self._web and self._web.takes(scope)))
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if found := _BELOW_REPOSITORY.fullmatch(scope.get("raw_path") or b""):  # clients escape the slashes of paths and refs
+            scope["raw_path"] = found[1] + re.sub(b"%2[fF]", b"/", found[2])
+        await self._app(scope, receive, send)
+
+    async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
+        check_host(scope, self._backend.config)
+        method = "GET" if scope["method"] == "HEAD" else scope["method"]
+        for route in ROUTES:
+            if route.method == method and (found := route.pattern.match(scope["path"])):
+                break
+        else:
+            raise problem("no-such-path", NOT_OFFERED)
+        request = Request({**scope, "method": method, "route": route, "path_params": found.groupdict()}, receive)
+        await self._authorizer(request)
+        if method == "POST" and "origin" in request.headers:  # other sites can send other types without a preflight
+            check_media_type(request)
+        if any(map(_CONTROL.search, request.query_params.values())):
+            raise problem("invalid-request", "The query has a control character.")
+        given = request.headers.getlist
+        fresh = freshness_of(given(CONSISTENCY_HEADER), given(MIN_VERSION_HEADER), self._backend.config)
+        async with self._backend.open(request, fresh) as req:
+            if req.media in ("html", "patch"):
+                raise problem("not-acceptable", f"gitquorum does not offer the {req.media} media type.")
+            if route.answer is contents.archive and not req.signed_in:
+                self._rate_limiter.count_anonymous_archive(req.client)
+            answer = await route.answer(req)
+            req.body = b""
+        await answer(scope, receive, send)
+
+
+def _explain(error: Exception, scope: Scope) -> Response:
+    if isinstance(error, Problem) and error.kind is UNKNOWN:
+        log_entry_of(scope).tell("unknown")
+    what = noted(error, scope)
+    kind, headers = what.kind, dict(what.headers)
+    detail = shortened(what.detail or kind.advice, DETAIL_LENGTH_MAX)
+    body = {"message": detail, "documentation_url": kind.type, "status": str(kind.status), **what.fields}
+    if kind.slug == "repository-absent":
+        body["message"] = "Not Found"
+    elif kind.slug == "unauthenticated":
+        shown = any(name == b"authorization" for name, _ in scope["headers"])
+        body |= {"message": "Bad credentials" if shown else "Requires authentication", "detail": detail}
+    if kind.retry_after_s is not None:
+        headers.setdefault("Retry-After", str(kind.retry_after_s))
+    return JSONResponse(body, kind.status, headers)

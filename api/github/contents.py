@@ -1,0 +1,150 @@
+"""Files, commits, merges, archives and Git objects."""
+
+from datetime import UTC, datetime
+
+from msgspec import Struct
+from starlette.responses import RedirectResponse, Response
+from starlette.types import ASGIApp
+
+from api.github.pushes import branch_ref, store, write_ref
+from api.github.request import JSON, NO_REV, NOT_OFFERED, ApiRequest
+from api.problems import problem
+from api.web.contents import make
+from api.web.downloads import ARCHIVES, TEXT, download
+from api.web.revisions import Rev
+from node.pages.github.calls import NewMerge
+from node.pages.jobs import Made
+from node.pages.revisions import link_name
+from node.ports.object_reader import Export
+from node.protocol.ids import RefName
+
+COMMIT_FILES, COMPARED_COMMITS = 300, 250
+"""GitHub's page sizes."""
+
+
+class _OnBranch(Struct):
+    branch: str | None = None
+
+
+class _OnTree(Struct):
+    base_tree: str | None = None
+
+
+async def read_file(operation: str, req: ApiRequest) -> ASGIApp:
+    return await _json_or_raw(req, await req.run(operation, req.rev(req.query("ref")), req.parts.get("path", "").strip("/")))
+
+
+async def read_object(operation: str, req: ApiRequest) -> ASGIApp:
+    word, _, path = req.parts["rev"].partition(":")
+    recursive = "recursive" in req.request.query_params
+    return await _json_or_raw(req, await req.run(operation, req.rev(word), path.strip("/"), recursive=recursive))
+
+
+async def write_file(operation: str, req: ApiRequest) -> Response:
+    async def build(ref: RefName, old: str) -> Made:
+        name = link_name(ref, req.register.refs)
+        if not old and req.register.head in req.register.refs:
+            raise problem("content-absent", f"Branch {name} not found")
+        return await req.run(operation, Rev(name, old), req.parts["path"])
+
+    made = await write_ref(req, branch_ref(req.asked(_OnBranch).branch), build)
+    return req.answer(made, made.status)
+
+
+async def create_object(operation: str, req: ApiRequest) -> Response:
+    await req.look_up()
+    made = await req.run(operation)
+    await store(req, made)
+    return req.answer(made, 201)
+
+
+async def create_tree(req: ApiRequest) -> Response:
+    base = req.asked(_OnTree).base_tree
+    await req.look_up()
+    made = await req.run("create_tree", req.rev(base) if base else NO_REV)
+    await store(req, made)
+    await req.look_up()
+    req.body = b""
+    return req.answer(await req.run("tree", Rev(made.oid, made.oid)), 201)
+
+
+async def merge(req: ApiRequest) -> Response:
+    async def build(ref: RefName, old: str) -> Made:
+        if not old:
+            raise problem("content-absent", "Base does not exist")
+        if not (head := req.rev(asked.head)).oid:
+            raise problem("content-absent", "Head does not exist")
+        return await req.run("merge", head, base=Rev(asked.base, old))
+
+    asked = req.asked(NewMerge)
+    if not (asked.base and asked.head):
+        raise problem("invalid-request", "base and head must not be empty.")
+    made = await write_ref(req, branch_ref(asked.base), build)
+    return req.answer(made, made.status)
+
+
+async def log(req: ApiRequest) -> Response:
+    if not req.register.refs:
+        raise problem("conflict", "Git Repository is empty.")
+    paging, rev, path = req.paging(), req.rev(req.query("sha")), req.query("path").strip("/")
+    made = await req.run("log", rev, path, page=paging.page, per_page=paging.size, filters=_filters(req))
+    req.link(paging, made.total)
+    return req.answer(made)
+
+
+async def commit(req: ApiRequest) -> Response:
+    paging, rev = req.paging(COMMIT_FILES), req.rev(req.parts["rev"])
+    if not rev.oid and "/" in rev.word and req.rev(rev.word.rpartition("/")[0]).oid:  # its statuses, comments and the like
+        raise problem("no-such-path", NOT_OFFERED)
+    made = await req.run("commit", rev, page=paging.page, per_page=paging.size)
+    req.link(paging, made.total)
+    return req.answer(made, media_type=TEXT if req.media in ("sha", "diff") else JSON)
+
+
+async def compare(req: ApiRequest) -> Response:
+    paging = req.paging(COMPARED_COMMITS)
+    base, head = (req.rev(word.removeprefix(f"{req.parts['owner']}:")) for word in req.parts["rev"].rpartition("...")[::2])
+    made = await req.run("compare", head, base=base, page=paging.page, per_page=paging.size)
+    req.link(paging, made.total)
+    return req.answer(made, media_type=TEXT if req.media == "diff" else JSON)
+
+
+async def archive_link(form: str, req: ApiRequest) -> Response:
+    """Some clients insist on a redirect."""
+    return RedirectResponse(f"{req.api_url}/archive/{form}/{await _commit_id(req)}", 302, {"cache-control": "no-store"})
+
+
+async def archive(req: ApiRequest) -> ASGIApp:
+    if (form := req.parts["form"]) not in ARCHIVES:
+        raise problem("content-absent", "Not Found: an archive is a zip or a tar.gz.")
+    oid = await _commit_id(req)
+    stem = f"{req.full_name(req.register).replace('/', '-')}-{oid[:7]}"
+    return await download(req, Export("zip" if form == "zip" else "tar.gz", oid, f"{stem}/"), ARCHIVES[form], f"{stem}.{form}")
+
+
+async def _commit_id(req: ApiRequest) -> str:
+    rev = req.rev(req.parts.get("rev", ""))
+    if not (oid := (await make(req, "archive", rev)).oid):
+        raise problem("content-absent", f"Not Found: there is no commit {rev.word}.")
+    return oid
+
+
+async def _json_or_raw(req: ApiRequest, made: Made) -> ASGIApp:
+    if not made.is_file:
+        return req.answer(made)
+    return await download(req, Export("blob", made.oid), f"application/vnd.github.raw{made.charset and '; charset=utf-8'}")
+
+
+def _filters(req: ApiRequest) -> tuple[str, ...]:
+    options = ["--fixed-strings", "--regexp-ignore-case"]
+    for name in ("author", "committer"):
+        if value := req.query(name):
+            options.append(f"--{name}=<{value}{'>' if '@' in value else '@'}")
+    for name, option in (("since", "--max-age"), ("until", "--min-age")):
+        if value := req.query(name):
+            try:
+                date = datetime.fromisoformat(value)
+            except ValueError:
+                raise problem("invalid-request", f"{name} must be a time such as 2026-01-31T12:00:00Z.") from None
+            options.append(f"{option}={min(max(int(date.replace(tzinfo=date.tzinfo or UTC).timestamp()), 0), 2**31 - 1)}")
+    return tuple(options)

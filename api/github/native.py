@@ -1,0 +1,125 @@
+"""``POST /repos/{owner}/{repo}/commits``: commits many files in one push.
+
+The idempotency key is stored with the push. Each attempt reads the branch, looks for the key, and then compares and sets the
+branch. So of two attempts with one key, the second either finds the first or loses the race and looks again.
+"""
+
+from hashlib import sha256
+from typing import Any
+
+import msgspec
+from fastapi import APIRouter, Depends, Request, Response
+
+from api.freshness import DIGEST_HEADER, VERSION_HEADER, position_headers
+from api.github.pushes import branch_ref, update_ref
+from api.github.request import NO_REV, ApiRequest, Backend
+from api.problems import problem
+from api.rest.answers import answer
+from api.rest.bodies import check_media_type
+from api.rest.openapi import BODY_PROBLEMS, WRITE_PROBLEMS, body_of, documented
+from api.rest.outcomes import committed, note, raise_aborted, unsettled
+from api.rest.parameters import KeyHeader, Name, key_of, only
+from api.rest.schemas.commits import EXAMPLE, FilesCommitted
+from api.rest.schemas.outcomes import Unsettled
+from api.web.revisions import Rev
+from node.pages.github.calls import CommitFiles, CommitTarget
+from node.pages.jobs import Made
+from node.protocol.change import RefUpdate
+from node.protocol.ids import RefName
+from node.protocol.outcome import Outcome, OutcomeKind
+
+_PROBLEMS = ("bad-name", "repository-absent", "content-absent", "conflict", "push-refused", "read-unavailable", "not-ready")
+
+
+class CommitRoutes:
+    """The application includes ``router``."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self.router = APIRouter(tags=["repositories"])
+        self.router.add_api_route(
+            "/repos/{owner}/{repo}/commits",
+            self.commit,
+            methods=["POST"],
+            operation_id="commitFiles",
+            status_code=201,
+            dependencies=[Depends(only())],
+            openapi_extra=body_of(_schema() | {"example": EXAMPLE}),
+            responses=documented(
+                {201: FilesCommitted, 202: Unsettled},
+                ("no-such-path", *_PROBLEMS, *BODY_PROBLEMS, *WRITE_PROBLEMS),
+                headers={202: ("Location",), 201: (VERSION_HEADER, DIGEST_HEADER)},
+            ),
+        )
+
+    async def commit(self, request: Request, name: Name, idempotency_key: KeyHeader = None) -> Response:
+        """Write and delete files in one commit. This is a push: protection, pre_receive and webhooks apply."""
+        key = key_of(request)
+        check_media_type(request)
+        async with self._backend.open(request) as req:
+            made, outcome = await _Commit(req, key).run()
+        note(request, outcome)
+        if outcome.kind is OutcomeKind.UNKNOWN:
+            return unsettled(name, outcome)
+        if outcome.kind is OutcomeKind.ABORTED:
+            raise_aborted(outcome)
+        fields = committed(name, outcome, req.config.me) | msgspec.json.decode(made.html)
+        return answer(FilesCommitted(**fields, ref=_update(outcome).ref), 201, position_headers(outcome.position))
+
+
+class _Commit:
+    def __init__(self, req: ApiRequest, key: str | None) -> None:
+        self._req = req
+        self._given_key = key
+        self._asked = req.asked(CommitTarget)
+        self._earlier: Outcome | None = None
+
+    async def run(self) -> tuple[Made, Outcome]:
+        ref = branch_ref(self._asked.branch)
+        made, outcome = await update_ref(self._req, ref, self._build, self._key)
+        if outcome is not None:
+            return made, outcome
+        assert self._earlier is not None, "a new commit always moves the branch"
+        update = _update(self._earlier)
+        if ref not in (None, update.ref):
+            raise problem("key-reused", "This key was used for another branch.")
+        return await self._req.run("repeat_commit", Rev(update.new, update.new)), self._earlier
+
+    def _key(self) -> str | None:
+        """Other clients, and earlier repositories of this name, have keys of their own. A repository that holds a token
+        counts by its id, because it may be renamed between two attempts."""
+        register, holder = self._req.register, self._req.who.holder
+        scoped = f"{register.deleted_at_version} {register.repository if '/' in holder else holder} {self._given_key}"
+        return self._given_key and f"commit {sha256(scoped.encode()).hexdigest()}"
+
+    async def _build(self, ref: RefName, old: str) -> Made:
+        req, asked = self._req, self._asked
+        if key := self._key():
+            self._earlier = await req.service.pushed_with(await req.target(), key, req.register.position.version)
+            if self._earlier is not None:
+                return Made(oid=old)
+        if asked.expected_head not in (msgspec.UNSET, old or None):
+            state = f"is at {old}" if old else "does not exist"
+            raise problem("conflict", f"expected_head is stale: {ref} {state}.", head=old or None)
+        if not (old or asked.base) and req.register.head in req.register.refs:
+            raise problem("content-absent", f"{ref} does not exist. To create it, give a base.")
+        return await req.run("commit_files", Rev(ref, old), base=req.rev(asked.base) if asked.base and not old else NO_REV)
+
+
+def _update(outcome: Outcome) -> RefUpdate:
+    assert outcome.change is not None
+    return next(request.updates[0] for request in outcome.change.requests if request.txn == outcome.txn)
+
+
+def _schema() -> Any:
+    """That of the body, without references. JSON Schema writes the end of a string as ``$``."""
+    (root,), named = msgspec.json.schema_components([CommitFiles], ref_template="{name}")
+
+    def inlined(part: Any) -> Any:
+        if isinstance(part, dict):
+            return inlined(named[part["$ref"]]) if "$ref" in part else {key: inlined(value) for key, value in part.items()}
+        if isinstance(part, list):
+            return [inlined(each) for each in part]
+        return part.replace(r"\Z", "$") if isinstance(part, str) else part
+
+    return inlined(root)

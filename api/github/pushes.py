@@ -1,0 +1,110 @@
+"""Turns what a worker has built into an ordinary push."""
+
+import asyncio
+import random
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+
+from api.addresses import transaction_path
+from api.freshness import position_headers
+from api.github.request import ApiRequest
+from api.problems import Problem, ProblemType, problem
+from api.rest.outcomes import note, raise_aborted
+from node.pages.jobs import Made
+from node.ports.errors import PackRefused, PreReceiveBroke
+from node.ports.objects import EMPTY_PACK
+from node.ports.service import Command
+from node.protocol.ids import ZERO_OID, Oid, RefName, RepoId
+from node.protocol.names import check_writable_ref
+from node.protocol.outcome import Outcome, OutcomeKind
+
+TRIES, PAUSE_S = 12, 0.01
+"""Writes to one ref take turns on each node. One that loses against another node is built again, after a random pause."""
+HOOK_OUTPUT_MAX = 300
+CHUNK_BYTES = 256 * 1024
+
+UNKNOWN = ProblemType("outcome-unknown", 504, "Outcome unknown", "The write may have happened: see transaction_url.")
+"""GitHub's clients take the 202 of the native API for success."""
+
+_STALE = ("fetch first", "reference already exists", "reference does not exist", "it has just become the default branch")
+
+Build = Callable[[RefName, str], Awaitable[Made]]
+"""Gets a ref and its value, which is empty if it is absent. ``Made.oid`` is its next value."""
+
+
+def branch_ref(name: str | None) -> RefName | None:
+    return check_writable_ref(f"refs/heads/{name.removeprefix('refs/heads/')}") if name else None
+
+
+async def update_ref(
+    req: ApiRequest, ref: RefName | None, build: Build, key: Callable[[], str | None] = lambda: None
+) -> tuple[Made, Outcome | None]:
+    """Compare-and-set on ``ref``, or on the default branch. There is no outcome if the ref has that value already."""
+    async with req.backend.turns.turn(RepoId(f"{(await req.target()).key} {ref}"), req.client):
+        for attempt in range(1, TRIES + 1):
+            await req.look_up()
+            name = ref or req.register.head
+            old = found.oid if (found := req.register.refs.get(name)) else ""
+            made = await build(name, old)
+            if made.oid == old:
+                return made, None
+            command = Command(name, Oid(old or ZERO_OID), Oid(made.oid or ZERO_OID))
+            outcome = await _push(req, [command], made, key())
+            if outcome.kind is not OutcomeKind.REJECTED:
+                return made, outcome
+            await asyncio.sleep(random.uniform(0, attempt * PAUSE_S))
+    raise problem("conflict", f"{name} keeps changing. Nothing was written: try again.")
+
+
+async def write_ref(req: ApiRequest, ref: RefName | None, build: Build) -> Made:
+    """Returns only if the write is committed."""
+    made, outcome = await update_ref(req, ref, build)
+    require_committed(req, outcome)
+    return made
+
+
+async def store(req: ApiRequest, made: Made) -> None:
+    """Stores objects on a quorum without moving a ref."""
+    require_committed(req, await _push(req, [], made, None))
+
+
+def require_committed(req: ApiRequest, outcome: Outcome | None) -> None:
+    if outcome is None:
+        return
+    note(req.request, outcome)
+    match outcome.kind:
+        case OutcomeKind.COMMITTED:
+            req.headers |= position_headers(outcome.position)
+        case OutcomeKind.UNKNOWN:
+            url = req.site_url + transaction_path(outcome)
+            raise Problem(UNKNOWN, fields={"transaction_id": outcome.txn, "transaction_url": url})
+        case OutcomeKind.ABORTED:
+            raise_aborted(outcome)
+        case OutcomeKind.REJECTED:
+            raise problem("push-refused", f"Refused: {outcome.reason}.")
+
+
+async def _push(req: ApiRequest, commands: Sequence[Command], made: Made, key: str | None) -> Outcome:
+    """A returned outcome is rejected only if the ref has moved. Other refusals raise ``Problem``."""
+    output = ""
+
+    def hear(text: str) -> None:
+        nonlocal output
+        output = (output + text)[:HOOK_OUTPUT_MAX]
+
+    pack, stores = _chunks(made.pack or EMPTY_PACK), None if commands else Oid(made.oid)
+    try:
+        outcome = await req.service.push(await req.target(), commands, pack, by=req.by, say=hear, key=key, stores=stores)
+    except PackRefused as error:
+        raise problem("push-refused", f"Git refuses these objects: {error}.") from error
+    except PreReceiveBroke as error:
+        raise problem("not-ready", f"Nothing was written: {error}.") from error
+    if outcome.kind is OutcomeKind.REJECTED:
+        what, reason = outcome.rejections[0] if outcome.rejections else ("Refused", outcome.reason)
+        if not reason.startswith(_STALE):
+            raise problem("push-refused", f"{what}: {reason}. {' '.join(output.split())}".strip())
+    return outcome
+
+
+async def _chunks(pack: bytes) -> AsyncIterator[bytes]:
+    for at in range(0, len(pack), CHUNK_BYTES):
+        yield pack[at : at + CHUNK_BYTES]

@@ -1,0 +1,144 @@
+"""Branches, tags and refs. Clients match on GitHub's wording of the errors."""
+
+import asyncio
+import re
+from collections.abc import Callable
+
+from msgspec import Raw, Struct
+from starlette.responses import Response
+
+from api.github.pushes import write_ref
+from api.github.request import NO_REV, NOT_OFFERED, ApiRequest, Paging, inflated
+from api.problems import problem
+from api.rest.repositories import REFS_INLINE_MAX
+from api.web.revisions import Rev
+from node.pages.github.calls import Sha
+from node.pages.github.shapes import Json, escaped
+from node.pages.jobs import Made
+from node.pages.revisions import short_name
+from node.protocol.ids import RefName
+from node.protocol.names import check_writable_ref
+
+REFS_PER_PAGE = 1000
+
+
+class _NewRef(Struct):
+    ref: str
+    sha: Sha
+
+
+class _Update(Struct):
+    sha: Sha
+    force: bool | None = False
+
+
+async def branches(req: ApiRequest) -> Response:
+    protected, wanted = _protection(req), {"true": True, "false": False}.get(req.query("protected").lower())
+    names = await _page(req, req.paging(), lambda ref: ref.startswith("refs/heads/") and wanted in (None, protected(ref)))
+    return req.answer([_short(req, ref) | {"protected": protected(ref)} for ref in names])
+
+
+async def branch(req: ApiRequest) -> Response:
+    name = req.parts["ref"]
+    if not (found := req.register.refs.get(ref := RefName(f"refs/heads/{name}"))):
+        raise problem("no-such-path", NOT_OFFERED) if "/protection" in name else problem("content-absent", "Branch not found")
+    made = await req.run("summary", Rev(name, found.oid))
+    url, protected = f"{req.api_url}/branches/{escaped(name)}", _protection(req)(ref)
+    shown = {
+        "name": name,
+        "commit": Raw(await asyncio.to_thread(b"".join, inflated(made.html)) if made.compressed else made.html),
+        "_links": {"self": url, "html": f"{req.web_url}/files/{escaped(ref)}"},
+        "protected": protected,
+        "protection": {"enabled": protected},
+        "protection_url": f"{url}/protection",
+    }
+    return req.answer(shown)
+
+
+async def tags(req: ApiRequest) -> Response:
+    def shown(ref: RefName) -> Json:
+        archives = {f"{form}_url": f"{req.api_url}/{form}/{escaped(ref)}" for form in ("zipball", "tarball")}
+        return {**_short(req, ref), **archives, "node_id": ref}
+
+    names = await _page(req, req.paging(), lambda ref: ref.startswith("refs/tags/"), newest_first=True)
+    return req.answer([shown(ref) for ref in names])
+
+
+async def one(req: ApiRequest) -> Response:
+    if not (found := req.register.refs.get(_named(req))):
+        raise problem("content-absent", "Not Found")
+    return req.answer(await req.run("ref", refs=((_named(req), found.oid),)))
+
+
+async def matching(req: ApiRequest, *, required: bool = False) -> Response:
+    prefix, paging = _named(req), req.paging(REFS_PER_PAGE)
+    names = await _page(req, paging, lambda ref: ref.startswith(prefix))
+    if required and not names and paging.page == 1:
+        raise problem("content-absent", "Not Found")
+    return req.answer(await req.run("refs", refs=tuple((ref, req.register.refs[ref].oid) for ref in names)))
+
+
+async def one_or_matching(req: ApiRequest) -> Response:
+    return await (one(req) if _named(req) in req.register.refs else matching(req, required=True))
+
+
+async def create(req: ApiRequest) -> Response:
+    async def build(ref: RefName, old: str) -> Made:
+        if old:
+            raise problem("invalid-request", "Reference already exists")
+        return await req.run("set_ref", refs=((ref, asked.sha),))
+
+    asked = req.asked(_NewRef)
+    return req.answer(await write_ref(req, check_writable_ref(asked.ref), build), 201)
+
+
+async def update(req: ApiRequest) -> Response:
+    async def build(ref: RefName, old: str) -> Made:
+        _must_exist(old)
+        return await req.run("set_ref", base=NO_REV if asked.force else Rev(ref, old), refs=((ref, asked.sha),))
+
+    asked = req.asked(_Update)
+    return req.answer(await write_ref(req, check_writable_ref(_named(req)), build))
+
+
+async def delete(req: ApiRequest) -> Response:
+    async def build(ref: RefName, old: str) -> Made:
+        _must_exist(old)
+        return Made()
+
+    return req.answer(await write_ref(req, check_writable_ref(_named(req)), build), 204)
+
+
+def _must_exist(oid: str) -> None:
+    if not oid:
+        raise problem("invalid-request", "Reference does not exist")
+
+
+def _named(req: ApiRequest) -> RefName:
+    return RefName(f"refs/{req.parts.get('ref', '')}")
+
+
+def _short(req: ApiRequest, ref: RefName) -> Json:
+    oid = req.register.refs[ref].peeled or req.register.refs[ref].oid
+    return {"name": short_name(ref), "commit": {"sha": oid, "url": f"{req.api_url}/commits/{oid}"}}
+
+
+def _protection(req: ApiRequest) -> Callable[[str], bool]:
+    """Whether a rule covers a branch. The default branch always has one."""
+    patterns = set() if req.service.access.open else {req.register.head, *req.settings(req.register).protect}
+    prefixes = tuple(pattern[:-1] for pattern in patterns if pattern.endswith("*"))
+    return lambda ref: ref in patterns or ref.startswith(prefixes)
+
+
+async def _page(req: ApiRequest, paging: Paging, wanted: Callable[[str], bool], *, newest_first: bool = False) -> list[RefName]:
+    def select() -> list[RefName]:
+        return sorted(filter(wanted, req.register.refs), key=_version if newest_first else None, reverse=newest_first)
+
+    names = await asyncio.to_thread(select) if len(req.register.refs) > REFS_INLINE_MAX else select()
+    req.link(paging, len(names))
+    return names[paging.part]
+
+
+def _version(name: str) -> str:
+    """Sorts v1.10 after v1.9."""
+    return re.sub("[0-9]+", lambda number: number[0].zfill(20), name) + f" {name}"

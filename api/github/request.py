@@ -1,0 +1,209 @@
+"""One admitted request: its repository, its body, its work in a worker process, and its answer."""
+
+import gzip
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from io import BytesIO
+from typing import Any, NamedTuple
+from urllib.parse import quote, urlencode
+
+import msgspec
+from starlette.requests import Request
+from starlette.responses import Response, StreamingResponse
+
+from api.authorization import by, client_of, named
+from api.etags import ASK_AGAIN, etag_of, is_kept
+from api.freshness import Freshness, position_headers
+from api.git.budget import Budget, Share
+from api.problems import problem
+from api.rest.bodies import read_body
+from api.web.contents import make
+from api.web.page_request import PageRequest
+from api.web.revisions import Rev, rev_of
+from node.access import rules
+from node.access.records import RepositoryRecord
+from node.access.rules import ANONYMOUS, Right, Who
+from node.config import Config
+from node.pages.github.calls import Body, Call, Refused, decoded
+from node.pages.jobs import Made
+from node.pages.workers import Workers
+from node.ports.service import Consistency, Service
+from node.protocol.names import RepositoryName
+from node.protocol.register import Register
+from node.service.concurrency_limiter import ConcurrencyLimiter
+
+PREFIX = "/api/v3"
+JSON = "application/json; charset=utf-8"
+NOT_OFFERED = "Not Found: gitquorum offers only the Git part of GitHub's API, and not this endpoint."
+BODY_BYTES_MAX = 8 * 1024**2
+BODY_COPIES = 3
+"""In memory at once: the body, the job and the pack."""
+PAGES_MAX = 100_000
+NO_REV = Rev("", "")
+LATEST = Freshness(Consistency.LINEARIZABLE)
+
+Lister = Callable[[Who, str, int], Awaitable[list[Register]]]
+
+_MEDIA = re.compile(r"application/vnd\.github(?:\.\w+)?\.(raw|object|sha|diff|patch|html)\b")
+
+
+class Paging(NamedTuple):
+    page: int
+    size: int
+
+    @property
+    def part(self) -> slice:
+        return slice((self.page - 1) * self.size, self.page * self.size)
+
+
+def rest_workers(environment: Mapping[str, str]) -> Workers:
+    """Apart from those of pages: programs send many requests at once, and a commit must not wait for a blame."""
+    limiter = ConcurrencyLimiter("REST requests", at_once=3, at_once_each=2, waiting=512, wait_s=10.0, each="client")
+    return Workers(environment, nice=0, limiter=limiter)
+
+
+class Backend:
+    """What the requests of one node share."""
+
+    def __init__(self, service: Service, config: Config, workers: Workers | None, readable: Lister) -> None:
+        """``workers`` is ``None`` only in an application without a disk behind it."""
+        self.service, self.config, self.workers, self.readable = service, config, workers, readable
+        self.turns = ConcurrencyLimiter("REST writes", at_once=64, at_once_each=1, waiting=512, wait_s=10.0, each="ref")
+        self._budget = Budget(BODY_BYTES_MAX, waiting_max=128)
+
+    @asynccontextmanager
+    async def open(self, request: Request, fresh: Freshness = LATEST) -> AsyncIterator["ApiRequest"]:
+        """Reads the body of a request that the authorizer has admitted. For a read, it also looks up the repository."""
+        if self.workers is None:
+            raise problem("no-such-path", "This node does not serve the contents of repositories.")
+        req = ApiRequest(request, self.service, self.config, self.workers, request.path_params, by(request), backend=self)
+        req.who = getattr(request.state, "who", ANONYMOUS)
+        req.client = client_of(self.service.access, req.who, request.scope)
+        size = BODY_BYTES_MAX if "transfer-encoding" in request.headers else int(request.headers.get("content-length", "0"))
+        with Share(self._budget, BODY_COPIES * size) as share:
+            if not req.reads:
+                await share.take(size if size <= BODY_BYTES_MAX else 0)  # read_body refuses a larger one unread
+                req.body = await read_body(request, bytes_max=BODY_BYTES_MAX, timeout_s=self.config.body_timeout_s)
+            elif "repo" in req.parts:
+                await req.look_up(fresh)
+            yield req
+
+
+@dataclass(slots=True, kw_only=True)
+class ApiRequest(PageRequest):
+    backend: Backend
+    body: bytes = b""
+    headers: dict[str, str] = field(default_factory=dict)
+    """Of the answer."""
+    created: RepositoryName | None = None
+    """The repository that this request has made. It takes the place of the one in the path."""
+
+    async def target(self) -> RepositoryName:
+        """The repository that the path names, as the service knows it."""
+        return self.created or named(self.request)
+
+    def full_name(self, register: Register) -> str:
+        """The name that clients know a repository by."""
+        return self.service.access.snapshot.lists.shown(register)
+
+    def settings(self, register: Register) -> RepositoryRecord:
+        return self.service.access.snapshot.repository(register.repository)
+
+    async def look_up(self, fresh: Freshness = LATEST) -> None:
+        """Sets ``register``. The right is checked again, because a body or a turn may have taken long."""
+        name = await self.target()
+        self.found = await self.service.read(name, fresh.consistency, fresh.at_least, client=self.client)
+        await self.service.access.require(self.by, Right.FETCH, name)
+        self.headers |= position_headers(self.found.position)
+
+    @property
+    def reads(self) -> bool:
+        return self.request.method in ("GET", "HEAD")
+
+    @property
+    def login(self) -> str:
+        return rules.client_of(self.who.name) or self.who.name
+
+    @property
+    def site_url(self) -> str:
+        """Clients follow links only to the host that they were given."""
+        host = self.request.headers.get("host")
+        if self.config.public_url or not host:
+            return self.config.client_url.rstrip("/")
+        return f"{self.config.client_url.partition(':')[0]}://{host}"
+
+    @property
+    def api_url(self) -> str:
+        return f"{self.site_url}{PREFIX}/repos/{self.full_name(self.register)}"
+
+    @property
+    def web_url(self) -> str:
+        return f"{self.site_url}/{self.full_name(self.register)}"
+
+    @property
+    def media(self) -> str:
+        """The variant that ``Accept`` names; empty for plain JSON."""
+        found = _MEDIA.search(self.request.headers.get("accept", ""))
+        return found[1] if found else ""
+
+    def asked(self, shape: type[Body]) -> Body:
+        """Decodes a few fields of the body. Workers decode the large ones."""
+        try:
+            return decoded(self.body, shape)
+        except Refused as refused:
+            raise problem(refused.problem, str(refused)) from refused
+
+    def rev(self, word: str) -> Rev:
+        """Empty means the default branch."""
+        return rev_of(self.register, word or "HEAD")
+
+    def paging(self, default: int = 30) -> Paging:
+        return Paging(self.number("page", 1, PAGES_MAX), self.number("per_page", 0, max(100, default)) or default)
+
+    async def run(
+        self, operation: str, rev: Rev = NO_REV, path: str = "", base: Rev = NO_REV, page: int = 1, **more: Any
+    ) -> Made:
+        """Runs one of ``node.pages.github.operations``. Raises ``Problem`` if it refuses."""
+        call = Call(operation, self.api_url, self.web_url, self.media, body=self.body, **more)
+        call.login = "" if self.reads else self.login
+        request = msgspec.msgpack.encode(call)
+        made = await make(self, "github", rev, path, base=base.word, base_oid=base.oid, page=page, request=request)
+        if made.problem:
+            raise problem(made.problem, made.title)
+        if made.status == 422:
+            raise problem("invalid-request", "This request exceeds the limits on time or size. Use git instead.")
+        return made
+
+    def link(self, paging: Paging, total: int | None) -> None:
+        """``total`` is ``None`` if an unknown number of items follows."""
+        pages = {"prev": paging.page - 1, "first": 1} if paging.page > 1 else {}
+        if total is None:
+            pages["next"] = paging.page + 1
+        elif total > paging.part.stop:
+            pages |= {"next": paging.page + 1, "last": -(-total // paging.size)}
+        url, query = self.site_url + quote(self.request.scope["path"]), dict(self.request.query_params)
+        if pages:
+            links = (f'<{url}?{urlencode({**query, "page": page})}>; rel="{rel}"' for rel, page in pages.items())
+            self.headers["link"] = ", ".join(links)
+
+    def answer(self, content: object, status: int = 200, media_type: str = JSON) -> Response:
+        """``content`` is what a worker has made, or a value for JSON."""
+        made = content if isinstance(content, Made) else Made(html=msgspec.json.encode(content))
+        headers = {**self.headers, "cache-control": ASK_AGAIN, "vary": "Accept", "x-content-type-options": "nosniff"}
+        if status == 204:
+            return Response(None, status, headers)
+        if self.reads:
+            headers["etag"] = etag_of(made.html + headers.get("link", "").encode())
+            if is_kept(self.request, headers["etag"]):
+                return Response(None, 304, headers)
+        if made.compressed:
+            return StreamingResponse(inflated(made.html), status, headers, media_type)
+        return Response(made.html, status, headers, media_type)
+
+
+def inflated(compressed: bytes) -> Iterator[bytes]:
+    with gzip.open(BytesIO(compressed)) as file:
+        while piece := file.read(256 * 1024):
+            yield piece

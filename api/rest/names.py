@@ -1,0 +1,130 @@
+"""``/repos/…/rename`` and ``/-/trash``. Paths in the trash take ids, because several deleted repositories may share a name."""
+
+from typing import Annotated, Any, TypeVar
+
+import msgspec
+from fastapi import APIRouter, Depends, Request, Response
+
+from api.authorization import by
+from api.rest.answers import answer, link_next
+from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
+from api.rest.outcomes import note, raise_aborted, unsettled
+from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, Cursor, Limit, Name, only, read_cursor, write_cursor
+from api.rest.schemas.common import at
+from api.rest.schemas.names import Named, Trashed, TrashPage, TrashSettings
+from api.rest.schemas.outcomes import Unsettled
+from api.rest.tagged import TaggedRoute
+from node.config import Config
+from node.ports.names import TRASH_DAYS_MAX
+from node.ports.service import Service
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import Outcome, OutcomeKind
+
+TRASH = "/-/trash"
+
+T = TypeVar("T")
+
+
+class _Rename(msgspec.Struct, forbid_unknown_fields=True):
+    to: str
+    keep_access: bool = False
+
+
+class _Undelete(msgspec.Struct, forbid_unknown_fields=True):
+    to: str | msgspec.UnsetType = msgspec.UNSET
+
+
+class _Settings(msgspec.Struct, forbid_unknown_fields=True):
+    days: Annotated[int, msgspec.Meta(ge=0, le=TRASH_DAYS_MAX)]
+
+
+def _body(title: str, required: dict[str, Any], **properties: Any) -> dict[str, Any]:
+    """``required`` has an example for each required field."""
+    shape = {"title": title, "type": "object", "additionalProperties": False}
+    return body_of({**shape, "required": list(required), "properties": properties, "example": required})
+
+
+_TO = {"type": "string", "pattern": REPO_ID_PATTERN, "not": REPO_ID_NOT, "maxLength": 129, "description": "The new name."}
+_KEEP = {"type": "boolean", "description": "Keep grants, tokens, deploy keys and CI jobs although the owner changes."}
+RENAME_BODY = _body("RenameRepository", {"to": "acme/shop"}, to=_TO, keep_access=_KEEP)
+UNDELETE_BODY = _body("UndeleteRepository", {}, to=_TO)
+SETTINGS_BODY = _body("EditTrash", {"days": 7}, days={"type": "integer", "minimum": 0, "maximum": TRASH_DAYS_MAX})
+
+
+class NameRoutes:
+    """The routes; ``router`` is what the application includes."""
+
+    def __init__(self, service: Service, config: Config) -> None:
+        self._service = service
+        self._config = config
+        self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
+        writing = ("upgrade-blocked", *BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS)
+        naming = ("bad-name", "bad-record", "repository-absent", "repository-exists", "quota-exceeded", *writing)
+        named = documented({200: Named, 202: Unsettled}, naming, headers={202: ("Location",)})
+        page = documented({200: TrashPage}, READ_PROBLEMS, headers={200: ("Link",)})
+        for method, path, endpoint, operation, body, responses in (
+            ("POST", "/repos/{owner}/{repo}/rename", self.rename, "renameRepository", RENAME_BODY, named),
+            ("GET", TRASH, self.trash, "listTrash", None, page),
+            ("PATCH", TRASH, self.configure, "editTrash", SETTINGS_BODY, documented({200: TrashSettings}, writing)),
+            ("POST", TRASH + "/{owner}/{repo}/undelete", self.undelete, "undeleteRepository", UNDELETE_BODY, named),
+            ("DELETE", TRASH + "/{owner}/{repo}", self.purge, "purgeRepository", None, named),
+        ):
+            self.router.add_api_route(
+                path,
+                endpoint,
+                methods=[method],
+                operation_id=operation,
+                dependencies=[Depends(only("cursor", "limit") if method == "GET" else only())],
+                openapi_extra=body,
+                responses=responses,
+            )
+
+    async def rename(self, request: Request, name: Name) -> Response:
+        """Rename a repository, or transfer it to another owner. The old name leads to it until that name is taken."""
+        asked = await self._read(request, _Rename)
+        new = RepositoryName.new(asked.to)
+        outcome = await self._service.names.rename(name, new, by=by(request), keep_access=asked.keep_access)
+        return self._answer(request, name, outcome)
+
+    async def trash(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
+        """Deleted repositories of the owners that the caller administers."""
+        found = await self._service.names.trash(by(request), read_cursor(cursor), limit + 1)
+        shown = [
+            Trashed(id=key, repo_id=each.name, deleted_by=last.by, deleted_at=at(last.at_ms), expires_at=at(each.until_ms))
+            for key, each in found[:limit]
+            if (last := each.last)
+        ]
+        following = write_cursor(shown[-1].id) if len(found) > limit else None
+        page = TrashPage(days=self._service.access.snapshot.lists.trash_days, repositories=shown, next=following)
+        return answer(page, headers=link_next(request, cursor=following, limit=limit) if following else None)
+
+    async def configure(self, request: Request) -> Response:
+        """Set how long repositories are kept that are deleted from now on."""
+        days = (await self._read(request, _Settings)).days
+        await self._service.names.set_trash_days(days, by=by(request))
+        return answer(TrashSettings(days=days))
+
+    async def undelete(self, request: Request, name: Name) -> Response:
+        """Bring a repository back from the trash, with its settings. The path has its id."""
+        to = (await self._read(request, _Undelete)).to
+        new = None if to is msgspec.UNSET else RepositoryName.new(to)
+        return self._answer(request, name, await self._service.names.undelete(name.key, new, by=by(request)))
+
+    async def purge(self, request: Request, name: Name) -> Response:
+        """Erase a repository in the trash. This cannot be undone. The path has its id."""
+        return self._answer(request, name, await self._service.names.purge(name.key, by=by(request)))
+
+    async def _read(self, request: Request, shape: type[T]) -> T:
+        check_media_type(request)
+        body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
+        return decode_json(body, shape)
+
+    def _answer(self, request: Request, name: RepositoryName, outcome: Outcome | None) -> Response:
+        note(request, outcome)
+        if outcome and outcome.kind is OutcomeKind.UNKNOWN:
+            return unsettled(name, outcome)
+        if outcome and outcome.kind is not OutcomeKind.COMMITTED:
+            raise_aborted(outcome)
+        shown, txn = self._service.access.snapshot.lists.name_of(name.key), outcome.txn if outcome else ""
+        return answer(Named(repo_id=shown, id=name.key, changed=outcome is not None, transaction_id=txn))

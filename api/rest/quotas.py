@@ -1,0 +1,58 @@
+"""The usage and quota of a repository or an owner. ``PATCH /access`` sets quotas."""
+
+from typing import Annotated
+
+from fastapi import APIRouter, Depends, Path, Request, Response
+from pydantic import BaseModel, Field
+
+from api.authorization import by
+from api.rest.answers import answer
+from api.rest.openapi import READ_PROBLEMS, documented
+from api.rest.parameters import Name, only
+from api.rest.schemas.common import example
+from api.rest.tagged import TaggedRoute
+from node.access.rules import Right
+from node.ports.service import Consistency, Service
+from node.protocol.names import check_owner
+
+Owner = Annotated[str, Path(description="An account or a group.", examples=["alice"])]
+
+
+class Quota(BaseModel):
+    """How much a repository, or all repositories of an owner, store and may store."""
+
+    model_config = example({"name": "alice/project", "used_bytes": 48_211, "quota_bytes": 1_073_741_824})
+    name: str
+    used_bytes: int = Field(description="One copy of the packs, their indexes and the large files.")
+    quota_bytes: int | None = Field(description="null: no quota.")
+
+
+class QuotaRoutes:
+    """The application includes ``router``."""
+
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self.router = APIRouter(tags=["access"], route_class=TaggedRoute, dependencies=[Depends(only())])
+        responses = documented({200: Quota}, ("bad-name", "no-such-path", "repository-absent", *READ_PROBLEMS))
+        add = self.router.add_api_route
+        add(
+            "/repos/{owner}/{repo}/quota",
+            self.of_repository,
+            methods=["GET"],
+            operation_id="showRepositoryQuota",
+            responses=responses,
+        )
+        add("/-/quotas/{owner}", self.of_owner, methods=["GET"], operation_id="showOwnerQuota", responses=responses)
+
+    async def of_repository(self, name: Name) -> Response:
+        """The usage and quota of a repository. Its owner's quota applies too."""
+        await self._service.look(name, Consistency.LINEARIZABLE)
+        used, limit = await self._service.quotas.usage(name.key)
+        return answer(Quota(name=str(name), used_bytes=used, quota_bytes=limit))
+
+    async def of_owner(self, request: Request, owner: Owner) -> Response:
+        """The usage and quota of an account or a group, for that account or the group's members."""
+        name = check_owner(owner)
+        await self._service.access.require(by(request), Right.READ, name)
+        used, limit = await self._service.quotas.usage(name)
+        return answer(Quota(name=name, used_bytes=used, quota_bytes=limit))

@@ -1,0 +1,72 @@
+"""The list of nodes."""
+
+from datetime import datetime
+from typing import Literal
+
+from pydantic import BaseModel, Field
+
+from api.rest.schemas.common import TIME, example
+from node.access.nodes import NodeStanding
+
+_NODE = {
+    "node_id": "node-1",
+    "url": "https://git1.example.org",
+    "public_keys": ["11qYAYKxCrfVS/7TyWQHOg7hcvPapiMlrwIaaPcHURo="],
+    "state": "active",
+    "zone": "a",
+    "weight": 1.0,
+    "reachable": True,
+    "free_bytes": 412316860416,
+    "repositories": 7512,
+    "incoming": 0,
+    "outgoing": 0,
+    "problem": "",
+}
+
+
+class ListedNode(BaseModel):
+    """One member. What only the node itself knows is null if it is unreachable, or has not counted yet."""
+
+    model_config = example(_NODE)
+    node_id: str
+    url: str
+    public_keys: list[str]
+    state: NodeStanding = Field(description="Repositories are placed on active nodes only.")
+    zone: str
+    weight: float
+    reachable: bool
+    free_bytes: int | None
+    repositories: int | None = Field(description="How many it votes on.")
+    incoming: int = Field(description="Repositories that have yet to move to it.")
+    outgoing: int | None = Field(description="Repositories that have yet to leave it.")
+    problem: str = Field(description="Why it cannot take repositories; empty if it can.")
+
+
+class ListedNodes(BaseModel):
+    """The members, and the progress of moves."""
+
+    model_config = example(
+        {"version": 4, "replicas": 3, "nodes": [_NODE], "invited": [], "under_replicated": 0, "settled": True}
+    )
+    version: int = Field(description="Counts the changes of the list. 0: the members setting still applies.")
+    replicas: int | Literal["all"]
+    nodes: list[ListedNode]
+    invited: list[str] = Field(description="Names with an unused invitation.")
+    under_replicated: int = Field(description="Repositories with too few copies.")
+    settled: bool = Field(description="Whether no reachable node has anything left to move.")
+
+
+class NodeInvitation(BaseModel):
+    """A secret that lets one machine join. It is shown only once."""
+
+    model_config = example({"node_id": "node-4", "invitation": "gqi_lKZub2RlLTS4aHR0cHM6", "expires_at": TIME})
+    node_id: str
+    invitation: str
+    expires_at: datetime
+
+
+class NodeWelcome(BaseModel):
+    """The cluster's settings and shared keys, signed and encrypted to the new node's key."""
+
+    model_config = example({"sealed": "c2VhbGVk"})
+    sealed: str

@@ -1,0 +1,65 @@
+"""``GET /repos/{owner}/{repo}/voters``: which nodes store a repository. Any node answers it itself."""
+
+from fastapi import APIRouter, Depends, Response
+from pydantic import BaseModel, Field
+
+from api.rest.answers import answer
+from api.rest.openapi import READ_PROBLEMS, documented
+from api.rest.parameters import Name, only
+from api.rest.schemas.common import example
+from api.rest.tagged import TaggedRoute
+from node.ports.service import Service
+
+
+class Voters(BaseModel):
+    """Where a repository is stored."""
+
+    model_config = example(
+        {
+            "repo_id": "alice/project",
+            "id": "alice/project",
+            "voters": ["node-1", "node-2", "node-3"],
+            "target": ["node-1", "node-3", "node-4"],
+            "unreachable": [],
+            "handovers": 0,
+            "version": 42,
+        }
+    )
+    repo_id: str = Field(description="Its present name.")
+    id: str = Field(description="Its permanent ID, as in logs and certificates.")
+    voters: list[str]
+    target: list[str] = Field(description="The voters that placement wants. They differ while the repository is moving.")
+    unreachable: list[str] = Field(description="The voters that this node suspects.")
+    handovers: int = Field(description="How often its voters have changed.")
+    version: int
+
+
+class VoterRoutes:
+    """The route; ``router`` is what the application includes."""
+
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
+        self.router.add_api_route(
+            "/repos/{owner}/{repo}/voters",
+            self.show,
+            methods=["GET"],
+            operation_id="showVoters",
+            dependencies=[Depends(only())],
+            responses=documented({200: Voters}, ("bad-name", "repository-absent", *READ_PROBLEMS)),
+        )
+
+    async def show(self, name: Name) -> Response:
+        """The nodes that store the repository and vote on it, and those that it is moving to."""
+        location, target = await self._service.where(name)
+        voters = location.voters.nodes
+        shown = Voters(
+            repo_id=location.name,
+            id=location.repository,
+            voters=list(voters),
+            target=list(target),
+            unreachable=[peer.node for peer in self._service.state().peers if peer.node in voters and peer.state != "alive"],
+            handovers=location.voters.number,
+            version=location.position.version,
+        )
+        return answer(shown)

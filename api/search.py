@@ -1,0 +1,99 @@
+"""``/repos/{owner}/{repo}/search``: ``git grep``, run by the workers of the web UI within their limits."""
+
+from typing import Annotated
+
+from fastapi import APIRouter, Depends, Query, Request, Response
+from pydantic import BaseModel, Field
+
+from api.authorization import client_of
+from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER
+from api.problems import problem
+from api.rest.answers import answer, read_headers
+from api.rest.openapi import FRESHNESS_PROBLEMS, documented
+from api.rest.parameters import Fresh, Limit, Name, only
+from api.rest.schemas.common import example
+from api.rest.tagged import TaggedRoute
+from api.web.contents import QUERY_LENGTH_MAX
+from api.web.revisions import rev_of
+from node.pages.jobs import Job
+from node.pages.links import PATH_LENGTH_MAX
+from node.pages.workers import Workers
+from node.ports.errors import FetchBroke
+from node.ports.service import Service
+
+_ONE_LINE = r"^[^\x00\n]*$"
+
+Text = Annotated[str, Query(min_length=1, max_length=QUERY_LENGTH_MAX, pattern=_ONE_LINE, description="The text to find.")]
+Revision = Annotated[str, Query(max_length=1024, description="A branch, tag or commit.")]
+Below = Annotated[str, Query(max_length=PATH_LENGTH_MAX, pattern=_ONE_LINE, description="Only this file or directory.")]
+Regex = Annotated[bool, Query(description="q is a POSIX extended regular expression.")]
+IgnoreCase = Annotated[bool, Query(description="Match upper and lower case alike.")]
+
+_MATCH = {"path": "src/pkt.py", "line": 12, "text": "def pkt(payload):"}
+
+
+class SearchMatch(BaseModel):
+    """A matching line."""
+
+    model_config = example(_MATCH)
+    path: str
+    line: int = Field(description="Counted from 1.")
+    text: str = Field(description="The line, or its first 500 characters.")
+
+
+class SearchResult(BaseModel):
+    """Matching lines of text files, by path."""
+
+    model_config = example({"commit": "9f3c" * 10, "matches": [_MATCH], "complete": True})
+    commit: str = Field(description="The commit that was searched.")
+    matches: list[SearchMatch]
+    complete: bool = Field(description="False: a limit on matches, bytes or time ended the search.")
+
+
+class SearchRoutes:
+    """The application includes ``router``."""
+
+    def __init__(self, service: Service, workers: Workers | None) -> None:
+        self._service = service
+        self._workers = workers
+        self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
+        self.router.add_api_route(
+            "/repos/{owner}/{repo}/search",
+            self.search,
+            methods=["GET"],
+            operation_id="searchText",
+            dependencies=[Depends(only("q", "rev", "path", "regex", "ignore_case", "limit"))],
+            responses=documented(
+                {200: SearchResult},
+                ("bad-name", "repository-absent", "no-such-path", *FRESHNESS_PROBLEMS),
+                headers={200: (VERSION_HEADER, DIGEST_HEADER, CONSISTENCY_HEADER)},
+            ),
+        )
+
+    async def search(
+        self,
+        request: Request,
+        name: Name,
+        fresh: Fresh,
+        q: Text,
+        rev: Revision = "HEAD",
+        path: Below = "",
+        regex: Regex = False,
+        ignore_case: IgnoreCase = False,
+        limit: Limit = 100,
+    ) -> Response:
+        """Find lines in the text files of one revision."""
+        if self._workers is None:
+            raise problem("no-such-path", "This node does not serve the contents of repositories.")
+        contents, client = self._service.contents, client_of(self._service.access, request.state.who, request.scope)
+        register = await self._service.read(name, fresh.consistency, fresh.at_least, client=client)
+        folder, at = await contents.folder(register), rev_of(register, rev)
+        place = str(folder.path), register.name, folder.copy, at.word, at.oid, path.strip("/")
+        made = await self._workers.make(Job("grep", *place, query=q, regex=regex, ignore_case=ignore_case, lines=limit), client)
+        await contents.check(register)
+        if made.unreadable:
+            contents.doubt(register, made.unreadable)
+            raise FetchBroke(made.unreadable)
+        if made.status != 200:
+            raise problem("no-such-path" if made.status == 404 else "invalid-request", made.title)
+        return answer(SearchResult.model_validate_json(made.html), headers=read_headers(register, fresh.consistency))

@@ -1,0 +1,181 @@
+"""Forwards an SSH command to a voter, over one full-duplex HTTP request.
+
+This node has verified the client's key, and signs its fingerprint. The voter checks the key's rights and runs the command as
+if the client had connected to it. Both bodies are pkt-lines whose first byte gives their kind.
+"""
+
+import asyncio
+import json
+import socket
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import closing, suppress
+from http import HTTPStatus
+
+import msgspec
+from starlette.requests import ClientDisconnect, Request
+from starlette.types import Receive, Scope, Send
+
+from api.forwarding.upstream import SIGNATURE_HEADER, Outgoing, Upstream, VoterLost
+from api.git.exchange import ClientStalled
+from api.git.pkt import PktParser, pkt
+from api.problems import problem
+from api.ssh.call import Failed, SshContext
+from api.ssh.channel import DELIVERY_S, Channel
+from node.access.rules import Credential
+from node.ports.errors import ReadUnavailable
+from node.ports.routing import Elsewhere, require_local
+from node.protocol.ids import RepoId
+from node.ssh import ipc
+
+DATA, END, PADDING = b"\x01", b"\x02", b"\x03"
+"""``END`` closes the command's input, or carries its exit status."""
+DATA_BYTES_MAX = 32 * 1024
+PADDING_BYTES, PADDING_S = 1024, 5.0
+"""A client may be silent for hours (S6), but the voter's server drops a request body that stalls."""
+_UNLIMITED = 2**62
+"""The command limits its own input."""
+
+Execute = Callable[[SshContext, ipc.Command, Credential, Channel], Awaitable[None]]
+
+
+class _Context(msgspec.Struct, frozen=True):
+    repository: RepoId
+    command: ipc.Command
+    key: str
+    address: str
+    client_url: str
+
+
+async def forward(ssh_context: SshContext, repository: RepoId, command: ipc.Command, by: Credential, channel: Channel) -> None:
+    """Runs the command on a voter, and passes on its exit status. Raises ``Failed``."""
+    assert ssh_context.upstream is not None
+    pushes, spoke = command.line[4:].startswith("receive-pack"), False
+
+    async def body() -> AsyncIterator[bytes]:
+        nonlocal spoke
+        yield _frame(PADDING)
+        async for packet in _input(channel, min(PADDING_S, ssh_context.config.body_timeout_s / 3)):
+            spoke |= packet.startswith(DATA)
+            yield _frame(packet)
+
+    context = json.dumps(
+        msgspec.to_builtins(_Context(repository, command, by.key, channel.address, ssh_context.config.client_url))
+    )
+    ssh_context.requests += 1
+    try:
+        async with ssh_context.upstream.exchange(Outgoing(repository, "POST", "ssh?", context, pushes, body=body)) as response:
+            async for kind, data in _packets(response.content.iter_any()):
+                if kind == END:
+                    status = msgspec.json.decode(data, type=ipc.Exit)
+                    return channel.exit(status.code, status.errors)
+                await channel.write([data])
+            raise ConnectionError("the response has no exit status")
+    except VoterLost as lost:
+        raise Failed(lost.for_push(ssh_context.config.client_url) if pushes and spoke else f"{lost}; try again") from lost
+    except (ReadUnavailable, ClientStalled) as error:
+        raise Failed(str(error)) from error
+    finally:
+        ssh_context.requests -= 1
+
+
+async def _input(channel: Channel, padding_s: float) -> AsyncIterator[bytes]:
+    """Never ends: the voter notices by the connection that the client has gone."""
+    loop = asyncio.get_running_loop()
+    padding_at, ended = loop.time() + padding_s, False
+    while True:
+        if loop.time() >= padding_at:
+            padding_at = loop.time() + padding_s
+            yield PADDING + bytes(PADDING_BYTES)
+        elif ended:
+            await asyncio.sleep(padding_at - loop.time())
+        elif (data := await channel.poll(DATA_BYTES_MAX, padding_at)) is not None:
+            ended = not data
+            yield END if ended else DATA + data
+
+
+async def _packets(pieces: AsyncIterator[bytes]) -> AsyncIterator[tuple[bytes, bytes]]:
+    parser = PktParser(_UNLIMITED)
+    async for piece in pieces:
+        parser.feed(piece)
+        while isinstance(packet := parser.take(), bytes):
+            if not packet.startswith(PADDING):
+                yield packet[:1], packet[1:]
+
+
+class ForwardedCommands:
+    """The voter's side, an ASGI application. It takes the place of a connection's process."""
+
+    def __init__(self, ssh_context: SshContext, upstream: Upstream, execute: Execute) -> None:
+        self._ssh_context = ssh_context
+        self._upstream = upstream
+        self._execute = execute
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        request, signed = self._upstream.accept(scope)
+        context = msgspec.json.decode(signed, type=_Context)
+        with request:
+            try:
+                await require_local(context.repository)
+            except Elsewhere:
+                raise problem("not-a-voter") from None
+            pieces = Request(scope, receive).stream()
+            first = await anext(pieces)  # sends 100 Continue, which must precede the response
+            headers = [(SIGNATURE_HEADER.encode(), b"accepted")]
+            await send({"type": "http.response.start", "status": HTTPStatus.OK, "headers": headers})
+            status = await self._run(context, _chain(first, pieces), send)
+            await send({"type": "http.response.body", "body": _frame(END + msgspec.json.encode(status)), "more_body": True})
+            with suppress(TimeoutError):  # the peer hangs up: closing while it sends could reset what it has not read yet
+                async with asyncio.timeout(DELIVERY_S):
+                    while (await receive())["type"] != "http.disconnect":
+                        pass
+
+    async def _run(self, context: _Context, pieces: AsyncIterator[bytes], send: Send) -> ipc.Word | None:
+        loop = asyncio.get_running_loop()
+        (data, their_data), (exits, their_exits) = socket.socketpair(), ipc.pair()
+        with data, exits, closing(Channel(their_data, their_exits, context.address, self._ssh_context.config)) as channel:
+            data.setblocking(False)
+            exits.setblocking(False)
+            async with asyncio.TaskGroup() as tasks:
+                channel.client_url = context.client_url
+                command = tasks.create_task(self._command(context, channel))
+                command.add_done_callback(lambda _: their_data.shutdown(socket.SHUT_RDWR))
+                channel.when_gone = command.cancel  # S10
+                feeding = tasks.create_task(_feed(pieces, data, exits))
+                while output := await loop.sock_recv(data, DATA_BYTES_MAX):
+                    await send({"type": "http.response.body", "body": _frame(DATA + output), "more_body": True})
+                    await asyncio.sleep(0)
+                feeding.cancel()
+            if command.cancelled():
+                raise ClientDisconnect
+            return ipc.hear(exits)[0]
+
+    async def _command(self, context: _Context, channel: Channel) -> None:
+        try:
+            await self._execute(self._ssh_context, context.command, Credential(key=context.key), channel)
+        except Failed as failed:
+            channel.exit(1, f"ERROR: {failed}")
+        except Elsewhere:
+            channel.exit(1, "ERROR: the repository was renamed meanwhile; try again")
+
+
+async def _feed(pieces: AsyncIterator[bytes], data: socket.socket, exits: socket.socket) -> None:
+    with suppress(ClientDisconnect):
+        async for kind, piece in _packets(pieces):
+            with suppress(ConnectionError):  # the command has ended
+                if kind == END:
+                    data.shutdown(socket.SHUT_WR)
+                else:
+                    await asyncio.get_running_loop().sock_sendall(data, piece)
+    data.shutdown(socket.SHUT_WR)
+    exits.shutdown(socket.SHUT_WR)
+
+
+async def _chain(first: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    yield first
+    async for piece in rest:
+        yield piece
+
+
+def _frame(packet: bytes) -> bytes:
+    """The parser drops one trailing newline."""
+    return pkt(packet + b"\n")

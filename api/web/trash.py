@@ -1,0 +1,41 @@
+"""Deleted repositories that the viewer may undelete. Erasing one is left to the command line."""
+
+from starlette.responses import Response
+
+from api.rest.schemas.common import at
+from api.web import forms
+from api.web.forms import ROWS_MAX, NotDone, Typed
+from api.web.page_request import Page, PageRequest
+from node.ports.errors import RepositoryAbsent
+from node.protocol.names import RepositoryName, check_repo_id
+
+
+async def show(req: PageRequest, typed: Typed | None = None) -> Page:
+    typed, rows = typed or Typed(), await req.service.names.trash(req.by, req.query("after"), ROWS_MAX + 1)
+    return req.page(
+        "trash.html",
+        "Trash",
+        status=typed.status,
+        typed=typed,
+        rows=rows[:ROWS_MAX],
+        more=len(rows) > ROWS_MAX,
+        days=req.service.access.snapshot.lists.trash_days,
+        at=at,
+    )
+
+
+async def undelete(req: PageRequest) -> Page | Response:
+    """It brings back grants and tokens, so it asks for the token again."""
+    fields = await req.form()
+    try:
+        with forms.refusals(req):
+            repository, name = check_repo_id(fields.get("id", "")), RepositoryName.new(fields.get("name", "").strip())
+            said = "Its settings come back too. Grants, tokens, deploy keys and CI jobs do so only under the same owner."
+            if asked := forms.question(req, fields, f"Undelete {name}", said, opens=True, back=f"{req.root}/-/trash"):
+                return asked
+            forms.check(req, await req.service.names.undelete(repository, name, by=req.by))
+    except NotDone as why:
+        return await show(req, Typed(fields, why))
+    except RepositoryAbsent:
+        return await show(req, Typed(fields, NotDone("Not done: it is no longer in the trash.", 404)))
+    return forms.onward(f"{req.root}/{name}")

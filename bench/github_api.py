@@ -1,0 +1,169 @@
+"""GitHub's API on three nodes beside one Gitea, request by request: ``python -m bench.github_api --gitea PATH``.
+
+Both get the same repository, a token and one connection. No read is repeated, so neither answers from a cache of responses.
+Gitea has SQLite and its default settings. It refuses to run as root, so root starts it as ``nobody``.
+"""
+
+import argparse
+import os
+import shutil
+import statistics
+import subprocess
+import tempfile
+import time
+from collections import defaultdict
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import psutil
+import urllib3
+
+from bench.lab import lab, machine, tell, wait
+from node.command.client import request
+from node.command.local import processes
+from tests.cluster.harness import free_port_range, git
+from tests.kit.github import file
+
+WARM_UP, FOLDERS, COMMITS = 3, 50, 1000
+
+GITEA_INI = """
+[server]
+HTTP_ADDR = 127.0.0.1
+HTTP_PORT = {port}
+DISABLE_SSH = true
+OFFLINE_MODE = true
+[database]
+DB_TYPE = sqlite3
+[security]
+INSTALL_LOCK = true
+[cron.update_checker]
+ENABLED = false
+[log]
+LEVEL = Error
+"""
+
+
+class Server:
+    def __init__(self, url, prefix, token):
+        self.url, self.prefix, self.authorization = url, prefix, f"token {token}"
+        self.http = urllib3.PoolManager(headers={"Authorization": self.authorization}, retries=False, timeout=60)
+        self.ms = defaultdict(list)
+
+    def call(self, what, method, path, body=None):
+        began = time.perf_counter()
+        answer = self.http.request(method, self.url + self.prefix + path, json=body)
+        self.ms[what].append(1000 * (time.perf_counter() - began))
+        assert answer.status < 300, (path, answer.status, answer.data)
+        return answer.json()
+
+    def load(self, source):
+        self.call("", "POST", "/user/repos", {"name": source.name, "private": True})
+        header = f"http.extraHeader=Authorization: {self.authorization}"
+        git("-c", header, "push", f"{self.url}/bench/{source.name}.git", "main", cwd=source)
+
+
+@contextmanager
+def gitea(program):
+    with tempfile.TemporaryDirectory() as folder:
+        port, ini = free_port_range(1), Path(folder, "app.ini")
+        ini.write_text(GITEA_INI.format(port=port))
+        user = "nobody" if os.getuid() == 0 else None
+        for path in (folder, ini) if user else ():
+            shutil.chown(path, user)
+        command = [program, "--work-path", folder, "--config", str(ini)]
+        options = {"user": user, "cwd": folder, "env": {"HOME": folder, "PATH": os.environ["PATH"]}, "text": True}
+        subprocess.check_output([*command, "migrate"], **options)
+        account = "admin user create --username bench --email bench@example.org --random-password --must-change-password=false"
+        subprocess.check_output(command + account.split(), **options)
+        words = "admin user generate-access-token --username bench --scopes all --raw"
+        token = subprocess.check_output(command + words.split(), **options).split()[-1]
+        server = Server(f"http://127.0.0.1:{port}", "/api/v1", token)
+
+        def serves():
+            with suppress(urllib3.exceptions.HTTPError):
+                return server.call("", "GET", "/version")
+
+        with subprocess.Popen([*command, "web"], stdout=subprocess.DEVNULL, **options) as process:
+            try:
+                wait(serves, 60, "Gitea serves")
+                yield server
+            finally:
+                process.terminate()
+
+
+def path_of(number, folders=FOLDERS):
+    return f"src/package{number % folders}/module{number}.py"
+
+
+def repository(path, commits):
+    """``commits`` yields the files that each one writes."""
+    lines = []
+    for number, files in enumerate(commits):
+        lines.append(f"commit refs/heads/main\ncommitter Ada <ada@example.org> {1700000000 + number} +0000\ndata 4\nWork")
+        lines += (f"M 644 inline {name}\ndata {len(text)}\n{text}" for name, text in files.items())
+    git("init", "--bare", str(path), cwd=path.parent)
+    git("fast-import", cwd=path, stdin="\n".join(lines).encode())
+    return path
+
+
+def compare(servers, folder, rounds):
+    source = repository(folder / "app", ({path_of(n): f"value = {n}\n" * 150} for n in range(COMMITS)))
+    for server in servers:
+        server.load(source)
+    time.sleep(3)  # Gitea registers a push in the background
+    for number in range(WARM_UP + rounds):
+        path = f"/repos/bench/app/contents/{path_of(number)}"
+        for server in servers[:: 1 if number % 2 else -1]:
+            sha = server.call("read a file", "GET", path)["sha"]
+            assert len(server.call("list a folder", "GET", path.rpartition("/")[0])) == COMMITS // FOLDERS
+            query = "per_page=30&limit=30&stat=false&files=false&verification=false"  # Gitea's cheapest form
+            assert len(server.call("list 30 commits", "GET", f"/repos/bench/app/commits?{query}")) == 30
+            server.call("commit a file", "PUT", path, file(f"other = {number}\n" * 150, sha=sha))
+            time.sleep(0.3)  # for what the server does after its answer
+    return {what: [round(statistics.median(each.ms[what][WARM_UP:]), 1) for each in servers] for what in servers[0].ms if what}
+
+
+def large_tree(server, node, folder, count):
+    server.load(repository(folder / "large", [{path_of(n, 1000): str(n) for n in range(count)}]))
+    shown = server.call("tree", "GET", "/repos/bench/large/git/trees/main?recursive=1")
+    assert sum(each["type"] == "blob" for each in shown["tree"]) == count
+    server.call("", "PUT", "/repos/bench/large/contents/src/package1/new", file())
+    workers = [each.pid for each in psutil.Process(node).children() if "python" in each.name()]
+    return {
+        "files": count,
+        "ms": round(server.ms["tree"][0]),
+        "node_mib": peak_mib(node),
+        "worker_mib": max(map(peak_mib, workers)),
+    }
+
+
+def peak_mib(pid):
+    return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) // 1024
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--gitea", default="gitea", help="the program")
+    parser.add_argument("--broker", default="direct")
+    parser.add_argument("--rounds", type=int, default=40)
+    parser.add_argument("--files", type=int, default=100_000, help="of the large tree")
+    parser.add_argument("--json", action="store_true")
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory() as folder, lab(options.broker, access="tokens") as cluster:
+        url = cluster.node(1).url
+        assert request(url, "PATCH", "/access", body={"bench": {"kind": "user"}}).ok
+        token = request(url, "POST", "/tokens", body={"for": "bench", "name": "bench", "may": "all"}).body["token"]
+        ours = Server(url, "/api/v3", token)
+        with gitea(options.gitea) as theirs:
+            version = theirs.call("", "GET", "/version")["version"]
+            medians = compare([ours, theirs], Path(folder), options.rounds)
+        tree = large_tree(ours, processes.running(cluster.node(1)).pid, Path(folder), options.files)
+    lines = [f"{what:16} {a:7} ms   Gitea {version} {b:7} ms   ratio {a / b:.2f}" for what, (a, b) in medians.items()]
+    lines.append(
+        "a tree of {files:,} files: {ms} ms; peak of the node {node_mib} MiB, of its worker {worker_mib} MiB".format(**tree)
+    )
+    tell({"median_ms": medians, "gitea": version, "tree": tree, **machine()}, options.json, "\n".join(lines))
+
+
+if __name__ == "__main__":
+    main()

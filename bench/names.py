@@ -1,0 +1,84 @@
+"""Creating, renaming and starting with a long list of repositories, on three nodes.
+
+Entries are written straight into the journals of the stopped nodes. They have no journal rows or folders of their own, so this
+measures the list alone; ``bench.growth`` measures those. A start ends when the node has served a repository by its name.
+"""
+
+import argparse
+import asyncio
+import statistics
+import time
+from collections.abc import Callable
+
+from bench.growth.idle import process_of
+from bench.growth.idlers import SEED, list_idlers, seed
+from bench.lab import Lab, lab, machine, tell, wait
+from node.command.client import request
+from node.command.local import processes
+from node.config import Config
+
+TIMEOUT_S = 300.0
+
+
+def measure(cluster: Lab, size: int, rounds: int) -> dict[str, float]:
+    def rename(n: int) -> None:
+        answer = request(cluster.node(1).url, "POST", f"/repos/s{size}/r{n}/rename", body={"to": f"s{size}/renamed-{n}"})
+        assert answer.status == 200, answer
+
+    _settle(cluster)
+    processes.stop(cluster.nodes[:1], TIMEOUT_S)
+    started_at = cluster.start(1)
+    start_s = wait(lambda: cluster.local(1, f"/repos/{SEED}"), TIMEOUT_S, "node-1 serves") - started_at
+    figures = {"start_s": start_s, "start_cpu_s": _cpu_s(cluster)}
+    _settle(cluster)
+    figures |= _timed(cluster, "create", lambda n: cluster.create(f"s{size}/r{n}"), rounds)
+    figures |= _timed(cluster, "rename", rename, rounds)
+    figures["memory_mb"] = process_of(cluster, 1).memory_info().rss / 1e6
+    return {name: round(value, 1) for name, value in figures.items()}
+
+
+def _timed(cluster: Lab, what: str, work: Callable[[int], object], rounds: int) -> dict[str, float]:
+    """The median time, and the mean CPU time of the node that takes the requests."""
+    times, before_s = [], _cpu_s(cluster)
+    for n in range(rounds):
+        began_at = time.monotonic()
+        work(n)
+        times.append(time.monotonic() - began_at)
+    return {f"{what}_ms": 1000 * statistics.median(times), f"{what}_cpu_ms": 1000 * (_cpu_s(cluster) - before_s) / rounds}
+
+
+def _cpu_s(cluster: Lab) -> float:
+    return float(sum(process_of(cluster, 1).cpu_times()[:4]))
+
+
+def _settle(cluster: Lab) -> None:
+    """Until all nodes have the newest list, and have had time to sync it."""
+    cluster.wait_well(TIMEOUT_S)
+    wait(
+        lambda: all(request(node.url, "GET", "/-/trash", timeout_s=TIMEOUT_S).ok for node in cluster.nodes), TIMEOUT_S, "lists"
+    )
+    time.sleep(3)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--sizes", type=int, nargs="+", default=[0, 10_000, 100_000])
+    parser.add_argument("--rounds", type=int, default=200)
+    parser.add_argument("--json", action="store_true")
+    options, made = parser.parse_args(), 0
+    with lab() as cluster:
+        seed(cluster)
+        for size in sorted(options.sizes):
+            if size > made:
+                _settle(cluster)
+                processes.stop(cluster.nodes, TIMEOUT_S)
+                for node in cluster.nodes:
+                    asyncio.run(list_idlers(Config.from_file(node.config), range(made, size)))
+                for node in cluster.nodes:
+                    processes.start(node)
+            made, figures = size, {"repositories": size, **measure(cluster, size, options.rounds), **machine()}
+            tell(figures, options.json, ", ".join(f"{name} {value}" for name, value in figures.items()))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,246 @@
+"""``python -m bench.placement [PART…]``: what more nodes than copies cost. Prints one line of JSON for each result.
+
+    size      messages and disk space for each push, on 3, 6 and 12 nodes
+    forward   a push through a node without a copy, and that node's memory while it forwards a large file
+    grow      the share of copies that a new node takes, and pushes meanwhile
+    zones     pushes while one of three zones is off
+
+All nodes share this machine's processors, so work on one node also slows the others.
+"""
+
+import argparse
+import json
+import os
+import re
+import signal
+import sys
+import time
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from hashlib import sha256
+from itertools import cycle, repeat
+from pathlib import Path
+from statistics import median
+
+from bench.lab import Lab, lab, machine, wait
+from node.command import nodes
+from node.command.client import get
+from node.command.drill.push import ZERO, Fate, Pushed, commit
+from node.command.local import processes
+from node.command.local.up import UpOptions, up
+from node.command.output import Output
+from node.command.transfers import Connection
+from tests.cluster.harness import Work
+
+Results = Iterator[dict[str, object]]
+
+PATIENCE_S = 600.0
+PLACED_S = 3.0
+"""By then, the files of a push are written."""
+MIB = 1024**2
+
+
+def size(options: argparse.Namespace) -> Results:
+    """Each push goes to a voter. Heartbeats and the search for missed changes depend on time, so they are also given apart."""
+    for count in options.nodes:
+        with lab(nodes=count) as cluster:
+            voters = {name: voters_of(cluster, name)[0] for name in create(cluster, 12)}
+            settle(cluster)
+            for name, number in voters.items():
+                push(cluster, number, name)
+            time.sleep(PLACED_S)
+            stored, before, began_at = stored_bytes(cluster), counters(cluster), time.monotonic()
+            pushes = [push(cluster, number, name) for _ in range(options.pushes // 12) for name, number in voters.items()]
+            after, busy_s = counters(cluster), time.monotonic() - began_at
+            time.sleep(PLACED_S)
+            idle = counters(cluster)
+            time.sleep(PLACED_S)
+            idle_per_s = (counters(cluster) - idle)["requests"] / PLACED_S
+            used = after - before
+            yield {
+                "nodes": count,
+                "pushes": len(pushes),
+                "median_ms": median_ms(pushes),
+                "prepares_and_votes": round((used["prepares"] + used["votes"]) / len(pushes), 2),
+                "peer_requests": round(used["requests"] / len(pushes), 2),
+                "peer_requests_above_idle": round((used["requests"] - idle_per_s * busy_s) / len(pushes), 2),
+                "idle_requests_per_s": round(idle_per_s),
+                "repository_bytes": (stored_bytes(cluster) - stored) // len(pushes),
+            }
+
+
+def forward(options: argparse.Namespace) -> Results:
+    with lab(nodes=4) as cluster:
+        (name,) = create(cluster, 1)
+        (outsider,) = {1, 2, 3, 4} - set(voters_of(cluster, name))
+        shown = cluster.local(outsider, f"/transactions/{push(cluster, outsider, name).txn}")
+        ways = {"direct": number_of(shown["node_id"]), "forwarded": outsider}
+        work = Work.init(cluster.home.folder.with_name("work"))
+        seconds: dict[str, list[float]] = {way: [] for way in ways}
+        raw: dict[str, list[Pushed]] = {way: [] for way in ways}
+        for _ in range(options.pushes // 6):
+            for way, number in ways.items():
+                work.commit()
+                seconds[way].append(work.git("push", f"{cluster.node(number).url}/{name}.git", "main").seconds)
+                raw[way].append(push(cluster, number, name))
+        for client, (direct_ms, forwarded_ms) in {
+            "git push": [round(1000 * median(each), 2) for each in seconds.values()],
+            "one POST": [median_ms(each) for each in raw.values()],
+        }.items():
+            yield {
+                "client": client,
+                "direct_ms": direct_ms,
+                "forwarded_ms": forwarded_ms,
+                "ratio": round(forwarded_ms / direct_ms, 2),
+            }
+        before_mib = peak_mib(cluster, outsider)
+        yield {
+            **transfer(cluster.node(outsider).url, name, options.mib),
+            "before_mib": before_mib,
+            "peak_mib": peak_mib(cluster, outsider),
+        }
+
+
+def transfer(url: str, name: str, mib: int) -> dict[str, object]:
+    """Uploads a large file, and downloads it again."""
+    block, sent, received = os.urandom(MIB), sha256(), sha256()
+    for _ in range(mib):
+        sent.update(block)
+    path, began_at = f"/{name}.git/info/lfs/objects/{sent.hexdigest()}", time.monotonic()
+    with closing(Connection(url, PATIENCE_S)) as connection:
+        with connection.request("PUT", path, {"Content-Length": str(mib * MIB)}, repeat(block, mib)) as answer:
+            assert answer.status == 200, answer.read()
+        uploaded_at = time.monotonic()
+        with connection.request("GET", path, {}) as answer:
+            while piece := answer.read(MIB):
+                received.update(piece)
+    assert sent.digest() == received.digest()
+    return {"mib": mib, "upload_s": round(uploaded_at - began_at, 1), "download_s": round(time.monotonic() - uploaded_at, 1)}
+
+
+def grow(options: argparse.Namespace) -> Results:
+    with lab(nodes=5) as cluster:
+        before = {name: voters_of(cluster, name) for name in create(cluster, options.repositories)}
+        ways = cycle([(number, name) for name in list(before)[:20] for number in before[name][:1]])
+        calm, moving = [paced(cluster, *next(ways)) for _ in range(options.pushes // 6)], []
+        up(cluster.home, UpOptions(6), Output(as_json=True))
+        began_at = time.monotonic()
+        with ThreadPoolExecutor(1) as pool:
+            settling = pool.submit(settle, cluster)
+            while not (moving and settling.done()):
+                moving.append(paced(cluster, *next(ways)))
+            settling.result()
+        took_s = time.monotonic() - began_at
+        moved = sum(len({*voters_of(cluster, name)} - {*voters}) for name, voters in before.items())
+        time.sleep(PLACED_S)
+        yield {
+            "nodes": "5 to 6",
+            "repositories": len(before),
+            "moved_percent": round(100 * moved / (3 * len(before)), 1),
+            "ideal_percent": round(100 / 6, 1),
+            "moving_s": round(took_s, 1),
+            "median_ms": {"before": median_ms(calm), "meanwhile": median_ms(moving)},
+            "copies": [len(list(node.data.glob("bench/*.git"))) for node in cluster.home.load().nodes],
+        }
+
+
+def zones(options: argparse.Namespace) -> Results:
+    with lab(nodes=6) as cluster:
+        for node, zone in zip(cluster.nodes, "aabbcc", strict=True):
+            nodes.update(cluster.node(1).url, node.id, {"zone": zone})
+        settle(cluster)
+        ways = [(number, name) for name in create(cluster, 20) for number in (1, 2, 3, 4)]
+        before = [push(cluster, *way) for way in ways]
+        cluster.kill(5)
+        cluster.kill(6)
+        after = [push(cluster, *way) for way in ways]
+        yield {
+            "acknowledged": len(after),
+            "median_ms": {"before": median_ms(before), "after": median_ms(after)},
+            "slowest_ms": round(1000 * max(each.took_s for each in after)),
+        }
+
+
+def create(cluster: Lab, count: int) -> list[str]:
+    with ThreadPoolExecutor(8) as pool:
+        return list(pool.map(cluster.create, (f"bench/r{number}" for number in range(count))))
+
+
+def push(cluster: Lab, number: int, name: str) -> Pushed:
+    """Fails unless it is acknowledged."""
+    word = os.urandom(8).hex()
+    with closing(cluster.client(number, name)) as client:
+        pushed = client.push(f"refs/heads/{word}", ZERO, *commit(ZERO, word))
+    assert pushed.fate is Fate.ACKNOWLEDGED, pushed
+    return pushed
+
+
+def paced(cluster: Lab, number: int, name: str) -> Pushed:
+    time.sleep(0.05)
+    return push(cluster, number, name)
+
+
+def settle(cluster: Lab) -> None:
+    wait(lambda: nodes.survey(cluster.node(1).url)["settled"], PATIENCE_S, "nothing is left to move", 1.0)
+
+
+def voters_of(cluster: Lab, name: str) -> list[int]:
+    return [number_of(node) for node in get(cluster.node(1).url, f"/repos/{name}/voters").body["voters"]]
+
+
+def number_of(node: str) -> int:
+    return int(node.removeprefix("node-"))
+
+
+def median_ms(pushes: Sequence[Pushed]) -> float:
+    return round(1000 * median(each.took_s for each in pushes), 2)
+
+
+def counters(cluster: Lab) -> Counter[str]:
+    """Summed over all nodes."""
+    series = {"prepares": "asked_total", "votes": "votes_total", "requests": 'requests_total{route="peer"'}
+    found = Counter[str]()
+    for node in cluster.nodes:
+        with (
+            closing(Connection(f"http://127.0.0.1:{node.metrics_port}", 10)) as port,
+            port.request("GET", "/metrics", {}) as got,
+        ):
+            text = got.read().decode()
+        for name, start in series.items():
+            found[name] += round(sum(map(float, re.findall(rf"^gitquorum_{re.escape(start)}.* (\S+)$", text, re.MULTILINE))))
+    return found
+
+
+def stored_bytes(cluster: Lab) -> int:
+    return sum(path.stat().st_size for node in cluster.nodes for path in (node.data / "bench").rglob("*") if path.is_file())
+
+
+def peak_mib(cluster: Lab, number: int) -> int:
+    process = processes.running(cluster.node(number))
+    assert process is not None
+    return int(Path(f"/proc/{process.pid}/status").read_text().partition("VmHWM:")[2].split()[0]) // 1024
+
+
+def main() -> None:
+    parts = {part.__name__: part for part in (size, forward, grow, zones)}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("parts", nargs="*", metavar="PART")
+    parser.add_argument("--nodes", type=int, nargs="+", default=[3, 6, 12])
+    parser.add_argument("--pushes", type=int, default=600)
+    parser.add_argument("--repositories", type=int, default=1000)
+    parser.add_argument("--mib", type=int, default=1024, help="size of the forwarded file")
+    options = parser.parse_args()
+    if unknown := set(options.parts) - parts.keys():
+        parser.error(f"no such part: {min(unknown)}")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    os.environ["GITQUORUM_JOIN_PACKS"] = "0"  # repacks would be counted as the pushes' messages and bytes
+    for name in options.parts or parts:
+        for result in parts[name](options):
+            sys.stdout.write(json.dumps({"part": name, **result, **machine()}) + "\n")
+            sys.stdout.flush()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,112 @@
+{{- $pods := int .Values.replicaCount | default (len .Values.publicKeys) }}
+{{- if or (not (int .Values.founders)) (gt $pods (len .Values.publicKeys)) }}
+{{- fail (printf "every pod needs a key; run: gitquorum init --helm %s/%s --nodes %d" .Release.Namespace .Release.Name ($pods | default 3)) }}
+{{- end }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "gitquorum.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ .Release.Name }}-nodes
+  replicas: {{ $pods }}
+  # A new cluster waits until all of its founders run. Updates still restart one pod at a time.
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  selector:
+    matchLabels: {{- include "gitquorum.labels" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "gitquorum.labels" . | nindent 8 }}
+        {{- if eq .Values.mesh "istio" }}
+        sidecar.istio.io/inject: "true"
+        {{- end }}
+      annotations:
+        checksum/config: {{ include "gitquorum.config" (dict "root" . "ordinal" 0) | sha256sum }}
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "3101"
+        {{- if eq .Values.mesh "linkerd" }}
+        linkerd.io/inject: enabled
+        config.linkerd.io/opaque-ports: "3021"
+        config.linkerd.io/default-inbound-policy: all-authenticated
+        {{- end }}
+    spec:
+      # A Service named gitquorum would otherwise set GITQUORUM_PORT.
+      enableServiceLinks: false
+      automountServiceAccountToken: {{ ne .Values.mesh "none" }}
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        {{- range $key, $rule := dict "topology.kubernetes.io/zone" .Values.zoneSpread "kubernetes.io/hostname" "DoNotSchedule" }}
+        - topologyKey: {{ $key }}
+          maxSkew: 1
+          whenUnsatisfiable: {{ $rule }}
+          labelSelector:
+            matchLabels: {{- include "gitquorum.labels" $ | nindent 14 }}
+        {{- end }}
+      initContainers:
+        # A node refuses keys that its group can read, and must not see the keys of other nodes.
+        - name: keys
+          {{- include "gitquorum.container" . | nindent 10 }}
+          command:
+            - sh
+            - -ec
+            - |
+              install -m 600 "/mnt/config/$POD.toml" /etc/gitquorum/node.toml
+              cd /mnt/keys
+              install -m 600 "$POD.pem" /etc/gitquorum/key.pem
+              install -m 600 hook.key ssh.key ca.pem cert.pem tls.pem /etc/gitquorum/
+          env:
+            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+          volumeMounts:
+            - {name: config, mountPath: /mnt/config}
+            - {name: keys, mountPath: /mnt/keys}
+            - {name: home, mountPath: /etc/gitquorum}
+      containers:
+        - name: gitquorum
+          {{- include "gitquorum.container" . | nindent 10 }}
+          env:
+            # Not the volume's root, which may contain lost+found.
+            - {name: GITQUORUM_DATA_DIR, value: /data/node}
+            {{- with .Values.rabbitmq.existingSecret }}
+            - {name: GITQUORUM_AMQP_URL, valueFrom: {secretKeyRef: {name: {{ quote . }}, key: url}}}
+            {{- end }}
+            {{- range .Values.extraEnv }}
+            - {{ toJson . }}
+            {{- end }}
+          ports:
+            - {name: http, containerPort: 3001}
+            - {name: ssh, containerPort: 3021}
+            - {name: metrics, containerPort: 3101}
+          # Migrating a large journal, or checking it after a crash, takes minutes.
+          startupProbe: {httpGet: {path: /livez, port: metrics}, periodSeconds: 5, failureThreshold: 720}
+          livenessProbe: {httpGet: {path: /livez, port: metrics}, timeoutSeconds: 5, failureThreshold: 6}
+          readinessProbe: {httpGet: {path: /readyz, port: metrics}, periodSeconds: 2, timeoutSeconds: 2}
+          lifecycle:
+            # Keeps serving until the Service has stopped sending connections.
+            preStop: {exec: {command: [sleep, "5"]}}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: home, mountPath: /etc/gitquorum, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - {name: config, configMap: {name: {{ .Release.Name }}}}
+        - {name: keys, secret: {secretName: {{ .Values.existingSecret | default (printf "%s-keys" .Release.Name) }}}}
+        - {name: home, emptyDir: {medium: Memory}}
+        - {name: tmp, emptyDir: {}}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources: {requests: {storage: {{ .Values.persistence.size }}}}

@@ -1,0 +1,53 @@
+# gitquorum init --helm generates these four values (docs/kubernetes.md).
+cluster: gitquorum
+# One public key per pod, in order.
+publicKeys: []
+# The number of pods that founded the cluster. Never change it.
+founders: 0
+# The URL that clients use. Empty: the Service's.
+publicUrl: ""
+
+# The number of pods. 0: one per public key. Drain and remove a node before you lower it.
+replicaCount: 0
+# The Secret with the keys. Empty: RELEASE-keys.
+existingSecret: ""
+
+image:
+  repository: gitquorum
+  # Empty: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+persistence:
+  size: 100Gi
+  storageClass: ""
+
+service:
+  type: ClusterIP
+  annotations: {}
+  sshPort: 22
+
+rabbitmq:
+  # A Secret whose key "url" holds the amqps:// URL of an existing broker. Empty: nodes use HTTP.
+  existingSecret: ""
+  queueType: classic
+
+# none, istio or linkerd. With a mesh, nodes speak plain HTTP and its proxies encrypt.
+mesh: none
+
+# DoNotSchedule requires a zone label on every Kubernetes node.
+zoneSpread: ScheduleAnyway
+
+resources:
+  requests:
+    cpu: 500m
+    memory: 1Gi
+  limits:
+    memory: 4Gi
+nodeSelector: {}
+tolerations: []
+
+# Further lines for node.toml, and further environment variables (docs/reference.md).
+extraConfig: ""
+extraEnv: []

@@ -1,0 +1,147 @@
+"""The changes to the list of nodes, as pure functions. Each returns the new list, or raises and says what to do."""
+
+import re
+from collections.abc import Mapping
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from node.access.nodes import Invitation, NodeList, NodeRecord, NodeStanding
+from node.access.records import RecordRefused
+from node.protocol.ids import NodeId
+
+MEMBERS_MAX = 64
+"""Every pair of nodes exchanges heartbeats."""
+WEIGHT_MIN, WEIGHT_MAX = 0.01, 100.0
+ZONE_PATTERN = r"^[A-Za-z0-9._-]{0,63}$"
+ACTIVE_MIN = 3
+"""A drain leaves this many active nodes if ``replicas`` is ``all``."""
+
+Value = TypeVar("Value")
+
+
+class NodeChangeRefused(Exception):
+    """The change does not fit the state of the cluster. Nothing was changed."""
+
+
+class NodeAbsent(NodeChangeRefused):
+    """No member has this name."""
+
+
+def member(nodes: NodeList, node: NodeId) -> NodeRecord:
+    record = nodes.nodes.get(node)
+    if record is None or record.state == "removed":
+        raise NodeAbsent(f"{node} is not a member of this cluster; see: gitquorum node list")
+    return record
+
+
+def add(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
+    """Repeating it with the same address and key changes nothing."""
+    known = nodes.nodes.get(node)
+    if known is not None and (known.url, known.public_keys) == (record.url, record.public_keys):
+        return nodes
+    _check_new(nodes, node, record)
+    return _with(nodes, node, replace(record, state="joining"))
+
+
+def invite(nodes: NodeList, node: NodeId, invitation: Invitation, now_s: int) -> NodeList:
+    """Replaces an earlier invitation for that name, and drops the expired ones."""
+    _check_new(nodes, node, invitation.record)
+    valid = {name: each for name, each in nodes.invitations.items() if each.expires_at_s >= now_s}
+    return replace(nodes, invitations={**valid, node: invitation})
+
+
+def activate(nodes: NodeList, node: NodeId) -> NodeList:
+    """A joining or gone node has been reached."""
+    if node not in nodes.having("joining", "gone"):
+        return nodes
+    return replace(_in_state(nodes, node, "active"), invitations=_without(nodes.invitations, node))
+
+
+def mark_gone(nodes: NodeList, node: NodeId) -> NodeList:
+    """Only if other nodes can take its copies, and only one at a time: a failed switch must not fill the remaining disks."""
+    active = nodes.having("active")
+    if node not in active or nodes.having("gone") or nodes.replicas is None or len(active) <= nodes.replicas:
+        return nodes
+    return _in_state(nodes, node, "gone")
+
+
+def drain(nodes: NodeList, node: NodeId) -> NodeList:
+    state = member(nodes, node).state
+    if state == "joining":
+        raise NodeChangeRefused(f"{node} is still joining and stores nothing; to cancel that: gitquorum node remove {node}")
+    left, needed = len(nodes.having("active")) - 1, nodes.replicas or ACTIVE_MIN
+    if state == "active" and left < needed:
+        raise NodeChangeRefused(
+            f"draining {node} would leave too few active nodes ({left}) for {needed} replicas: add a node first, or lower the "
+            "number with: gitquorum node replicas N"
+        )
+    return _in_state(nodes, node, "draining")
+
+
+def stop_draining(nodes: NodeList, node: NodeId) -> NodeList:
+    if (state := member(nodes, node).state) not in ("active", "draining"):
+        raise NodeChangeRefused(f"{node} is {state}, not draining; it becomes active when the other nodes reach it")
+    return _in_state(nodes, node, "active")
+
+
+def remove(nodes: NodeList, node: NodeId) -> NodeList:
+    """The caller has checked that it votes on nothing. A node that never became active leaves no record."""
+    if node in nodes.invitations or node in nodes.having("joining"):
+        return replace(nodes, nodes=_without(nodes.nodes, node), invitations=_without(nodes.invitations, node))
+    if node in nodes.having("removed"):
+        return nodes
+    record = member(nodes, node)
+    if record.state == "active":
+        raise NodeChangeRefused(f"{node} is active; first run: gitquorum node drain {node} --watch")
+    return _with(nodes, node, NodeRecord("", (), (*record.retired_keys, *record.public_keys), "removed"))
+
+
+def update(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
+    """The state stays as it is."""
+    _check(nodes, node, record)
+    return _with(nodes, node, replace(record, state=member(nodes, node).state))
+
+
+def set_replicas(nodes: NodeList, replicas: int | None) -> NodeList:
+    """More replicas than nodes are allowed: each node then has a copy until the cluster grows."""
+    if replicas is not None and not 1 <= replicas <= MEMBERS_MAX:
+        raise RecordRefused(f"the number of replicas is between 1 and {MEMBERS_MAX}, or all")
+    return replace(nodes, replicas=replicas)
+
+
+def _check_new(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
+    if node in nodes.having("removed"):
+        raise NodeChangeRefused(f"{node} was removed, and history still refers to it: choose another name")
+    if node in nodes.nodes:
+        raise NodeChangeRefused(f"the name {node} is in use: choose another")
+    if len(nodes.nodes) - len(nodes.having("removed")) >= MEMBERS_MAX:
+        raise NodeChangeRefused(f"a cluster has at most {MEMBERS_MAX} nodes")
+    _check(nodes, node, record)
+
+
+def _check(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
+    if not re.fullmatch(ZONE_PATTERN, record.zone):
+        raise RecordRefused("a zone's name has up to 63 letters, digits, '.', '_' or '-'")
+    if not WEIGHT_MIN <= record.weight <= WEIGHT_MAX:
+        raise RecordRefused(f"a weight is between {WEIGHT_MIN:g} and {WEIGHT_MAX:g}")
+    keys = set(record.public_keys)
+    if keys.intersection(record.retired_keys):
+        raise NodeChangeRefused("this key is retired; make a new one with: gitquorum node-key FILE")
+    for name, other in _without(nodes.nodes, node).items():
+        if other.url == record.url:
+            raise NodeChangeRefused(f"{record.url} is the address of {name}")
+        if keys.intersection((*other.public_keys, *other.retired_keys)):
+            raise NodeChangeRefused(f"this key belongs to {name}; make a new one with: gitquorum node-key FILE")
+
+
+def _in_state(nodes: NodeList, node: NodeId, state: NodeStanding) -> NodeList:
+    return _with(nodes, node, replace(nodes.nodes[node], state=state))
+
+
+def _with(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
+    return replace(nodes, nodes={**nodes.nodes, node: record})
+
+
+def _without(values: Mapping[NodeId, Value], node: NodeId) -> dict[NodeId, Value]:
+    return {name: value for name, value in values.items() if name != node}

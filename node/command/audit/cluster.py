@@ -1,0 +1,53 @@
+"""What an audit says about the cluster itself: changes of its nodes and settings, and the repositories on other nodes."""
+
+import sqlite3
+from collections.abc import Iterator, Mapping
+
+from node.access.lists import CLUSTER_PREFIX, ENABLED, LIST_PREFIXES, Lists
+from node.access.nodes import NODES_KEY, decode_nodes
+from node.protocol.change import Change, RefUpdate
+from node.protocol.ids import ZERO_OID, Oid
+
+
+def list_updates(change: Change) -> Iterator[RefUpdate]:
+    return (update for request in change.requests for update in request.updates if update.ref.startswith(LIST_PREFIXES))
+
+
+def list_blobs(change: Change) -> set[Oid]:
+    return {oid for update in list_updates(change) for oid in (update.old, update.new)} - {ZERO_OID}
+
+
+def settings_changed(update: RefUpdate, blobs: Mapping[Oid, bytes]) -> Iterator[tuple[str, str]]:
+    """(what, how) for an update of a cluster record; nothing for other tags."""
+    if not update.ref.startswith(CLUSTER_PREFIX):
+        return
+    old, new = (_settings(update.ref.removeprefix(CLUSTER_PREFIX), blobs.get(oid)) for oid in (update.old, update.new))
+    yield from ((what, new.get(what, "none")) for what in sorted(old | new) if old.get(what) != new.get(what))
+
+
+def _settings(key: str, blob: bytes | None) -> dict[str, str]:
+    if blob is None or (key.startswith("lists/") and key != ENABLED):  # the steps of enabling the lists
+        return {}
+    if key != NODES_KEY:
+        return {f"cluster {key}": blob.decode(errors="replace")}
+    listed = decode_nodes(blob)
+    found = {f"node {node}": f"invited, {each.record.url}" for node, each in listed.invitations.items()}
+    for node, each in listed.nodes.items():
+        placement = (each.zone and f"zone {each.zone}", f"weight {each.weight:g}" if each.weight != 1 else "")
+        found[f"node {node}"] = ", ".join(filter(None, (each.state, each.url, *placement, *each.public_keys)))
+    return found | {"cluster replicas": str(listed.replicas or "all")}
+
+
+def elsewhere(db: sqlite3.Connection, lists: Lists) -> list[str]:
+    """The ids of the listed repositories, deleted ones included, whose history this journal lacks."""
+    stored = "SELECT 1 FROM registers WHERE repository = ? AND version > 0"
+    return sorted(key for key, entry in lists.entries.items() if entry.listing and not db.execute(stored, (key,)).fetchone())
+
+
+def bearers(lists: Lists, name: str) -> frozenset[str]:
+    """The ids of the repository that a name leads to, and of its predecessors."""
+    found, repository = set[str](), str(lists.id_of(name))
+    while repository and repository not in found:
+        found.add(repository)
+        repository = listing.follows if (listing := lists.get(repository)) else ""
+    return frozenset({name, *found})

@@ -1,0 +1,143 @@
+"""``gitquorum node …``"""
+
+import sys
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from node.command.client import first_alive
+from node.command.line.options import At, Json, NodeName, Yes, commands, confirm_on_terminal, home_of, url_of
+from node.command.output import CommandError, Exit, Output
+
+app = commands("Add, drain and remove nodes. Changes need a node's private key, so run them on a node's machine.")
+
+URL = "The address at which the other nodes reach it."
+ZONE = "Its failure domain, such as a rack. The copies of a repository are spread over zones."
+WEIGHT = "Its share of the repositories, relative to other nodes."
+Watch = Annotated[bool, typer.Option("--watch", help="Show progress until the repositories have moved.")]
+
+
+@app.command("list")
+def list_(context: typer.Context, watch: Watch = False, node: At = None, as_json: Json = False) -> None:
+    """Show the nodes, what they store, and what is moving."""
+    from node.command import nodes
+
+    url, output = url_of(context, node), Output(as_json)
+    nodes.show(nodes.watch(url, output) if watch else nodes.survey(url), output)
+
+
+@app.command()
+def add(
+    context: typer.Context,
+    name: Annotated[str, typer.Argument(help="Id of the new node, such as node-4.")],
+    url: Annotated[str, typer.Option(help=URL)],
+    zone: Annotated[str, typer.Option(help=ZONE)] = "",
+    weight: Annotated[float, typer.Option(help=WEIGHT)] = 1.0,
+    key: Annotated[str | None, typer.Option(help="Public key of a node that is already running. Needs no invitation.")] = None,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Print an invitation for a new machine. To grow a local cluster, use: gitquorum up --nodes N."""
+    from node.command import nodes
+
+    at, output = url_of(context, node), Output(as_json)
+    body = {"node_id": name, "url": url, "zone": zone, "weight": weight}
+    if key is None:
+        nodes.invite(at, body, output)
+    else:
+        nodes.add(at, {**body, "public_key": key})
+        nodes.show(nodes.wait_active(at, [name], output), output)
+
+
+@app.command()
+def join(
+    invitation: Annotated[str, typer.Argument(help="What node add printed, or - to read it from stdin.")],
+    folder: Annotated[Path, typer.Option(help="Where to keep the node's key, settings and data.")] = Path("/srv/gitquorum"),
+    serve: Annotated[bool, typer.Option("--serve", help="Then run the node in the foreground.")] = False,
+    as_json: Json = False,
+) -> None:
+    """On a new machine: make a private key, and fetch the cluster's settings and shared keys."""
+    from node.command.local import join as joining
+
+    joining.join(sys.stdin.readline(4096) if invitation == "-" else invitation, folder.absolute(), Output(as_json), serve=serve)
+
+
+@app.command()
+def drain(
+    context: typer.Context,
+    name: NodeName,
+    stop: Annotated[bool, typer.Option("--stop", help="Make the node active again.")] = False,
+    watch: Watch = False,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Move all repositories off a node, which may be down. It keeps serving clients meanwhile."""
+    from node.command import nodes
+
+    url, output = _url_besides(context, node, name), Output(as_json)
+    name = nodes.resolve(url, name)
+    listed = nodes.update(url, name, {"draining": not stop})
+    nodes.show(nodes.watch(url, output) if watch else listed, output)
+    if not stop:
+        output.progress(f"next: gitquorum node remove {name}" if watch else "follow it with: gitquorum node list --watch")
+
+
+@app.command()
+def remove(context: typer.Context, name: NodeName, yes: Yes = False, node: At = None, as_json: Json = False) -> None:
+    """Remove a drained or gone node for good, or revoke an invitation."""
+    from node.command import nodes
+    from node.command.local.grow import forget
+
+    url, output, home = _url_besides(context, node, name), Output(as_json), home_of(context)
+    name = nodes.resolve(url, name)
+    confirm_on_terminal(f"A removed node cannot return under its name or key. Remove {name}?", yes=yes)
+    listed = nodes.remove(url, name)
+    output.progress(f"{name} is removed")
+    if home.exists and home.has_node(url):
+        forget(home, name, output)
+    nodes.show(listed, output)
+
+
+@app.command()
+def update(
+    context: typer.Context,
+    name: NodeName,
+    url: Annotated[str | None, typer.Option(help=f"{URL} It must already answer there.")] = None,
+    zone: Annotated[str | None, typer.Option(help=ZONE)] = None,
+    weight: Annotated[float | None, typer.Option(help=WEIGHT)] = None,
+    key: Annotated[str | None, typer.Option(help="The public key that it now runs with. Retires its other keys.")] = None,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Change a node's address, zone, weight or key. The other nodes need no restart."""
+    from node.command import nodes
+
+    body = {"url": url, "zone": zone, "weight": weight, "public_key": key}
+    if all(value is None for value in body.values()):
+        raise CommandError("nothing to change: give --url, --zone, --weight or --key", Exit.USAGE)
+    at = _url_besides(context, node, name)
+    nodes.show(nodes.update(at, nodes.resolve(at, name), body), Output(as_json))
+
+
+@app.command()
+def replicas(
+    context: typer.Context,
+    number: Annotated[str, typer.Argument(metavar="N|all", help="Three survive one failure, five survive two.")],
+    yes: Yes = False,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Set how many nodes store each repository."""
+    from node.command import nodes
+
+    nodes.set_replicas(url_of(context, node), number, Output(as_json), lambda question: confirm_on_terminal(question, yes=yes))
+
+
+def _url_besides(context: typer.Context, node: str | None, name: str) -> str:
+    """Prefers a node other than the one that the command is about."""
+    home = home_of(context)
+    if node is not None or not (home.exists or home.config.is_file()):
+        return url_of(context, node)
+    places = sorted(home.load().nodes, key=lambda each: each.id in (name, f"node-{name}"))
+    return first_alive((each.url for each in places), local=home.exists)

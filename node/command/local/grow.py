@@ -1,0 +1,119 @@
+"""Adds nodes to a local cluster's folder, and takes them out.
+
+A new node is recorded in ``cluster.json`` before it starts. So ``down`` finds its process, and the next ``up`` finishes an
+interrupted growth.
+"""
+
+import shutil
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+from node.command import nodes
+from node.command.local import brokers, git_credentials, processes, shared_keys
+from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, Home, NodePlace, write_private_text
+from node.command.local.init import NODES_MAX, make_files, settings_toml
+from node.command.observability.programs import prometheus_text
+from node.command.output import CommandError, Exit, Output
+from node.storage.node_list import load_nodes
+from node.text.files import read_toml
+
+STOP_S = 30.0
+
+
+def new_places(home: Home, cluster: Cluster, total: int) -> list[NodePlace]:
+    """Skips the names of removed nodes. Raises ``CommandError`` (USAGE)."""
+    listed = [name for node in cluster.nodes if (known := load_nodes(node.data, node.key)) for name in known.nodes]
+    used = {*listed, *(folder.name for folder in home.node_folders)}
+    offset = cluster.nodes[0].port - int(cluster.nodes[0].id.removeprefix("node-"))
+    places = [home.place(f"node-{n}", offset + n) for n in range(1, SSH_ABOVE + 1) if offset + n + METRICS_ABOVE <= 65_535]
+    free = [place for place in places if place.id not in used][: NODES_MAX - len(cluster.nodes)]
+    if total > (most := len(cluster.nodes) + len(free)):
+        raise CommandError(f"this local cluster can grow to {most} nodes, not {total}", Exit.USAGE)
+    return free[: total - len(cluster.nodes)]
+
+
+def prepare(home: Home, cluster: Cluster, places: list[NodePlace], image: str) -> Cluster:
+    """Makes the folders of new nodes, with the settings of the first node. The cluster is running."""
+    first = cluster.nodes[0]
+    template = read_toml(first.config)
+    members = [_member(each) for each in nodes.survey(first.url)["nodes"]]
+    for name in ("public_url", "public_ssh", "fault_points"):
+        template.pop(name, None)
+    for name in template.keys() & {"pre_receive", "hook_key", "ssh_host_keys"}:
+        template[name] = str(first.folder / template[name])
+    for place in places:
+        ports = {"ssh_port": place.port + SSH_ABOVE, "metrics_port": place.metrics_port}
+        own = {
+            "node_id": place.id,
+            "port": place.port,
+            **{name: port for name, port in ports.items() if name in template},
+            "data_dir": place.data.name,
+            "private_key": place.key.name,
+            "existing_cluster": True,
+            "members": [*members, {"id": place.id, "url": place.url, "public_keys": [make_files(place)]}],
+        }
+        write_private_text(place.config, settings_toml(template | own, "gitquorum up"))
+    grown = replace(cluster, nodes=(*cluster.nodes, *places))
+    shared_keys.complete(node.folder for node in grown.nodes)
+    brokers.configure(home, replace(cluster, nodes=tuple(places)), cluster.broker)
+    brokers.broker_of(home, grown, image).stop_for_new_users()
+    _save(home, cluster, grown)
+    if token := git_credentials.secrets(home)[0]:
+        git_credentials.store(home, token)
+    return grown
+
+
+def is_new(node: NodePlace) -> bool:
+    """Whether it may have yet to be added to the list of nodes."""
+    try:
+        return bool(read_toml(node.config).get("existing_cluster")) and load_nodes(node.data, node.key) is None
+    except (OSError, ValueError):  # the node reports that when it starts
+        return False
+
+
+def admit(home: Home, cluster: Cluster, new: list[NodePlace], url: str, output: Output) -> None:
+    """Adds running nodes to the list, through the node at ``url``. If that is refused, their folders are deleted again."""
+    known = {each["node_id"] for each in nodes.survey(url)["nodes"]}
+    unlisted = [node for node in new if node.id not in known]
+    for done, node in enumerate(unlisted):
+        keys = next(each["public_keys"] for each in read_toml(node.config)["members"] if each["id"] == node.id)
+        try:
+            nodes.add(url, {"node_id": node.id, "url": node.url, "public_key": keys[0]})
+        except CommandError as error:
+            if error.code is Exit.FAILED:
+                refused = [each for each in unlisted[done:] if is_new(each)]
+                _drop(home, cluster, refused)
+                for each in refused:
+                    shutil.rmtree(each.folder)
+            raise
+    nodes.wait_active(url, [node.id for node in new], output)
+    if unlisted:
+        output.progress("repositories move in the background; follow them with: gitquorum node list --watch")
+
+
+def forget(home: Home, name: str, output: Output) -> None:
+    """Stops a node that was removed from the list. Its folder stays."""
+    with home.locked():
+        cluster = home.load()
+        if removed := [node for node in cluster.nodes if node.id == name]:
+            _drop(home, cluster, removed)
+            output.progress(f"stopped {name}; you may delete {removed[0].folder}")
+
+
+def _member(listed: dict[str, Any]) -> dict[str, Any]:
+    return {"id": listed["node_id"], "url": listed["url"], "public_keys": listed["public_keys"]}
+
+
+def _drop(home: Home, cluster: Cluster, dropped: list[NodePlace]) -> None:
+    processes.stop(dropped, STOP_S)
+    _save(home, cluster, replace(cluster, nodes=tuple(node for node in cluster.nodes if node not in dropped)))
+
+
+def _save(home: Home, before: Cluster, after: Cluster) -> None:
+    """Also updates Prometheus's targets, unless the user has edited them."""
+    home.save(after)
+    path = home.folder / "prometheus.yml"
+    with suppress(OSError, CommandError):
+        if path.read_text() == prometheus_text(home, before):
+            path.write_text(prometheus_text(home, after))

@@ -1,0 +1,50 @@
+"""The parts that all X.509 certificates made by gitquorum share. They pass OpenSSL's strict verification."""
+
+from datetime import UTC, datetime, timedelta
+
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes, PrivateKeyTypes
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from cryptography.x509.oid import NameOID
+
+AUTHORITY_NAME = "gitquorum CA"
+
+
+def issued_by_cluster(certificate: bytes) -> bool:
+    """Whether a PEM certificate names an issuer that ``gitquorum init`` has made."""
+    try:
+        return x509.load_pem_x509_certificate(certificate).issuer.rfc4514_string().startswith(f"CN={AUTHORITY_NAME} ")
+    except ValueError:
+        return False
+
+
+def draft(
+    subject: x509.Name, key: CertificatePublicKeyTypes, issuer: x509.Name, days: int, *, ca: bool
+) -> x509.CertificateBuilder:
+    """An unsigned certificate. It is valid from yesterday, for machines whose clocks are behind."""
+    start = datetime.now(UTC) - timedelta(days=1)
+    usage = x509.KeyUsage(
+        digital_signature=not ca,
+        key_cert_sign=ca,
+        crl_sign=ca,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    return (
+        x509.CertificateBuilder(issuer, subject, key, x509.random_serial_number(), start, start + timedelta(days=days))
+        .add_extension(x509.BasicConstraints(ca=ca, path_length=0 if ca else None), critical=True)
+        .add_extension(usage, critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
+    )
+
+
+def common_name(text: str) -> x509.Name:
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
+
+
+def private_pem(key: PrivateKeyTypes) -> bytes:
+    return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())

@@ -1,0 +1,93 @@
+"""How a new machine and the node that invited it authenticate each other, over a connection that neither trusts.
+
+The invitation holds a one-time signing key and the inviter's public keys. The machine signs its own new public key with the
+former. The inviter answers with the cluster's settings and shared keys, encrypted to that new key (a libsodium sealed box) and
+signed. So an eavesdropper learns no secret, a replay yields nothing readable, and the machine needs no CA.
+"""
+
+from base64 import b64encode, urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from nacl.bindings import crypto_sign_BYTES
+from nacl.exceptions import CryptoError
+from nacl.public import SealedBox
+from nacl.signing import SigningKey
+
+from node.crypto.keys import KeyRefused, read_public, verify_by
+
+PREFIX = "gqi_"
+_REQUEST, _WELCOME = b"gitquorum-join-v1\n", b"gitquorum-welcome-v1\n"
+
+
+class JoinRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """What the new machine says of itself."""
+
+    node_id: str
+    public_key: str
+    supported_level: int
+    at_ms: int
+    signature: bytes
+
+    @property
+    def statement(self) -> bytes:
+        return _REQUEST + msgspec.json.encode((self.node_id, self.public_key, self.supported_level, self.at_ms))
+
+    def signed_by(self, public_key: str) -> bool:
+        return verify_by([read_public(public_key)], self.statement, self.signature)
+
+
+class Welcome(msgspec.Struct, frozen=True):
+    """What the new machine needs to run a node."""
+
+    settings: dict[str, Any]
+    files: dict[str, bytes]
+
+    def seal(self, request: JoinRequest, sign: Callable[[bytes], bytes]) -> bytes:
+        """Raises ``KeyRefused``."""
+        try:
+            box = SealedBox(read_public(request.public_key).to_curve25519_public_key()).encrypt(msgspec.json.encode(self))
+        except CryptoError as error:
+            raise KeyRefused("this is not a valid Ed25519 public key") from error
+        return sign(_WELCOME + request.signature + box) + box
+
+
+class InvitationText(msgspec.Struct, frozen=True, array_like=True):
+    """What ``node add`` prints. It is a secret until it is used or expires."""
+
+    node_id: str
+    inviter_url: str
+    inviter_keys: tuple[str, ...]
+    seed: bytes = msgspec.field(default_factory=lambda: bytes(SigningKey.generate()))
+
+    def __post_init__(self) -> None:
+        SigningKey(self.seed)
+
+    @classmethod
+    def parse(cls, text: str) -> "InvitationText":
+        """Raises ``KeyRefused``."""
+        try:
+            return msgspec.msgpack.decode(urlsafe_b64decode(text.strip().removeprefix(PREFIX) + "=="), type=cls)
+        except (ValueError, msgspec.DecodeError) as error:
+            raise KeyRefused(f"this is not an invitation: copy all of it, from {PREFIX} on") from error
+
+    def encode(self) -> str:
+        return PREFIX + urlsafe_b64encode(msgspec.msgpack.encode(self)).decode().rstrip("=")
+
+    @property
+    def public_key(self) -> str:
+        return b64encode(bytes(SigningKey(self.seed).verify_key)).decode()
+
+    def request(self, public_key: str, supported_level: int, at_ms: int) -> JoinRequest:
+        unsigned = JoinRequest(self.node_id, public_key, supported_level, at_ms, b"")
+        return msgspec.structs.replace(unsigned, signature=SigningKey(self.seed).sign(unsigned.statement).signature)
+
+    def open(self, request: JoinRequest, answer: bytes, private: Ed25519PrivateKey) -> Welcome:
+        """Raises ``KeyRefused`` unless the inviter made this answer for this request."""
+        signature, box = answer[:crypto_sign_BYTES], answer[crypto_sign_BYTES:]
+        if not verify_by(map(read_public, self.inviter_keys), _WELCOME + request.signature + box, signature):
+            raise KeyRefused(f"the answer from {self.inviter_url} is not signed by the node that made the invitation")
+        plain = SealedBox(SigningKey(private.private_bytes_raw()).to_curve25519_private_key()).decrypt(box)
+        return msgspec.json.decode(plain, type=Welcome)

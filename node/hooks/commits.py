@@ -1,0 +1,76 @@
+"""The commits that an update of a ref has added, for events that list them."""
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from contextlib import aclosing, suppress
+from dataclasses import dataclass, field
+from itertools import islice
+
+from node.ports.errors import FetchBroke
+from node.ports.object_reader import Log, ObjectReader
+from node.protocol.ids import ZERO_OID, Oid
+
+COMMITS_MAX = 100
+LOG_BYTES_MAX = 256 * 1024
+LOG_S = 5.0
+
+_FIELDS = ("%H", "%T", "%ct", "%an", "%ae", "%cn", "%ce", "%B")
+_FORMAT = "".join(f"%x00{each}" for each in _FIELDS)
+
+
+@dataclass(frozen=True, slots=True)
+class Commit:
+    oid: str
+    tree: str
+    committed_at: int
+    author: tuple[str, str]
+    """Name and email address."""
+    committer: tuple[str, str]
+    message: str
+    paths: dict[str, str] = field(default_factory=dict)
+    """Git's status letter for each path that differs from the first parent."""
+
+
+@dataclass(frozen=True, slots=True)
+class Added:
+    """All new commits, oldest first, or none: a receiver that filters by path must not take a part for the whole."""
+
+    commits: Sequence[Commit] = ()
+    head: Commit | None = None
+    forced: bool = False
+
+
+async def added(reader: ObjectReader, name: str, old: Oid, new: Oid, base: Oid) -> Added:
+    """``base``: what the receiver is assumed to have if the ref is new."""
+    if new == ZERO_OID:
+        return Added()
+    commits = await _log(reader, name, Log(new, base if old == ZERO_OID else old, COMMITS_MAX + 1, _FORMAT, paths=True))
+    heads = commits or await _log(reader, name, Log(new, ZERO_OID, 1, _FORMAT))
+    forced = old != ZERO_OID and bool(await _log(reader, name, Log(old, new, 1, _FORMAT)))
+    return Added(commits[::-1] if len(commits) <= COMMITS_MAX else (), heads[0] if heads else None, forced)
+
+
+async def _log(reader: ObjectReader, name: str, wanted: Log) -> list[Commit]:
+    """Empty beyond the limits, or if garbage collection has removed the commits. The event is sent in any case."""
+    output = bytearray()
+    with suppress(FetchBroke, TimeoutError):
+        async with asyncio.timeout(LOG_S), aclosing(reader.export(name, wanted)) as pieces:
+            async for piece in pieces:
+                output += piece
+                if len(output) > LOG_BYTES_MAX:
+                    return []
+        return _parsed(iter(output.decode(errors="replace").split("\0")[:-1]))
+    return []
+
+
+def _parsed(words: Iterator[str]) -> list[Commit]:
+    """An empty word precedes the fields of each commit. Pairs of status and path follow them."""
+    commits: list[Commit] = []
+    for word in words:
+        if word:
+            commits[-1].paths[next(words)] = word.strip()
+            continue
+        oid, tree, at, author, author_email, committer, committer_email, message = islice(words, len(_FIELDS))
+        at_s = int(at) if at.isdecimal() and len(at) < 12 else 0
+        commits.append(Commit(oid, tree, at_s, (author, author_email), (committer, committer_email), message.rstrip("\n")))
+    return commits

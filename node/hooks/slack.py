@@ -1,0 +1,40 @@
+"""An event as one line of text, for Slack's incoming webhooks."""
+
+from collections.abc import Sequence
+from html import escape
+
+import msgspec
+
+from node.hooks.events import Movement
+from node.protocol.ids import ZERO_OID, Oid
+
+LISTED_MAX = 5
+
+
+def message(text: str) -> bytes:
+    """Escaped and without markup, so that a branch named ``<!channel>`` notifies nobody."""
+    return msgspec.json.encode({"text": escape(text, quote=False), "mrkdwn": False, "unfurl_links": False})
+
+
+def line(moved: Movement, name: str, node_url: str) -> str:
+    who = _listed(sorted(moved.by), len(moved.by)) or "somebody"
+    if not moved.exists:
+        return f"{name}: {who} deleted the repository"
+    what = _listed([_update(ref, *moved.refs[ref]) for ref in sorted(moved.refs)[:LISTED_MAX]], len(moved.refs))
+    if moved.previous:
+        named = "undeleted the repository" if moved.previous == name else f"renamed it from {moved.previous}"
+        what = f"{named}, {what}" if what else named
+    if moved.changes_left_out:
+        what = f"made {moved.end - moved.start:,} changes"
+    return f"{name}: {who} {what or 'created the repository again'} {node_url}/{name}/pushes"
+
+
+def _update(ref: str, old: Oid, new: Oid) -> str:
+    short = f"tag {ref.removeprefix('refs/tags/')}" if ref.startswith("refs/tags/") else ref.removeprefix("refs/heads/")
+    if new == ZERO_OID:
+        return f"deleted {short}"
+    return f"created {short} ({new[:7]})" if old == ZERO_OID else f"pushed {short} ({old[:7]}..{new[:7]})"
+
+
+def _listed(items: Sequence[str], count: int) -> str:
+    return ", ".join(items[:LISTED_MAX]) + (f" and {count - LISTED_MAX:,} more" if count > LISTED_MAX else "")

@@ -1,0 +1,148 @@
+"""Reads and writes the list of nodes in ``gitquorum/access``, and makes the changes that need no operator.
+
+One node, the first active one that is alive, activates joining and returning nodes and marks silent ones as gone. These are
+only opinions about where copies should be, so it does no harm if two nodes act at once. Each node publishes its own keys.
+"""
+
+import asyncio
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+
+import structlog
+from msgspec.structs import replace
+
+from node.access import node_edits
+from node.access.lists import Lists
+from node.access.node_edits import NodeChangeRefused
+from node.access.nodes import LIST_BYTES_MAX, NODES_KEY, NodeList, decode_nodes, encode_nodes
+from node.access.records import SYSTEM, RecordRefused
+from node.ports.errors import NodeError, TransportError
+from node.protocol.epochs import MemberState
+from node.protocol.ids import NodeId
+from node.protocol.messages import Pong
+from node.replica.context import Context
+
+ANSWER_S = 2.0
+CHECK_S, JOINING_CHECK_S = 5.0, 0.5
+
+log = structlog.get_logger()
+
+
+class NodeListKeeper:
+    """One node's part in keeping the list."""
+
+    def __init__(self, context: Context) -> None:
+        self.pongs: dict[NodeId, Pong] = {}
+        """The last answer of each peer."""
+        self._context = context
+        self._nodes = nodes = context.nodes
+        self._silent_since: dict[NodeId, float] = {}
+        self._blob = b""
+        self._changed = asyncio.Event()
+        context.catalog.listeners.append(lambda _: self._on_lists())
+        nodes.subscribe(self._changed.set)
+
+    def _on_lists(self) -> None:
+        if (blob := self._context.catalog.lists.cluster.get(NODES_KEY, b"")) != self._blob:
+            self._blob = blob
+            self._changed.set()
+
+    async def refresh(self) -> None:
+        """Includes every change that was acknowledged before this call. Raises ``NodeError``."""
+        await self._context.catalog.refresh()
+        await self._adopt()
+
+    async def change(self, actor: str, edit: Callable[[NodeList], NodeList]) -> None:
+        """Compare-and-set, so ``edit`` may be called several times. Raises what it raises, and ``NodeError``."""
+
+        def write(lists: Lists) -> Mapping[str, bytes]:
+            # Peers may remember a later list than the repository has, if an operator has accepted a loss of its history.
+            stored = decode_nodes(lists.cluster.get(NODES_KEY, b""))
+            before = max(stored, self._nodes.current, key=lambda each: each.version)
+            if (after := edit(before)) == stored:
+                return {}
+            if len(blob := encode_nodes(replace(after, version=before.version + 1))) > LIST_BYTES_MAX:
+                raise NodeChangeRefused("the list of nodes is full")
+            return {NODES_KEY: blob}
+
+        await self._context.catalog.update(actor, write)
+        await self._adopt()
+
+    async def _adopt(self) -> None:
+        if self._blob:
+            await self._nodes.adopt(decode_nodes(self._blob))
+
+    async def survey(self) -> dict[NodeId, Pong]:
+        """Asks all peers now, and omits those that do not answer."""
+        peers, pongs = self._context.peers, {}
+
+        async def ask(peer: NodeId) -> None:
+            with suppress(TransportError):
+                pongs[peer] = await peers.ask(peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S)
+
+        await asyncio.gather(*map(ask, self._nodes.others))
+        return pongs
+
+    def obstacle(self, node: NodeId, pongs: Mapping[NodeId, Pong]) -> str:
+        """Why a peer cannot take repositories, or empty."""
+        if (pong := pongs.get(node)) is None:
+            reason = next((each.reason for each in self._context.peers.states() if each.node == node), "")
+            return f"unreachable ({reason})" if reason else "unreachable"
+        if pong.member_record is not None and pong.member_record.state is not MemberState.MEMBER:
+            return f"it is {pong.member_record.state.value}"
+        if self._nodes.state(node) not in ("joining", "gone"):
+            return ""
+        for peer in self._nodes.current.having("active", "draining"):
+            other = pongs.get(peer)
+            if other is not None and (node in other.unheard or node not in other.members):
+                return f"{peer} cannot reach it"
+            if (other is not None or peer == self._context.config.me) and peer in pong.unheard:
+                return f"it cannot reach {peer}"
+        return ""
+
+    # ------------------------------------------------------------ without an operator
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        told = ""
+        while True:
+            self._changed.clear()
+            try:
+                await self._adopt()
+                if self._context.catalog.complete and not self._context.fence.refusal:
+                    await self._check_peers()
+                    await self._publish_keys()
+                told = ""
+            except (NodeError, NodeChangeRefused, RecordRefused) as error:
+                if told != (told := str(error)):
+                    log.warning("list of nodes not updated", reason=told)
+            pause_s = JOINING_CHECK_S if self._nodes.current.having("joining") else CHECK_S
+            with suppress(TimeoutError):
+                async with asyncio.timeout(pause_s if self._nodes.listed else None):
+                    await self._changed.wait()
+
+    async def _check_peers(self) -> None:
+        context, current, now = self._context, self._nodes.current, self._context.clock.now()
+        heard = context.peers.heartbeats.heard
+        silent = set(self._nodes.others).difference(heard) if heard else ()  # a node that hears nobody is cut off itself
+        self._silent_since = {node: self._silent_since.get(node, now) for node in silent}
+        if min(set(current.having("active")) - context.peers.silent, default=None) != context.config.me:
+            return
+        for node in current.having("joining", "gone"):
+            if node in heard and not self.obstacle(node, await self.survey()):
+                await self.change(SYSTEM, partial(node_edits.activate, node=node))
+        for node, since in sorted(self._silent_since.items()):
+            mark = partial(node_edits.mark_gone, node=node)
+            if now - since >= context.config.replace_after_s > 0 and mark(self._nodes.current) != self._nodes.current:
+                pongs = await self.survey()
+                if all(node in pong.unheard for pong in pongs.values()):
+                    await self.change(SYSTEM, mark)
+                    log.warning("node marked as gone", peer=node)
+
+    async def _publish_keys(self) -> None:
+        """Spreads a key rotation in this node's ``members`` to the nodes whose ``members`` do not name it."""
+        me = self._context.config.me
+        listed, own = self._nodes.current.nodes.get(me), self._nodes.records[me]
+        if listed is not None and listed.public_keys and listed != (wanted := replace(own, url=listed.url)):
+            await self.change(SYSTEM, lambda now: node_edits.update(now, me, wanted) if now.nodes.get(me) == listed else now)

@@ -1,0 +1,66 @@
+"""P14: asks all other nodes for their acceptor records of some repositories. Any of them may have become a voter."""
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import suppress
+
+import structlog
+
+from node.ports.errors import TransportError
+from node.protocol.ids import NodeId, RepoId
+from node.protocol.incarnations import merged, newest
+from node.protocol.messages import AcceptorPage, AcceptorRecords
+from node.protocol.quorum import VoterSet
+from node.protocol.rejoin import ANSWER_S, Restore
+from node.protocol.rejoin_repository import Wait, decide
+from node.replica.context import Context
+
+log = structlog.get_logger()
+
+
+async def survey(
+    context: Context, incarnation: int, first_voters: Mapping[RepoId, VoterSet], sources: frozenset[NodeId] | None
+) -> dict[RepoId, Restore | Wait]:
+    """A verdict for each repository. It waits for a slow node only if a verdict depends on it.
+
+    ``sources``: an operator has decided that the answers of these nodes are enough.
+
+    Raises:
+        StorageError: what the sources know of other nodes could not be stored.
+    """
+    me, question = context.config.me, AcceptorRecords(incarnation, "", repositories=tuple(first_voters))
+    pages: dict[NodeId, AcceptorPage] = {}
+
+    async def ask(node: NodeId) -> None:
+        with suppress(TransportError):
+            page = await context.peers.ask(node, question, timeout_s=ANSWER_S)
+            if isinstance(page, AcceptorPage) and page.granted:
+                context.peers.epochs.learn(each for each in page.seen if each[0] != me)
+                if context.peers.epochs.accept(node, page.life) or sources is not None:
+                    pages[node] = page
+                else:
+                    log.warning("outdated source skipped", peer=node, kind=type(page).__name__)
+
+    asking = {asyncio.create_task(ask(node)) for node in context.nodes.others if first_voters}
+    try:
+        while asking and any(isinstance(decide(me, *each, pages), Wait) for each in first_voters.items()):
+            done, asking = await asyncio.wait(asking, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.gather(*done)
+    finally:
+        for task in asking:
+            task.cancel()
+        await asyncio.gather(*asking, return_exceptions=True)
+    accept_loss = sources is not None and sources <= pages.keys()
+    verdicts = {each: decide(me, each, first, pages, accept_loss=accept_loss) for each, first in first_voters.items()}
+    if any(isinstance(verdict, Restore) for verdict in verdicts.values()):
+        await _remember(context, pages)
+    return verdicts
+
+
+async def _remember(context: Context, pages: Mapping[NodeId, AcceptorPage]) -> None:
+    """The lost journal may have been the only other one to know these incarnations and epochs."""
+    epochs = context.journal.epochs
+    for node, incarnation in merged(*(page.incarnations for page in pages.values())):
+        if node != context.config.me and incarnation > newest(epochs.incarnations, node):
+            await epochs.enrol(node, incarnation, "")
+    await context.peers.epochs.keep_all()

@@ -1,0 +1,75 @@
+"""Answers a peer that rejoins: grants its incarnation, and hands out acceptor records (R4, P14)."""
+
+from dataclasses import replace
+
+import structlog
+
+from node.peers.fencing import UNRESTORED
+from node.protocol.ids import NO_BALLOT, ORIGIN, NodeId, RepoId
+from node.protocol.incarnations import newest
+from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrolment, HeldRecord, Status
+from node.protocol.rejoin import RECORDS_PAGE
+from node.replica.context import Context
+from node.replica.registry import Registry
+
+log = structlog.get_logger()
+
+
+class RejoinSource:
+    """Only a member answers. ``enrol`` and ``records`` raise ``NotAMember`` otherwise."""
+
+    def __init__(self, context: Context, registry: Registry) -> None:
+        self._context = context
+        self._registry = registry
+        self._epochs = context.journal.epochs
+
+    async def enrol(self, node: NodeId, incarnation: int, epoch: str) -> Enrolment:
+        """R4, step 1. An enrolment is granted only once it is durable and known to every machine."""
+        self._registry.check()
+        known = newest(self._epochs.incarnations, node)
+        seen = self._context.peers.epochs.of(node)
+        if self._context.nodes.listed and seen is not None and seen.incarnation > known:
+            await self._epochs.enrol(node, seen.incarnation, "")  # the nodes that granted it may have been removed
+        enrolment = await self._epochs.enrol(node, incarnation, epoch)
+        self._registry.enrolled(node, enrolment.newest)
+        if enrolment.newest > known:
+            log.warning("incarnation granted", peer=node, incarnation=enrolment.newest)
+        self._registry.check()
+        return replace(enrolment, life=self._epochs.epoch)
+
+    async def records(self, node: NodeId, message: AcceptorRecords) -> AcceptorPage:
+        """R4, step 2. Records go only to an enrolled incarnation. The check is repeated because another process may have
+        enrolled meanwhile. A node that names repositories already has its incarnation from a majority."""
+        context, epochs = self._context, self._epochs
+        enrolment = await self.enrol(node, message.incarnation, message.life)
+        granted = enrolment.newest == message.incarnation if message.repositories else enrolment.granted
+        page = AcceptorPage(granted, (), False, epochs.epoch.incarnation)
+        if granted:
+            page = await self._filled(page, message)
+            page = replace(page, seen=tuple(each for each in context.peers.epochs.all if each[0] != node))
+        self._registry.check()
+        held = tuple(map(self._as_it_answers, page.records))
+        return replace(page, records=held, incarnations=epochs.incarnations, life=epochs.epoch)
+
+    def abstain(self, repository: RepoId) -> Status:
+        """P6: the answer to a query about an unrestored repository. An error or a delay would count against the whole node."""
+        self._context.fence.hasten(repository)
+        incarnation = self._epochs.epoch.incarnation
+        return Status(repository, ORIGIN.digest, incarnation, ORIGIN, NO_BALLOT, ORIGIN, False, 0, set_aside=UNRESTORED)
+
+    async def _filled(self, page: AcceptorPage, message: AcceptorRecords) -> AcceptorPage:
+        context = self._context
+        if message.repositories:
+            intact = [each for each in message.repositories[:RECORDS_PAGE] if not context.fence.unrestored(each)]
+            found = await self._epochs.records_of(intact, context.nodes.founders)
+            unanswered = tuple(each for each in message.repositories if each not in found)
+            return replace(page, records=tuple(filter(None, found.values())), unrestored=unanswered)
+        if context.catalog.complete or context.fence.restoring:
+            return replace(page, by_repository=True)
+        records, more = await self._epochs.records(message.after, RECORDS_PAGE, context.nodes.founders)
+        return replace(page, records=tuple(records), more=more)
+
+    def _as_it_answers(self, record: HeldRecord) -> HeldRecord:
+        """A replica may be set aside in memory only: the disk refused to record it."""
+        replica = self._registry.peek(record.repository)
+        return replace(record, set_aside=True) if replica is not None and replica.aside else record

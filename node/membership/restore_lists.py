@@ -1,0 +1,67 @@
+"""The first step of rejoining by repository: restores ``gitquorum/access``, and records which repositories must follow (P6).
+
+A repository is listed before anybody votes on it (N1), so the lost journal knew no others. A node that is still listed as
+``joining`` has never been a voter, and has nothing to restore.
+"""
+
+import asyncio
+
+from node.access.lists import COMPLETE_TAG, cluster_tag, key_of
+from node.access.nodes import decode_nodes
+from node.access.records import REGISTER
+from node.membership.record_survey import survey
+from node.membership.restore import Restoring
+from node.protocol.change import Change
+from node.protocol.ids import NodeId, RefName, RepoId
+from node.protocol.register import Register
+from node.protocol.rejoin import RESEND_S, TRIES_MAX, Restore
+from node.replica.context import Context
+
+KEYS_PAGE = 1024
+NODES_TAG = cluster_tag("nodes")
+
+
+async def restore_lists(context: Context, incarnation: int, sources: frozenset[NodeId] | None) -> str:
+    """Returns why it has failed, or an empty string. Raises ``StorageError``."""
+    founders = context.nodes.founders
+    for _ in range(TRIES_MAX):
+        verdict = (await survey(context, incarnation, {REGISTER.key: founders}, sources))[REGISTER.key]
+        if not isinstance(verdict, Restore):
+            problem = verdict.reason
+        elif not (problem := await Restoring(context, verdict, founders, lossy=sources is not None).restore()):
+            await context.journal.epochs.set_unrestored(await _to_restore(context, verdict))
+            return ""
+        await asyncio.sleep(RESEND_S)
+    return f"{REGISTER}: {problem}"
+
+
+async def may_be_complete(context: Context) -> bool:
+    """Whether this node's copy has the mark of complete lists, even in doubt. Its sources may not have known that yet."""
+    loaded = await context.journal.load(REGISTER.key, context.nodes.founders)
+    return COMPLETE_TAG in loaded.register.refs or COMPLETE_TAG in _tags(loaded.record.in_doubt)
+
+
+async def _to_restore(context: Context, restored: Restore) -> set[RepoId]:
+    register = (await context.journal.load(REGISTER.key, context.nodes.founders)).register
+    accepted = restored.accepted
+    in_doubt = _tags(accepted.change if accepted and accepted.base == register.position else None)
+    if NODES_TAG not in in_doubt and await _is_joining(context, register):
+        return set()
+    found, after = set(filter(None, map(key_of, (*register.refs, *in_doubt)))), ""
+    while page := await context.journal.integrity.keys(after, KEYS_PAGE):
+        found.update(page)
+        after = page[-1]
+    return found - {REGISTER.key}
+
+
+async def _is_joining(context: Context, register: Register) -> bool:
+    """By the restored list: the one from heartbeats may be older."""
+    me = context.config.me
+    if context.nodes.state(me) != "joining" or (ref := register.refs.get(NODES_TAG)) is None:
+        return False
+    blobs = await context.store.reader.read_blobs(register.name, [ref.oid])
+    return ref.oid in blobs and me in decode_nodes(blobs[ref.oid]).having("joining")
+
+
+def _tags(change: Change | None) -> set[RefName]:
+    return {update.ref for request in change.requests for update in request.updates} if change else set()

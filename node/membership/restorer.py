@@ -1,0 +1,158 @@
+"""Restores the repositories of a node that has rejoined a cluster with lists, one at a time (P6, P14).
+
+The node is a member meanwhile. The fence keeps each repository out of memory until it is restored. Repositories that somebody
+asks for come first, and the others follow in batches. The journal records which are left, so a restart continues the work.
+"""
+
+import asyncio
+from collections.abc import Sequence
+
+import structlog
+
+from node.common.tasks import Tasks
+from node.membership.pack_check import report_missing_packs
+from node.membership.record_survey import survey
+from node.membership.restore import Restoring
+from node.ports.errors import JournalDamaged, NodeError
+from node.protocol.ids import NodeId, RepoId
+from node.protocol.messages import Moved
+from node.protocol.quorum import VoterSet
+from node.protocol.rejoin import RECORDS_PAGE, RESTORES_MAX, Restore
+from node.protocol.rejoin_repository import Wait
+from node.replica.context import Context
+
+URGENT_MAX = 8
+"""Repositories that are restored on demand at the same time, in addition to ``RESTORES_MAX``."""
+PAUSE_S, PAUSE_S_MAX = 0.5, 10.0
+"""Between passes. It doubles while nothing can be restored."""
+
+log = structlog.get_logger()
+
+
+class Restorer:
+    """``fencing.Backlog`` of one node."""
+
+    def __init__(self, context: Context) -> None:
+        context.fence.components.append(self)
+        context.fence.backlog = self
+        self._context = context
+        self._epochs = context.journal.epochs
+        self.left = self._epochs.unrestored
+        self.sources: frozenset[NodeId] | None = None
+        """An operator has decided that these nodes have all that remains."""
+        self._tasks = Tasks()
+        self._passes: asyncio.Task[None] | None = None
+        self._urgent: dict[RepoId, asyncio.Task[None]] = {}
+        self._active: dict[RepoId, asyncio.Event] = {}
+        self._obstacle: tuple[RepoId, str] | None = None
+
+    @property
+    def waits_for(self) -> str:
+        """For /health; empty if nothing is left."""
+        if not self.left:
+            return ""
+        stuck = f" ({self._obstacle[1]})" if self._obstacle and self._obstacle[0] in self.left else ""
+        return f"{len(self.left)} {'repository' if len(self.left) == 1 else 'repositories'} to be restored{stuck}"
+
+    def enter(self) -> None:
+        if self.left and (self._passes is None or self._passes.done()):
+            self._passes = self._tasks.spawn(self._run())
+
+    async def leave(self, reason: str) -> None:
+        self.sources = None
+        await self._tasks.end()
+
+    def hasten(self, repository: RepoId) -> asyncio.Task[None] | None:
+        wanted = repository in self.left and repository not in self._urgent and not self._context.fence.refusal
+        if wanted and len(self._urgent) < URGENT_MAX:
+            task = self._urgent[repository] = self._tasks.spawn(self._restore_now(repository))
+            task.add_done_callback(lambda _: self._urgent.pop(repository))
+        return self._urgent.get(repository)
+
+    async def _restore_now(self, repository: RepoId) -> None:
+        await self._restore_batch([repository])
+        if repository in self.left:
+            await asyncio.sleep(PAUSE_S)  # or each request would query all nodes again
+
+    async def _run(self) -> None:
+        context, pause_s, count = self._context, PAUSE_S, len(self.left)
+        while True:
+            ids = sorted(self.left)
+            for start in range(0, len(ids), RECORDS_PAGE):
+                await self._restore_batch(ids[start : start + RECORDS_PAGE])
+            if len(self.left) < count and not context.fence.refusal:
+                pause_s, count = PAUSE_S, len(self.left)
+                context.fence.lift()  # maintenance takes up their doubts, skipped history and large files
+            if not self.left:
+                break
+            log.info("still rejoining", reason=self.waits_for, repository=self._obstacle and self._obstacle[0])
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, PAUSE_S_MAX)
+        log.info("all repositories restored")
+        try:
+            await context.journal.integrity.erase_deleted()  # K3: history has brought small packs that are swept
+            await report_missing_packs(context)
+        except NodeError as error:
+            log.debug("restored repositories are left to the scrub", error=str(error))
+
+    async def _restore_batch(self, repositories: Sequence[RepoId]) -> None:
+        context, slots = self._context, asyncio.Semaphore(RESTORES_MAX)
+        try:
+            if not context.catalog.complete:  # it may still show the rolled-back disk
+                await context.catalog.refresh()
+            first = {each: await context.catalog.first_voters(each) for each in repositories if each in self.left}
+            listed = {each: voters for each, voters in first.items() if voters is not None}
+            for unlisted in first.keys() - listed.keys():  # a name that is no id
+                await self._epochs.mark_restored(unlisted)
+            verdicts = await survey(context, self._epochs.epoch.incarnation, listed, self.sources)
+        except Exception as error:
+            self._failed(repositories[0], error)
+            return
+        async with asyncio.TaskGroup() as group:
+            for repository, verdict in verdicts.items():
+                group.create_task(self._restore_once(repository, listed[repository], verdict, slots))
+
+    async def _restore_once(
+        self, repository: RepoId, first_voters: VoterSet, verdict: Restore | Wait, slots: asyncio.Semaphore
+    ) -> None:
+        async with slots:
+            if repository in self._active:
+                await self._active[repository].wait()
+            elif repository in self.left:
+                self._active[repository] = asyncio.Event()
+                try:
+                    if problem := await self._restore(repository, first_voters, verdict):
+                        self._obstacle = (repository, problem)
+                    else:
+                        await self._epochs.mark_restored(repository)
+                except Exception as error:
+                    self._failed(repository, error)
+                finally:
+                    self._active.pop(repository).set()
+
+    async def _restore(self, repository: RepoId, first_voters: VoterSet, verdict: Restore | Wait) -> str:
+        """Returns why it has failed, or an empty string."""
+        context = self._context
+        if isinstance(verdict, Wait):
+            if context.catalog.is_abandoned(repository):
+                await context.catalog.refresh()  # a recovery's new id begins in that state
+            return "" if context.catalog.is_abandoned(repository) else verdict.reason
+        if context.config.me in verdict.voters.nodes or await self._has_copy(repository, first_voters):
+            for name in await context.store.cleanup.namesakes(repository):
+                await context.store.cleanup.tidy(name, at_start=False)
+            return await Restoring(context, verdict, first_voters, lossy=self.sources is not None).restore()
+        if verdict.voters.number:  # P7: this node may have voted in an earlier set
+            await context.journal.depart(repository, Moved(verdict.committed, verdict.voters))
+        return ""
+
+    async def _has_copy(self, repository: RepoId, first_voters: VoterSet) -> bool:
+        """An old disk may have one. It is brought up to date, and later deleted like any replaced voter's (P13)."""
+        try:
+            return (await self._context.journal.load(repository, first_voters)).record.committed.version > 0
+        except JournalDamaged:
+            return True
+
+    def _failed(self, repository: RepoId, error: Exception) -> None:
+        self._obstacle = (repository, str(error) or type(error).__name__)
+        if not isinstance(error, NodeError):
+            log.error("rejoining failed", repository=repository, exc_info=error)

@@ -1,0 +1,41 @@
+"""Chooses the settings and key files that a new node gets from the node that invited it."""
+
+from collections.abc import Iterable
+from typing import Any
+from urllib.parse import unquote, urlsplit
+
+from node.config import Config, Member
+from node.crypto.certificates import issued_by_cluster
+from node.crypto.invitations import Welcome
+
+OWN = {
+    *("node_id", "members", "host", "port", "ssh_host", "public_url", "public_ssh", "fault_points", "replicas"),
+    *("data_dir", "private_key", "hook_key", "ssh_host_keys", "tls_certificate", "tls_key"),
+}
+"""Settings that are not passed on. All others are, so that no node lacks a limit or a hook that the rest enforce."""
+
+
+def welcome(config: Config, members: Iterable[Member]) -> Welcome:
+    """Reads files. Raises ``OSError``."""
+    settings: dict[str, Any] = config.model_dump(mode="json", exclude=OWN, exclude_defaults=True, exclude_none=True)
+    settings |= {"cluster": config.cluster, "access": config.access}
+    settings["members"] = [each.model_dump(mode="json", exclude_defaults=True) for each in members]
+    paths = {"hook.key": config.hook_key, "ssh.key": config.ssh_host_keys}
+    if config.tls_certificate is not None:
+        settings |= {"tls_certificate": "cert.pem", "tls_key": "tls.pem"}
+        if issued_by_cluster(config.tls_certificate.read_bytes()):  # the key of an operator's own CA never leaves
+            paths |= {name: config.tls_certificate.with_name(name) for name in ("ca.pem", "ca.key")}
+    if config.amqp_url:
+        settings["amqp_url"] = ",".join(_shareable(url.strip(), config.me) for url in config.amqp_url.split(","))
+    return Welcome(settings, {name: path.read_bytes() for name, path in paths.items() if path.exists()})
+
+
+def _shareable(url: str, me: str) -> str:
+    """Leaves a placeholder for a broker user that belongs to this node alone."""
+    parts = urlsplit(url)
+    if unquote(parts.username or "") != me:
+        return url
+    return parts._replace(netloc=f"{OWN_USER}@{parts.netloc.rpartition('@')[2]}").geturl()
+
+
+OWN_USER = "USER:PASSWORD"

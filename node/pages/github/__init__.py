@@ -1,0 +1,1 @@
+"""Reads and builds Git objects for REST, and writes them as GitHub's JSON."""

@@ -1,0 +1,149 @@
+"""What a node asks of a worker for one REST request, and the request bodies that the worker decodes."""
+
+import json
+from datetime import datetime
+from typing import Annotated, Literal, TypeVar
+
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+FILES_MAX = 10_000
+"""In one commit or tree request."""
+
+Sha = Annotated[str, Meta(pattern=r"^[0-9a-f]{40}\Z")]
+Message = Annotated[str, Meta(max_length=256 * 1024, pattern=r"^[^\x00]*\Z")]
+Encoding = Literal["utf-8", "utf8", "UTF-8", "base64"]
+Body = TypeVar("Body")
+
+
+class Refused(Exception):
+    """Bad input. ``problem`` is a kind in ``api/problems.py``."""
+
+    def __init__(self, message: str, problem: str = "invalid-request") -> None:
+        super().__init__(message)
+        self.problem = problem
+
+
+class Call(Struct):
+    """``Job.request``."""
+
+    operation: str
+    api_url: str
+    web_url: str
+    """Both are of the repository."""
+    media: str = ""
+    per_page: int = 30
+    filters: tuple[str, ...] = ()
+    """Options for ``git rev-list``, checked by the node."""
+    recursive: bool = False
+    refs: tuple[tuple[str, str], ...] = ()
+    body: bytes = b""
+    login: str = ""
+    """The default author."""
+
+
+def decoded(body: bytes, shape: type[Body]) -> Body:
+    """Raises ``Refused``."""
+    try:
+        return msgspec.json.decode(body or b"{}", type=shape)
+    except msgspec.ValidationError as error:
+        raise Refused(f"Invalid request: {error}.") from error
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise Refused(f"Problems parsing JSON: {error}.", "malformed-json") from error
+
+
+def check_unique_fields(body: bytes) -> None:
+    """Raises ``Refused`` if a decoded body has a field twice, as the rest of the native API does."""
+
+    def check(pairs: list[tuple[str, object]]) -> None:
+        if len(dict(pairs)) != len(pairs):
+            raise Refused("The JSON body has a field twice.")
+
+    try:
+        json.loads(body, object_pairs_hook=check)
+    except (ValueError, RecursionError) as error:  # in a field that ``decoded`` has skipped
+        raise Refused(f"Problems parsing JSON: {error}.", "malformed-json") from error
+
+
+class Person(Struct):
+    name: Annotated[str, Meta(max_length=256, pattern=r"^[^<>\x00-\x1f]+\Z")]
+    email: Annotated[str, Meta(max_length=256, pattern=r"^[^<>\x00-\x1f]*\Z")]
+    date: datetime | None = None
+
+
+class Authored(Struct, kw_only=True):
+    message: Message
+    author: Person | None = None
+    committer: Person | None = None
+
+
+class PutFile(Authored):
+    content: str
+    sha: str | None = None
+
+
+class DeleteFile(Authored):
+    sha: str
+
+
+class NewBlob(Struct):
+    content: str
+    encoding: Encoding = "utf-8"
+
+
+class TreeEntry(Struct):
+    path: str
+    mode: Literal["100644", "100755", "120000", "160000", "040000", "40000"] = "100644"
+    sha: Sha | UnsetType | None = UNSET
+    """``None`` deletes."""
+    content: str | None = None
+
+
+class NewTree(Struct):
+    tree: Annotated[list[TreeEntry], Meta(max_length=FILES_MAX)]
+
+
+class NewCommit(Authored):
+    tree: Sha
+    parents: Annotated[list[Sha], Meta(max_length=100)] = []
+    signature: Message | None = None
+
+
+class NewTag(Struct):
+    tag: str
+    message: Message
+    object: Sha
+    type: Literal["commit", "tree", "blob", "tag"]
+    tagger: Person | None = None
+
+
+class NewMerge(Struct):
+    base: str
+    head: str
+    commit_message: Message | None = None
+
+
+class FileChange(Struct, forbid_unknown_fields=True):
+    """One file. A null content deletes the file or folder. Without a mode, a file keeps the one it has."""
+
+    path: str
+    content: str | None
+    encoding: Literal["utf-8", "base64"] = "utf-8"
+    mode: Literal["100644", "100755", "120000"] | None = None
+
+
+class CommitTarget(Struct, kw_only=True):
+    """The part of ``CommitFiles`` that the node reads."""
+
+    branch: Annotated[str, Meta(min_length=1)] | None = None
+    expected_head: Sha | UnsetType | None = UNSET
+    base: str | None = None
+
+
+class CommitFiles(CommitTarget, forbid_unknown_fields=True):
+    """With expected_head, the branch must be at that commit, or absent if it is null. A new branch starts at base."""
+
+    message: Message
+    files: Annotated[list[FileChange], Meta(min_length=1, max_length=FILES_MAX)]
+    author: Person | None = None
+    committer: Person | None = None

@@ -1,0 +1,183 @@
+"""The lists in ``gitquorum/access``, as every part of a node sees them: ids, names, first voters and cluster records.
+
+This is a view in memory. ``service/access.py`` keeps it current, and ``service/lists.py`` writes for it. Until the lists are
+enabled it is empty, and all members vote on everything.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Collection, Mapping
+from itertools import islice
+from typing import Protocol, TypeVar
+
+from node.access.lists import Listing, Lists, Resolved, key_of
+from node.access.records import REGISTER
+from node.peers.nodes import Nodes
+from node.ports.errors import ReadUnavailable, RepositoryAbsent
+from node.protocol.ids import RefName, RepoId
+from node.protocol.names import RepositoryName
+from node.protocol.quorum import VoterSet
+
+INSERTS_MAX = 100
+"""With more new keys, the index is sorted again."""
+
+Edit = Callable[[Lists], Mapping[str, bytes | None]]
+"""Computes cluster records from the present ones; ``None`` deletes. It may be called several times."""
+
+T = TypeVar("T")
+
+
+class Source(Protocol):
+    """``service.access.Access``."""
+
+    async def load(self) -> None: ...
+
+    async def refresh(self) -> None: ...
+
+
+class Writer(Protocol):
+    """``service.lists.ListWriter``."""
+
+    async def update(self, actor: str, edit: Edit) -> None: ...
+
+    async def enable(self, actor: str) -> None: ...
+
+
+class Catalog:
+    """One node's view."""
+
+    source: Source
+    writer: Writer
+
+    def __init__(self, nodes: Nodes) -> None:
+        self.lists = Lists()
+        self.version = 0
+        """Of ``gitquorum/access``."""
+        self.loaded = False
+        """Whether it shows at least what the journal had at the start."""
+        self.enabled = self.complete = False
+        self.trash: dict[RepoId, int] = {}
+        """With ``Listing.until_ms``."""
+        self.pending: set[RepoId] = set()
+        """Repositories with an unfinished transition."""
+        self.listeners: list[Callable[[Collection[RefName]], None]] = []
+        """Called with the tags of the lists that have changed."""
+        self._nodes = nodes
+        self._keys: list[RepoId] = []
+        """All ids and names, sorted."""
+
+    @property
+    def founders(self) -> VoterSet:
+        return self.lists.founders if self.enabled else self._nodes.founders
+
+    def place(self, placement_id: RepoId) -> VoterSet:
+        """The first voters of a new repository."""
+        return VoterSet.of(self._nodes.place(placement_id))
+
+    def get(self, repository: RepoId) -> Listing | None:
+        return self.lists.get(repository)
+
+    def is_abandoned(self, repository: RepoId) -> bool:
+        listing = self.get(repository)
+        return listing is not None and listing.state == "abandoned"
+
+    def id_of(self, name: str) -> RepoId:
+        return self.lists.id_of(name)
+
+    def name_of(self, repository: RepoId) -> str:
+        return self.lists.name_of(repository)
+
+    def placement_id(self, repository: RepoId) -> RepoId:
+        listing = self.get(repository)
+        return RepoId(listing.placed_by) if listing and listing.placed_by else repository
+
+    def ids(self, after: str, limit: int) -> list[RepoId]:
+        """In order, in every state. ``gitquorum/access`` is not listed."""
+        return self._page(after, limit, lambda key: key if self.lists.entries[key].listing else None)
+
+    def ids_at(self, offset: int, limit: int) -> tuple[list[RepoId], int]:
+        """Like ``ids``, from an offset. Also returns the next offset."""
+        ids = self.ids(self._keys[offset - 1] if offset else "", limit) if offset <= len(self._keys) else []
+        return ids, bisect_right(self._keys, ids[-1]) if ids else offset
+
+    def names(self, after: str, limit: int) -> list[tuple[RepoId, RepoId]]:
+        """(name in lower case, id) of live repositories, in the order of their names."""
+        return self._page(after, limit, lambda key: (key, found) if (found := self.lists.holder(key)) else None)
+
+    def _page(self, after: str, limit: int, item: Callable[[RepoId], T | None]) -> list[T]:
+        keys = (self._keys[n] for n in range(bisect_right(self._keys, after), len(self._keys)))
+        return list(islice(filter(None, map(item, keys)), limit))
+
+    async def find(self, repository: RepoId) -> Listing | None:
+        """Asks a majority before it answers ``None``. Raises ``NodeError``."""
+        if self.get(repository) is None and (self.enabled or not self.loaded):
+            await self.source.load()
+            if self.get(repository) is None and self.enabled:
+                await self.refresh()
+        return self.get(repository)
+
+    async def first_voters(self, repository: RepoId) -> VoterSet | None:
+        """N2. ``None``: there is no such repository. Raises ``NodeError``."""
+        if repository == REGISTER.key:
+            return self.founders
+        if listing := await self.find(repository):
+            return listing.voters
+        return None if self.complete else self.founders
+
+    async def refresh(self) -> None:
+        """Includes every write that was acknowledged before this call. Raises ``ReadUnavailable``."""
+        await self.source.refresh()
+
+    async def update(self, actor: str, edit: Edit) -> None:
+        """Writes cluster records, unless one of the returned keys has changed since ``edit`` saw it: then it starts again.
+
+        Raises:
+            NodeError: the write has failed, or its outcome is unknown.
+        """
+        await self.writer.update(actor, edit)
+
+    async def enable(self, actor: str) -> None:
+        """Returns when the lists are complete. Raises ``UpgradeRefused`` below level 2, and ``NodeError``."""
+        await self.writer.enable(actor)
+
+    async def confirm(self, name: RepositoryName, label: int = 0) -> int:
+        """N5: checks a request against a list that is at least as new as the repository's ``label``. Returns its version.
+
+        Raises:
+            RepositoryAbsent: it was deleted.
+            ReadUnavailable: the client's name leads elsewhere by now, or may do so.
+        """
+        if label > self.version:
+            await self.refresh()
+        asked = name
+        if isinstance(name, Resolved):
+            asked = name.asked
+            if name.unconfirmed:
+                raise ReadUnavailable(f"this node cannot ask the others for the name {asked}; try again, or ask another node")
+            if self.lists.id_of(asked.key) != name.key:
+                raise ReadUnavailable(f"the name {asked} has just passed to another repository; try again")
+        if not self.lists.is_live(name.key):
+            raise RepositoryAbsent(f"repository {asked} does not exist")
+        return max(self.version, label)  # after an accepted loss, the label may name a version that no node has
+
+    def advance(self, lists: Lists, version: int, changed: Collection[RefName]) -> None:
+        """Takes a newer version. Its cost depends on ``changed`` alone."""
+        keys = [key for key in map(key_of, changed) if key]
+        if lost := {key for key in keys if key not in lists.entries}:  # with a divergent history
+            keys, self._keys = [key for key in keys if key not in lost], [key for key in self._keys if key not in lost]
+            self.trash = {key: until_ms for key, until_ms in self.trash.items() if key not in lost}
+            self.pending -= lost
+        new = [key for key in keys if key not in self.lists.entries]
+        if len(new) > INSERTS_MAX:
+            self._keys = sorted(self._keys + new)
+        else:
+            for key in new:
+                self._keys.insert(bisect_left(self._keys, key), key)
+        for key in keys:
+            if (listing := lists.entries[key].listing) and (listing.last or key in self.pending or key in self.trash):
+                self.trash.pop(key, None)
+                if listing.state == "trash":
+                    self.trash[key] = listing.until_ms
+                (self.pending.add if listing.pending else self.pending.discard)(key)
+        self.lists, self.version, self.enabled, self.complete, self.loaded = lists, version, lists.enabled, lists.complete, True
+        for listener in self.listeners if changed else ():
+            listener(changed)

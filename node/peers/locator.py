@@ -1,0 +1,117 @@
+"""Finds the current voters of a repository (N3).
+
+The list of repositories names only the first voters. So a node asks the voters that it last heard of, then those that placement
+would choose, then all other nodes. Any answer may name a newer set, whose voters are asked next.
+"""
+
+import asyncio
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from hashlib import sha256
+
+from node.common.bounded_dict import BoundedDict
+from node.config import Config
+from node.peers.catalog import Catalog
+from node.peers.nodes import Nodes
+from node.peers.peers import Peers
+from node.ports.errors import NodeError, ReadUnavailable
+from node.protocol.ids import NodeId, RepoId
+from node.protocol.locations import LOCATIONS_MAX, Locate, Location, Locations
+from node.protocol.quorum import VoterSet
+
+ASK_TIMEOUT_S = 2.0
+KNOWN_MAX = 16_384
+
+
+class Locator:
+    """One node's view of where repositories are."""
+
+    answer: Callable[[Locate], Awaitable[Locations]]
+    """This node's own answer. ``service/directory.py`` provides it."""
+
+    def __init__(self, config: Config, peers: Peers, nodes: Nodes, catalog: Catalog) -> None:
+        self.known = BoundedDict[RepoId, VoterSet](KNOWN_MAX)
+        """The newest voters heard of. They may be outdated."""
+        self.pins = Counter[RepoId]()
+        self._config = config
+        self._peers = peers
+        self._nodes = nodes
+        self._catalog = catalog
+
+    def in_use(self, repository: RepoId) -> bool:
+        """Whether a client request is using this node's copy."""
+        return repository in self.pins
+
+    def ranked(self, repository: RepoId, nodes: Iterable[NodeId]) -> list[NodeId]:
+        """Live nodes first, in an order that all nodes share and that differs by repository."""
+        silent = self._peers.silent
+        return sorted(nodes, key=lambda node: (node in silent, sha256(f"{node} {repository}".encode()).digest()))
+
+    def first(self, repository: RepoId, nodes: Iterable[NodeId]) -> NodeId:
+        return self.ranked(repository, nodes)[0]
+
+    async def find(self, repository: RepoId, *, fresh: bool = False) -> Location:
+        """A voter's view; with ``fresh``, a linearizable one. Raises ``ReadUnavailable``: silence never means absence."""
+        if found := await self.find_all((repository,), fresh=fresh):
+            return found[repository]
+        voters = self.known.get(repository)
+        named = f" ({', '.join(voters.nodes)})" if voters else ""
+        raise ReadUnavailable(f"too few of the nodes that store this repository{named} answer; try again")
+
+    async def find_all(
+        self, repositories: Sequence[RepoId], *, fresh: bool = False, sizes: bool = False
+    ) -> dict[RepoId, Location]:
+        """Omits those for which no voter answers."""
+        found: dict[RepoId, Location] = {}
+        for start in range(0, len(repositories), LOCATIONS_MAX):
+            found |= await self._search(repositories[start : start + LOCATIONS_MAX], fresh, sizes)
+        return found
+
+    async def _search(self, repositories: Sequence[RepoId], fresh: bool, sizes: bool) -> dict[RepoId, Location]:
+        found: dict[RepoId, Location] = {}
+        asked: dict[RepoId, set[NodeId]] = {repository: set() for repository in repositories}
+        while questions := self._next_round(asked, found):
+            answers = await asyncio.gather(
+                *(self._ask(node, Locate(tuple(ids), fresh, sizes)) for node, ids in questions.items())
+            )
+            for node, locations in zip(questions, answers, strict=True):
+                for location in locations:
+                    repository, known = location.repository, self.known.get(location.repository)
+                    if repository not in asked:
+                        continue
+                    if known is None or known.number < location.voters.number:
+                        known = self.known[repository] = location.voters
+                    if node in location.voters.nodes and node in known.nodes:
+                        found[repository] = location
+                        if fresh or location.position.version:  # at version 0, this voter may have missed the creation
+                            del asked[repository]
+        return found
+
+    def _next_round(self, asked: dict[RepoId, set[NodeId]], answered: Collection[RepoId]) -> dict[NodeId, list[RepoId]]:
+        questions, silent = defaultdict(list), self._peers.silent
+        for repository, nodes in asked.items():
+            for node in self._candidates(repository, everywhere=repository not in answered):
+                if node not in nodes and node not in silent:
+                    nodes.add(node)
+                    questions[node].append(repository)
+                    break
+        return questions
+
+    def _candidates(self, repository: RepoId, *, everywhere: bool) -> Iterator[NodeId]:
+        yield self._config.me
+        if self._catalog.enabled:  # until then every node stores everything, and older releases do not know the question
+            if voters := self.known.get(repository):
+                yield from self.ranked(repository, self._peers.others.intersection(voters.nodes))
+            if everywhere:
+                yield from self._nodes.place(self._catalog.placement_id(repository))
+                yield from self._nodes.others
+
+    async def _ask(self, node: NodeId, question: Locate) -> Sequence[Location]:
+        timeout_s = ASK_TIMEOUT_S + question.fresh * self._config.read_timeout_s
+        try:
+            if node == self._config.me:
+                return (await self.answer(question)).found
+            answer = await self._peers.ask(node, question, timeout_s=timeout_s)
+        except NodeError:
+            return ()
+        return answer.found if isinstance(answer, Locations) else ()

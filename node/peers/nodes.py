@@ -1,0 +1,134 @@
+"""The cluster's nodes as this node knows them: the ``members`` setting at first, and later the list of nodes.
+
+The list is decided in ``gitquorum/access``. Heartbeats also carry it to peers that have an older version, because a node needs
+the keys and addresses of that repository's voters before it can read it.
+
+The list alone says who is a member. For the nodes that ``members`` names, its address and keys apply unless the list has
+replaced them. Nodes that only ``members`` names are trusted as senders, so that they can bring a newer list.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+import structlog
+from msgspec.structs import replace
+
+from node.access.nodes import NodeList, NodeRecord, NodeStanding, decode_nodes, encode_nodes
+from node.access.records import REGISTER, RecordRefused
+from node.config import Config
+from node.protocol.ids import NodeId
+from node.protocol.messages import Ping, Pong
+from node.protocol.placement import Candidate, place
+from node.protocol.quorum import VoterSet
+
+ACCESS_VOTERS = 5
+"""Every request depends on ``gitquorum/access``, so it survives two failures if there are enough nodes."""
+
+log = structlog.get_logger()
+
+
+class Nodes:
+    """A live view. Read its attributes when they are needed, or ``subscribe``."""
+
+    def __init__(
+        self, config: Config, stored: NodeList | None = None, save: Callable[[NodeList], Awaitable[None]] | None = None
+    ) -> None:
+        """``save`` keeps a list for the next start, which passes it as ``stored``."""
+        self._config = config
+        self._save = save
+        self.outlasts_data = True
+        """Whether a copy of the list is kept outside the data directory."""
+        self._configured = {
+            NodeId(each.id): NodeRecord(each.url, each.public_keys, each.retired_keys) for each in config.members
+        }
+        self._subscribers: list[Callable[[], None]] = []
+        self._peer_versions: dict[NodeId, int] = {}
+        self._adopting = asyncio.Lock()
+        founders = config.voters.others(config.me) if config.existing_cluster else ()
+        self._set(stored or NodeList(0, self._configured, founders or config.voters.nodes))
+
+    def _set(self, current: NodeList) -> None:
+        self.current = current
+        self.version = current.version
+        self.listed = current.version > 0
+        self.replicas = current.replicas
+        self.founders = VoterSet.of(current.founders)
+        """Only a guess while a node with ``existing_cluster`` has no list."""
+        self.members = current.having("joining", "active", "draining", "gone")
+        self.others = tuple(node for node in self.members if node != self._config.me)
+        merged = {node: _merged(record, self._configured.get(node)) for node, record in current.nodes.items()}
+        self.records = self._configured | merged
+        """With the addresses and keys that apply on this node. Includes removed nodes."""
+        self.urls = {node: self.records[node].url for node in self.members}
+        self.public_keys = {node: record.public_keys for node, record in self.records.items() if record.public_keys}
+        self.retired_keys = {node: record.retired_keys for node, record in self.records.items()}
+        self._candidates = [Candidate(node, merged[node].zone, merged[node].weight) for node in current.having("active")]
+        self.copies = min(current.replicas or len(self._candidates), len(self._candidates))
+        """How many voters a repository should have."""
+
+    def __contains__(self, sender: object) -> bool:
+        """Whether messages from this sender are accepted."""
+        return sender in self.public_keys
+
+    @property
+    def joined(self) -> bool:
+        """Whether this node belongs to a cluster that exists already, so that it must never found one."""
+        return self._config.existing_cluster or self.current.grown
+
+    def state(self, node: NodeId) -> NodeStanding | None:
+        record = self.current.nodes.get(node)
+        return None if record is None else record.state
+
+    def place(self, key: str) -> tuple[NodeId, ...]:
+        """The nodes that should vote on the repositories with this placement id, best first."""
+        return place(key, self._candidates, max(self.copies, ACCESS_VOTERS) if key == REGISTER.key else self.copies)
+
+    def first_list(self, replicas: int | None = None) -> NodeList:
+        """What to write when ``gitquorum/access`` has no list."""
+        return self.current if self.listed else replace(self.current, version=1, replicas=replicas)
+
+    # ------------------------------------------------------------ changes
+
+    def subscribe(self, changed: Callable[[], None]) -> None:
+        """``changed`` is called after each change, in the order of subscription."""
+        self._subscribers.append(changed)
+
+    async def adopt(self, decided: NodeList) -> None:
+        """Switch to a committed list, unless a later one is known."""
+        async with self._adopting:
+            if decided.version <= self.version:
+                return
+            try:
+                if self._save is not None:
+                    await self._save(decided)
+            except OSError as error:  # a node with a full disk must still be drained
+                log.error("list of nodes not saved", error=str(error))
+            self._set(decided)
+            log.info("list of nodes changed", version=decided.version, members=len(self.members))
+            for changed in self._subscribers:
+                changed()
+
+    def update_for(self, peer: NodeId) -> bytes:
+        """The list for a heartbeat to ``peer``, or nothing if that peer has it."""
+        return encode_nodes(self.current) if self._peer_versions.get(peer, 0) < self.version else b""
+
+    async def observe(self, peer: NodeId, heartbeat: Ping | Pong) -> None:
+        self._peer_versions[peer] = heartbeat.nodes_version
+        if heartbeat.nodes and heartbeat.nodes_version > self.version:
+            try:
+                await self.adopt(decode_nodes(heartbeat.nodes))
+            except RecordRefused as error:
+                log.error("list of nodes not readable", reason=str(error))
+
+
+def _merged(listed: NodeRecord, configured: NodeRecord | None) -> NodeRecord:
+    if configured is None:
+        return listed
+    outdated = listed.state == "removed" or not set(listed.retired_keys).isdisjoint(configured.public_keys)
+    retired = tuple(dict.fromkeys((*listed.retired_keys, *configured.retired_keys)))
+    return replace(
+        listed,
+        url=listed.address(configured.url),
+        public_keys=tuple(key for key in (listed if outdated else configured).public_keys if key not in retired),
+        retired_keys=retired,
+    )

@@ -1,0 +1,82 @@
+"""Adding, draining and removing nodes."""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Protocol
+
+from node.access.nodes import NodeRecord
+from node.crypto.invitations import JoinRequest
+from node.protocol.ids import NodeId
+from node.protocol.messages import Pong
+
+Probe = Callable[[NodeId, NodeRecord], Awaitable[Pong]]
+"""Sends one empty heartbeat to an address and key that are not listed yet. Raises ``TransportError``."""
+
+
+@dataclass(frozen=True, slots=True)
+class NodeReport:
+    """One member. What only the node itself knows is ``None`` if it is unreachable."""
+
+    node: NodeId
+    record: NodeRecord
+    reachable: bool
+    free_bytes: int | None
+    repositories: int | None
+    incoming: int
+    outgoing: int | None
+    problem: str
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterReport:
+    """All members."""
+
+    version: int
+    replicas: int | None
+    nodes: tuple[NodeReport, ...]
+    invited: tuple[NodeId, ...]
+    under_replicated: int
+    settled: bool
+    """Whether all reachable nodes have examined this version of the list, and have nothing left to move."""
+
+
+@dataclass(frozen=True, slots=True)
+class NodeUpdate:
+    """``None`` keeps a value."""
+
+    url: str | None = None
+    public_key: str | None = None
+    zone: str | None = None
+    weight: float | None = None
+    draining: bool | None = None
+
+
+class NodeAdministration(Protocol):
+    """For ``gitquorum node``. Changes are safe to repeat. They raise ``NodeChangeRefused`` or ``RecordRefused`` if nothing was
+    changed, and ``NodeError`` if ``gitquorum/access`` cannot be read or written. ``actor`` is recorded in its history."""
+
+    def report(self) -> ClusterReport:
+        """From the last heartbeats."""
+        ...
+
+    async def survey(self) -> ClusterReport:
+        """Asks every member now."""
+        ...
+
+    async def add(self, actor: str, node: NodeId, record: NodeRecord) -> None:
+        """Lists a running node as joining. It becomes active by itself."""
+        ...
+
+    async def invite(self, actor: str, node: NodeId, record: NodeRecord) -> tuple[str, int]:
+        """The invitation, and when it expires in seconds since 1970."""
+        ...
+
+    async def join(self, request: JoinRequest) -> bytes:
+        """Redeems an invitation. Returns a sealed ``Welcome``."""
+        ...
+
+    async def update(self, actor: str, node: NodeId, update: NodeUpdate) -> None: ...
+
+    async def remove(self, actor: str, node: NodeId) -> None: ...
+
+    async def set_replicas(self, actor: str, replicas: int | None) -> None: ...

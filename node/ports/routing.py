@@ -1,0 +1,91 @@
+"""Routing of client requests to a node that stores their repository."""
+
+from collections.abc import AsyncGenerator
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import Protocol, Self
+
+from node.protocol.ids import NodeId, RepoId, TxnId
+
+
+class Elsewhere(Exception):
+    """This node does not serve the repository. The front end catches this and forwards the whole request, so whatever the
+    handler has done so far must be safe to repeat. It is not a ``NodeError``, which handlers turn into refusals."""
+
+    def __init__(self, repository: RepoId) -> None:
+        super().__init__(f"this node has no copy of {repository}")
+        self.repository = repository
+
+
+class Routing(Protocol):
+    """What the front end needs to find voters, and to trust the nodes that forward to it."""
+
+    async def pin(self, repository: RepoId) -> bool:
+        """Whether this node serves the repository. If so, it keeps its copy until ``unpin``, even if it is replaced."""
+        ...
+
+    def unpin(self, repository: RepoId) -> None: ...
+
+    def voters(self, repository: RepoId, *, write: bool) -> AsyncGenerator[NodeId, None]:
+        """The voters to try, best first. Taking the next one means that the last one failed. Raises ``ReadUnavailable``."""
+        ...
+
+    async def silence(self, node: NodeId, seconds: float) -> None:
+        """Returns once the node has been considered down for this long."""
+        ...
+
+    def url(self, node: NodeId) -> str: ...
+
+    def sign(self, to: NodeId, content: bytes) -> tuple[str, TxnId]:
+        """A signature that ``to`` accepts once, and the new transaction ID that it names."""
+        ...
+
+    def verify(self, signature: str, content: bytes) -> tuple[NodeId, TxnId] | None:
+        """The signer and the transaction ID. ``None``: it is forged, expired, used, or meant for another node."""
+        ...
+
+
+@dataclass(slots=True)
+class RoutedRequest:
+    """The routing state of one client request. Within ``with``, it is the ``current`` one."""
+
+    routing: Routing
+    via: NodeId | None = None
+    """The node that forwarded it."""
+    txn: TxnId | None = None
+    """The ID that that node chose for a push, so that it can name it if this node falls silent."""
+    failure: Exception | None = None
+    """Why forwarding failed. The handler is run again and gets this error, which it reports in its own format."""
+    pinned: set[RepoId] = field(default_factory=set)
+    ended: bool = False
+    """Tasks and connections inherit context variables, and may outlive the request."""
+
+    def __enter__(self) -> Self:
+        _current.set(self)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.ended = True
+        for repository in self.pinned:
+            self.routing.unpin(repository)
+
+
+_current = ContextVar[RoutedRequest | None]("routed_request", default=None)
+
+
+def current() -> RoutedRequest | None:
+    request = _current.get()
+    return None if request is None or request.ended else request
+
+
+async def require_local(repository: RepoId) -> None:
+    """Raises ``Elsewhere`` unless this node serves the repository. Call it only after checking the client's rights:
+    forwarding reveals that the repository exists. Does nothing outside a client request."""
+    request = current()
+    if request is None or repository in request.pinned:
+        return
+    if request.failure is not None:
+        raise request.failure
+    if not await request.routing.pin(repository):
+        raise Elsewhere(repository)
+    request.pinned.add(repository)

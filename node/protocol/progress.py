@@ -1,0 +1,28 @@
+"""How far one node's repositories are from where the list of nodes wants them."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from node.protocol.ids import NodeId
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """The result of one node's last pass over its journal."""
+
+    version: int = 0
+    """Of the list of nodes. 0: nothing has been counted."""
+    copies: int = 0
+    """Copies that the cluster may still need, of deleted repositories too. At 0 the node can be switched off (P8)."""
+    voting: int = 0
+    """Existing repositories that it votes on, without ``gitquorum/access``."""
+    outgoing: int = 0
+    """Copies that it is to give up."""
+    incoming: Mapping[NodeId, int] = field(default_factory=dict)
+    """Copies that each node is to receive. Only the first live voter counts a repository, so all nodes' figures add up."""
+    under_replicated: int = 0
+    """Repositories with too few live voters, counted by the first of them, and those that this node has yet to restore."""
+    without_quorum: int = 0
+    """Repositories that it votes on, and whose quorum it cannot reach."""
+    problem: str = ""
+    """Why a move has failed, until it succeeds or is no longer wanted."""

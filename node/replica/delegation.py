@@ -1,0 +1,85 @@
+"""P15: a node that does not vote on a repository passes a validated request to a voter, which coordinates it.
+
+So a push survives the handover that replaces its node, and every node can write to ``gitquorum/access``. A request that may
+have reached one voter is never sent to another: without an answer its outcome is unknown. ``service/delegated.py`` is the
+receiving side.
+"""
+
+import asyncio
+from dataclasses import replace
+
+from node.ports.errors import NoAnswer, TransportError
+from node.protocol.barrier import moved
+from node.protocol.events import Submitted
+from node.protocol.ids import NodeId
+from node.protocol.messages import INLINE_TOTAL_BYTES_MAX, Delegate, Delegated, Query
+from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.quorum import VoterSet
+from node.protocol.register import Register
+from node.protocol.repack import size_of
+from node.replica.context import Context
+
+PROBE_S = 1.0
+STAGE_S = 60.0
+"""How long the voter may take to get the objects. Large ones are on a quorum already."""
+
+
+async def delegate(context: Context, register: Register, submitted: Submitted, refusal: Outcome) -> Outcome:
+    """``refusal`` is the local coordinator's. Its ID has not been proposed."""
+    repository, request = register.repository, submitted.request
+    small = context.store.inline(request.packs) if sum(map(size_of, request.packs)) <= INLINE_TOTAL_BYTES_MAX else ()
+    message = Delegate(
+        repository,
+        register.position,
+        submitted.kind,
+        request,
+        small,
+        int(refusal.txn.partition(".")[2] or 1),
+        submitted.atomic,
+        submitted.name,
+        submitted.after,
+        submitted.judged_head,
+        submitted.listed,
+    )
+    voters, problems = register.voters, dict[NodeId, str]()
+    while peer := _next(context, register, voters, problems):
+        try:  # a voter that has just died must not turn a safe retry into an unknown outcome
+            status = await context.peers.ask(peer, Query(repository), timeout_s=PROBE_S)
+        except TransportError as error:
+            problems[peer] = str(error)
+            continue
+        voters = later.voters if (later := moved(voters, status)) else voters
+        if peer not in voters.nodes:
+            problems[peer] = "no voter"
+            continue
+        try:
+            reply = await _ask(context, peer, message)
+        except TransportError as error:
+            return replace(refusal, kind=OutcomeKind.UNKNOWN, sent=True, reason=f"it was passed to {peer}: {error}")
+        if reply.outcome is not None:
+            return reply.outcome
+        problems[peer] = reply.refusal
+    said = ", ".join(f"{node} {problems.get(node, 'unreachable')}" for node in voters.nodes)
+    return replace(refusal, reason=f"no voter took the request ({said}); nothing was voted on")
+
+
+async def _ask(context: Context, peer: NodeId, message: Delegate) -> Delegated:
+    """After a push's usual time, it waits only while the voter answers heartbeats."""
+    timing = context.config.timing.of(message.request)
+    usual_s = 2 * timing.prepare_s + timing.abort_s
+    asking = asyncio.create_task(context.peers.ask(peer, message, timeout_s=STAGE_S + usual_s))
+    try:
+        while not (await asyncio.wait([asking], timeout=usual_s))[0]:
+            if peer in context.peers.heartbeats.unanswering:
+                raise NoAnswer("it has fallen silent")
+        return asking.result()
+    finally:
+        asking.cancel()
+        await asyncio.gather(asking, return_exceptions=True)
+
+
+def _next(context: Context, register: Register, voters: VoterSet, tried: dict[NodeId, str]) -> NodeId | None:
+    """The known voters first. They may all have left the cluster, so then any other node."""
+    live = context.peers.others - context.peers.silent - tried.keys()
+    ranked = context.locator.ranked(register.repository, live.intersection(voters.nodes) or live)
+    return ranked[0] if ranked else None

@@ -1,0 +1,122 @@
+"""``ports.Routing``: decides whether this node serves a request, and otherwise which voters to forward it to."""
+
+import asyncio
+from collections.abc import AsyncGenerator
+from hashlib import sha256
+
+from node.access.records import REGISTER
+from node.access.signed import Form
+from node.common.bounded_dict import BoundedDict
+from node.ports.errors import Busy, NodeError
+from node.ports.routing import current
+from node.protocol.ids import NodeId, RepoId, TxnId
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.service.concurrency_limiter import ConcurrencyLimiter
+from node.service.disk import Disk
+
+TRIES = 3
+"""How many voters are offered one request, before and again after the repository is located anew."""
+WATCH_S = 0.25
+
+SIGNATURE_S = 600
+"""How long a signature is valid. It is as tolerant of clocks as an operator's secret."""
+USED_MAX = 32_768
+_FORM = Form("forwarded", 4)
+
+
+class NodeRouting:
+    """Of one node."""
+
+    def __init__(self, context: Context, registry: Registry, writes: ConcurrencyLimiter, disk: Disk) -> None:
+        self._context = context
+        self._locator = context.locator
+        self._registry = registry
+        self._writes = writes
+        self._disk = disk
+        self._used = BoundedDict[str, None](USED_MAX)
+
+    async def pin(self, repository: RepoId) -> bool:
+        serves = not self._context.catalog.enabled or await self._serves(repository)
+        if serves:
+            self._locator.pins[repository] += 1
+        return serves
+
+    def unpin(self, repository: RepoId) -> None:
+        pins = self._locator.pins
+        pins[repository] -= 1
+        if not pins[repository]:
+            del pins[repository]
+
+    async def _serves(self, repository: RepoId) -> bool:
+        """Also true where no other node would know better: the handler then refuses the request."""
+        context, request = self._context, current()
+        forwarded, listing = request is not None and request.via is not None, context.catalog.get(repository)
+        if (
+            (listing is None and not forwarded)
+            or repository == REGISTER.key
+            or (listing and listing.state in ("erased", "abandoned"))
+        ):
+            return True
+        if context.fence.unrestored(repository):
+            context.fence.hasten(repository)
+            return False
+        try:
+            replica = await self._registry.get(repository)
+        except NodeError:
+            return not forwarded
+        return replica.votes and not (forwarded and (replica.aside or self._overloaded(repository)))
+
+    def _overloaded(self, repository: RepoId) -> bool:
+        try:
+            self._writes.check(repository)
+        except Busy:
+            return True
+        return bool(self._disk.failed)
+
+    async def voters(self, repository: RepoId, *, write: bool) -> AsyncGenerator[NodeId, None]:
+        """All nodes send a repository's writes to the same voter, which then need not compete for ownership."""
+        locator, tried = self._locator, set[NodeId]()
+        if repository in locator.known and (first := self._in_order(repository, write)[:1]):
+            tried.update(first)
+            yield first[0]
+        for _ in range(2):  # the second round follows a handover that came between
+            await locator.find(repository)
+            for node in [node for node in self._in_order(repository, write) if node not in tried][:TRIES]:
+                tried.add(node)
+                yield node
+
+    def _in_order(self, repository: RepoId, write: bool) -> list[NodeId]:
+        context, voters = self._context, self._locator.known.get(repository)
+        live = (context.peers.others - context.peers.silent).intersection(voters.nodes if voters else ())
+        ranked, records = self._locator.ranked(repository, live), context.nodes.records
+        return ranked if write else sorted(ranked, key=lambda node: records[node].zone != records[context.config.me].zone)
+
+    async def silence(self, node: NodeId, seconds: float) -> None:
+        peers, clock = self._context.peers, self._context.clock
+        heard_at = clock.now()
+        while clock.now() - heard_at <= seconds + WATCH_S / 2:
+            await asyncio.sleep(WATCH_S)
+            if node not in peers.heartbeats.unanswering:
+                heard_at = clock.now()
+
+    def url(self, node: NodeId) -> str:
+        return self._context.nodes.records[node].url
+
+    def sign(self, to: NodeId, content: bytes) -> tuple[str, TxnId]:
+        context, txn = self._context, self._context.entropy.txn_id()
+        me, cluster = context.config.me, context.config.cluster
+        words = (me, to, txn, sha256(content).hexdigest())
+        return _FORM.seal(words, cluster, me, self._now_s + SIGNATURE_S, context.signer.sign), txn
+
+    def verify(self, signature: str, content: bytes) -> tuple[NodeId, TxnId] | None:
+        config = self._context.config
+        match _FORM.open(signature, config.cluster, self._now_s, self._context.signer.verify):
+            case [sender, config.me, txn, digest] if digest == sha256(content).hexdigest() and txn not in self._used:
+                self._used[txn] = None
+                return NodeId(sender), TxnId(txn)
+        return None
+
+    @property
+    def _now_s(self) -> int:
+        return self._context.peers.heartbeats.wall_ms() // 1000

@@ -1,0 +1,9 @@
+"""Sizes as people read them."""
+
+
+def size_text(size_bytes: int) -> str:
+    """``512 bytes``, ``1.5 MiB``."""
+    for power, unit in ((4, "TiB"), (3, "GiB"), (2, "MiB"), (1, "KiB")):
+        if size_bytes >= 1024**power:
+            return f"{round(size_bytes / 1024**power, 2):g} {unit}"
+    return "1 byte" if size_bytes == 1 else f"{size_bytes} bytes"

@@ -1,0 +1,1 @@
+"""Programs that use GitHub's API on a real cluster."""

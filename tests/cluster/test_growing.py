@@ -1,0 +1,14 @@
+"""The smallest run of ``growing.py``."""
+
+import pytest
+
+from tests.cluster.growing import prove
+from tests.kit.ssh import need
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+
+def test_one_node_becomes_four_and_leaves_while_clients_push(tmp_path):
+    need("ssh", "git-lfs")
+    scene = prove(tmp_path, ["--nodes=1", "--to=4", "--clients=2", "--repositories=2", "--pause=0.7"])
+    assert [node.id for node in scene.serving] == ["node-2", "node-3", "node-4"]

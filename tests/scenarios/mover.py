@@ -1,0 +1,64 @@
+"""A test node's part in handovers: it asks whether the new voters are ready (P3), and drops a copy that it no longer votes on
+(P7, P8, P13)."""
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from node.protocol.change import ChangeKind
+from node.protocol.effects import AskReady
+from node.protocol.events import Ready
+from node.protocol.handover import Handover
+from node.protocol.ids import NodeId, Position, TxnId
+from node.protocol.messages import Moved
+from tests.scenarios.conditions import Occasion
+
+if TYPE_CHECKING:
+    from tests.scenarios.cluster_node import Node
+
+POLL_S = 0.1
+
+
+class Mover:
+    """Of a node until it dies."""
+
+    def __init__(self, node: "Node") -> None:
+        self._node = node
+
+    def hand_over(self, txn: TxnId, nodes: Iterable[NodeId], listed: int = 0) -> None:
+        old = self._node.register.voters
+        self._node.submit(txn, ChangeKind.HANDOVER, (), handover=Handover(old, old.successor(nodes, listed)))
+
+    def ask_ready(self, effect: AskReady) -> None:
+        world = self._node.world
+        for name in effect.voters.nodes:
+            until = world.now + effect.within_s
+            self._node.after(world.conditions.direct_delay(), self._poll, world.nodes[name], effect.base, until)
+
+    def _poll(self, peer: "Node", base: Position, until: float) -> None:
+        node, world = self._node, self._node.world
+        if self._answers(peer):
+            if peer.disk.is_whole(base.version):
+                node.after(world.conditions.answer_delay(), node.feed, Ready(peer.name, base))
+                return
+            peer.catch_up(base.version, (node.name,), base)
+        if world.now < until:
+            node.after(POLL_S, self._poll, peer, base, until)
+        else:
+            world.occasions[Occasion.NOT_READY] += 1
+
+    def _answers(self, peer: "Node") -> bool:
+        return peer is self._node or (self._node.reaches(peer) and peer.paused_until <= peer.world.now)
+
+    def leave(self) -> None:
+        """Drops the copy if that is allowed now. The node restarts, which ends all work on the repository."""
+        node, world, register = self._node, self._node.world, self._node.register
+        if node.name in register.voters.nodes or not register.position.version or node.disk.tail or node.disk.failed:
+            return
+        voters = (world.nodes[name] for name in register.voters.nodes)
+        if not all(self._answers(voter) and voter.disk.is_whole(register.position.version) for voter in voters):
+            return
+        node.crash()
+        node.disk.depart(Moved(register.position, register.voters), world.voters)
+        world.tell(node.name, "has dropped its copy")
+        world.laws.left(node.name, register)
+        node.start()

@@ -1,0 +1,62 @@
+"""P6 and P14 for a test node that is a member again: it has no machine for the repository until it has restored it.
+
+The decision is the real one (``node/protocol/rejoin_repository.py``). Answers are from different moments, and any may be lost.
+"""
+
+from typing import TYPE_CHECKING
+
+from node.protocol import rejoin_repository
+from node.protocol.ids import NodeId
+from node.protocol.messages import AcceptorPage, AcceptorRecords, Moved
+from node.protocol.rejoin import Restore
+from tests.scenarios.conditions import Occasion
+from tests.scenarios.values import REPOSITORY
+
+if TYPE_CHECKING:
+    from tests.scenarios.cluster_node import Node
+
+ROUND_S = 0.5
+
+
+class Restorer:
+    """Of a node until it has restored the repository, or dies."""
+
+    def __init__(self, node: "Node") -> None:
+        self._node = node
+
+    def ask(self) -> None:
+        node, world = self._node, self._node.world
+        if not node.disk.unrestored:
+            return
+        pages: dict[NodeId, AcceptorPage] = {}
+        for peer in world.nodes.values():
+            if peer is not node:
+                node.after(world.conditions.direct_delay() + world.conditions.answer_delay(), self._asked, peer, pages)
+        node.after(ROUND_S, self.ask)
+
+    def _asked(self, peer: "Node", pages: dict[NodeId, AcceptorPage]) -> None:
+        node = self._node
+        if node.disk.unrestored and peer.member and node.membership.in_reach(peer):
+            question = AcceptorRecords(node.incarnation, node.disk.attempt, repositories=(REPOSITORY,))
+            page = peer.membership.page(node.name, question)
+            node.after(node.world.conditions.answer_delay(), self._answered, peer, page, pages)
+
+    def _answered(self, peer: "Node", page: AcceptorPage, pages: dict[NodeId, AcceptorPage]) -> None:
+        node, world = self._node, self._node.world
+        if not (node.disk.unrestored and page.granted and node.membership.believes(peer, page)):
+            return
+        pages[peer.name] = page
+        node.membership.keep(page.incarnations)
+        wanted = rejoin_repository.decide(node.name, REPOSITORY, world.voters, pages)
+        if not isinstance(wanted, Restore):
+            world.tell(node.name, f"cannot restore yet: {wanted.reason}")
+            world.occasions[Occasion.RESTORE_WAITS] += "handover" in wanted.reason
+            return
+        if node.name not in wanted.voters.nodes:
+            node.disk.depart(Moved(wanted.committed, wanted.voters), world.voters)
+        elif node.membership.restore(wanted):
+            return
+        node.disk.unrestored = False
+        world.occasions[Occasion.RESTORED] += wanted.voters.number > 0
+        world.tell(node.name, f"restored under set {wanted.voters.number}")
+        node.begin()

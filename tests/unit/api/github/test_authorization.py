@@ -1,0 +1,50 @@
+"""Every route of ``/api/v3``, for everybody who may come."""
+
+import re
+
+from api.github.app import ROUTES
+from tests.kit.asgi import ask
+from tests.unit.api.test_authorization import (
+    ADMINS,
+    ANYBODY,
+    COLUMNS,
+    EVERYBODY,
+    OK,
+    READERS,
+    WRITERS,
+    app_of,
+    three_repositories,
+)
+
+ROWS = (
+    (ANYBODY, "GET", "/user /user/repos"),
+    (ANYBODY, "POST", "/user/repos /orgs/{owner}/repos"),
+    (EVERYBODY, "GET", "/users/{owner} /users/{owner}/repos /orgs/{owner} /orgs/{owner}/repos"),
+    (READERS, "GET", "~ ~/contents ~/contents/{path} ~/readme ~/readme/{path} ~/branches ~/branches/{ref} ~/tags"),
+    (READERS, "GET", "~/commits ~/commits/{rev} ~/compare/{rev}"),
+    (READERS, "GET", "~/git/blobs/{rev} ~/git/trees/{rev} ~/git/commits/{rev} ~/git/tags/{rev}"),
+    (READERS, "GET", "~/git/ref/{ref} ~/git/refs ~/git/refs/{ref} ~/git/matching-refs ~/git/matching-refs/{ref}"),
+    (READERS, "GET", "~/tarball ~/tarball/{rev} ~/zipball ~/zipball/{rev} ~/archive/{form}/{rev}"),
+    (READERS, "POST", "~/forks"),
+    (WRITERS, "POST", "~/merges ~/git/blobs ~/git/trees ~/git/commits ~/git/tags ~/git/refs"),
+    (WRITERS, "PUT", "~/contents/{path}"),
+    (WRITERS, "PATCH", "~/git/refs/{ref}"),
+    (WRITERS, "DELETE", "~/contents/{path} ~/git/refs/{ref}"),
+    (ADMINS, "DELETE", "~"),
+)
+TABLE = {
+    (method, "/api/v3" + path.replace("~", "/repos/{owner}/{repo}")): row
+    for row, method, paths in ROWS
+    for path in paths.split()
+}
+
+
+async def test_every_route_for_everybody(tmp_path):
+    assert TABLE.keys() == {(route.method, route.path) for route in ROUTES}
+    app = app_of(await three_repositories(), tmp_path)
+    for (method, path), row in TABLE.items():
+        target = re.sub(r"\{\w+\}", "web", path.replace("{owner}", "acme"))
+        for who, secret in COLUMNS.items():
+            answer = await ask(app, method, target, headers={"Authorization": f"token {secret}"} if secret else {})
+            admitted = b"does not serve the contents" in answer.body  # this application has no workers
+            assert (OK if admitted else answer.status) == row[who], (method, path, who)

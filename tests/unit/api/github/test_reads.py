@@ -1,0 +1,80 @@
+"""What ``/api/v3`` shows. tests/cluster/test_github.py covers the usual cases with a real client."""
+
+import re
+from base64 import b64decode
+
+from tests.kit.git_node import git
+from tests.kit.github import WEB, Api, validate
+from tests.kit.site import site
+
+
+async def test_unusual_content(tmp_path):
+    async with site(tmp_path, access="open") as here:
+        api = Api(here)
+        await here.create(WEB)
+        await api("GET", "commits", status=409)
+        await api("GET", "contents/", status=404)
+        assert await api.get("branches") == []
+        large, modules = b"\xff" * (1024**2 + 1), '[submodule "l"]\npath = lib\nurl = ../lib.git\n'
+        more = b"M 120000 inline in\ndata 3\nd/a\nM 120000 inline out\ndata 4\n../x\nM 160000 %b lib\n" % (b"1" * 40)
+        content = {"d/a": "ä\r\n", "d/#? %ü": "odd", b"d/\xff": "", "large": large, ".gitmodules": modules}
+        tip = await here.commit(WEB, content, more=more)
+
+        listed = await api.get("contents/d")
+        assert [each["name"] for each in listed] == ["#? %ü", "a", "\ufffd"]
+        assert b64decode((await api.get(listed[0]["url"].partition("3001")[2]))["content"]) == b"odd"
+        assert (await api("GET", listed[0]["download_url"].partition("3001")[2])).body == b"odd"
+        assert await api.get("contents/in") == await api.get("contents/d%2Fa")
+        validate("ContentSymlink", link := await api.get("contents/out"))
+        validate("ContentSubmodule", module := await api.get("contents/lib"))
+        assert (link["target"], module["submodule_git_url"]) == ("../x", "../lib.git")
+        validate("ContentTree", (await api("GET", "contents/d", accept="application/vnd.github.object+json")).json)
+
+        shown = await api.get("contents/large")
+        assert (shown["encoding"], shown["content"], shown["size"]) == ("none", "", len(large))
+        assert b64decode((await api.get(f"git/blobs/{shown['sha']}"))["content"]) == large
+        for path, body, is_text in ("large", large, False), ("d/a", "ä\r\n".encode(), True):
+            raw = await api("GET", f"contents/{path}", accept="application/vnd.github.v3.raw")
+            assert (raw.body, "utf-8" in raw.headers["content-type"]) == (body, is_text)
+        patches = {each["filename"]: each.get("patch") for each in (await api.get("commits/heads/main"))["files"]}
+        assert patches["d/a"] == "@@ -0,0 +1 @@\n+ä\r"
+        assert (await api("GET", "commits/main", accept="application/vnd.github.sha")).body.decode() == tip
+        diff = await api("GET", "commits/main", accept="application/vnd.github.diff")
+        assert diff.body == git("show", "--format=", tip, cwd=here.client(WEB))
+
+        for path in ("contents/../x", "contents/d/a/b", "contents/d?ref=--all", "git/blobs/main", "git/blobs/x", "readme"):
+            await api("GET", path, status=404)
+        for path in ("commits?path=%00", "commits?since=soon", "contents/%00", f"git/trees/{shown['sha']}"):
+            validate("ValidationError", (await api("GET", path, status=422)).json)
+        await api("GET", "contents/d/a", status=406, accept="application/vnd.github.html")
+
+
+async def test_paging_etags_and_a_repository_named_like_the_prefix(tmp_path):
+    async with site(tmp_path, access="open") as here:
+        api = Api(here)
+        await here.create(WEB)
+        made = [await here.commit(WEB, {name: name}) for name in "abc"]
+        page = await api("GET", "commits?per_page=1&page=2")
+        assert [each["sha"] for each in page.json] == [made[1]]
+        links = re.findall(r'per_page=1&page=(\d)>; rel="(\w+)"', page.headers["link"])
+        assert links == [("1", "prev"), ("1", "first"), ("3", "next"), ("3", "last")]
+        counts = {"path=a": 1, "author=ada@example.org": 3, "author=bob": 0, "since=2024-01-01": 0, "until=9999-01-01": 3}
+        assert {query: len(await api.get(f"commits?{query}")) for query in counts} == counts
+
+        etag = (await api("GET", "contents/a")).headers["etag"]
+        await api("GET", "contents/a", status=304, if_none_match=etag)
+        await here.commit(WEB, {"a": "new"})
+        await api("GET", "contents/a", status=200, if_none_match=etag)
+        for name in ("v1.9", "v1.10", "v1.2"):
+            await api.create("refs", ref=f"refs/tags/{name}", sha=made[0])
+        assert [each["name"] for each in await api.get("tags?per_page=2")] == ["v1.10", "v1.9"]
+        for path in ("pulls", "/api/v3/gists", "commits/main/status", "branches/main/protection"):
+            assert "only the Git part" in (await api("GET", path, status=404)).json["message"]
+
+        await here.create("api/v3", {"a": "mine"})
+        assert "mine" in await here.stranger().reads("/api/v3/files/main:a")
+        await here.stranger().reads("/api/v3")
+        assert (await api("GET", "/api/v3/raw/main:a")).body == b"mine"
+        await api("GET", "/api/v3.git/info/refs?service=git-upload-pack")
+        assert [each["full_name"] for each in await api.get("/api/v3/orgs/api/repos")] == ["api/v3"]
+        assert [each["full_name"] for each in await api.get("/api/v3/user/repos?per_page=1&page=2")] == ["api/v3"]

@@ -1,0 +1,215 @@
+"""Writes over REST are pushes: bad input moves nothing, rules apply, retries are safe, and unused objects expire."""
+
+import asyncio
+from dataclasses import replace
+from unittest.mock import AsyncMock
+
+from api.github.request import BODY_BYTES_MAX
+from node.command.audit import audit
+from node.maintenance import obsolete_packs, pack_scheduler
+from node.pages.diffs import EMPTY_TREE
+from node.ports.service import Consistency, TokenRequest
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import OutcomeKind
+from node.replica import applier
+from node.storage.git import repacker
+from tests.kit.git_node import git
+from tests.kit.github import NATIVE, WEB, Api, file, files
+from tests.kit.runtime import A, B, C
+from tests.kit.site import OPERATOR, site
+
+NAME = RepositoryName.parse(WEB)
+ABSENT = "1" * 40
+JSON = {"content_type": "application/json"}
+
+
+async def version(here):
+    return (await here.service.read(NAME, Consistency.LINEARIZABLE)).position.version
+
+
+async def test_bad_input_is_named_and_moves_nothing(tmp_path):
+    async with site(tmp_path, access="open") as here:
+        api, first = Api(here), await here.create(WEB, {"d/a": "1"})
+        other = await here.commit(WEB, {"d/a": "2"}, branch="topic", onto=first)
+        await here.commit(WEB, {"d/a": "3"})
+        before = await version(here)
+        paths = {"../x": "'..'", "x/.GIT/y": "'.GIT'", "x//y": "empty name", "d": "d is a folder", "d/a/b": "d/a is a file"}
+        paths |= {"git~1/x": "hasDotgit", "x" * 256: "255 bytes"}
+        cases = [
+            *(("PUT", f"contents/{path}", file(), 422, said) for path, said in paths.items()),
+            *(
+                ("POST", "git/trees", {"base_tree": first, "tree": [{"path": path, "content": ""}]}, 422, said)
+                for path, said in paths.items()
+            ),
+            *(("POST", NATIVE, files({"fine": "", path: ""}), 422, said) for path, said in paths.items()),
+            ("PUT", "contents/x", file(content="a*b="), 422, "Base64"),
+            ("PUT", "contents/x", b"{", 400, "JSON"),
+            ("PUT", "contents/x", b" " * (BODY_BYTES_MAX + 1), 413, str(BODY_BYTES_MAX)),
+            ("PUT", "contents/x", {"content": ""}, 422, "`message`"),
+            ("PUT", "contents/x", file(author={"name": "a\nparent", "email": ""}), 422, "author.name"),
+            ("PUT", "contents/x", file(author={"name": "a", "email": "", "date": "1900-01-01T00:00:00Z"}), 422, "1970"),
+            ("PUT", "contents/x", file(branch="absent"), 404, "absent"),
+            ("PUT", "contents/x", file(branch="a..b"), 422, "ref name"),
+            ("PUT", "contents/d/a", file(), 422, "wasn't supplied"),
+            ("PUT", "contents/d/a", file(sha=ABSENT), 409, "does not match"),
+            ("DELETE", "contents/x", file(sha=ABSENT), 404, "no x"),
+            ("POST", "git/blobs", {"content": "ä", "encoding": "base64"}, 422, "Base64"),
+            ("POST", "git/trees", {"tree": [{"path": "x", "sha": first}]}, 422, "not a blob"),
+            ("POST", "git/trees", {"tree": [{"path": "x"}]}, 422, "either a sha"),
+            ("POST", "git/trees", {"tree": [], "base_tree": "absent"}, 422, "base_tree"),
+            ("POST", "git/commits", {"message": "", "tree": ABSENT}, 422, "not a tree"),
+            ("POST", "git/tags", {"message": "", "tag": "a\nb", "object": first, "type": "commit"}, 422, "name"),
+            ("POST", "git/refs", {"ref": "refs/heads/x", "sha": "0" * 40}, 422, "Object does not exist"),
+            ("POST", "git/refs", {"ref": "refs/heads/main", "sha": first}, 422, "already exists"),
+            ("POST", "git/refs", {"ref": "refs/heads/main/x", "sha": first}, 422, "cannot create"),
+            ("PATCH", "git/refs/heads/main", {"sha": other}, 422, "not a fast forward"),
+            ("DELETE", "git/refs/heads/main", None, 422, "current branch"),
+            ("POST", "merges", {"base": "main", "head": "topic"}, 409, "Merge conflict: d/a"),
+            ("POST", NATIVE, files({"x": ""}, expected_head=first), 409, "stale"),
+            ("POST", NATIVE, files({"x": ""}, expected_head=None), 409, "stale"),
+            ("POST", NATIVE, files({"x": ""}, expected=first), 422, "unknown field"),
+            ("POST", NATIVE, files({"x": ""}, branch="absent"), 404, "give a base"),
+            ("POST", NATIVE, files({"x": ""}, branch=""), 422, "$.branch"),
+            ("POST", NATIVE, b'{"message": "", "files": [{"path": "x", "path": "y", "content": ""}]}', 422, "field twice"),
+            ("POST", NATIVE, files({"x": None}), 422, "does not exist"),
+            ("POST", NATIVE, files({"x\0": ""}), 422, "control character"),
+            ("POST", NATIVE, files({".gitmodules": '[submodule "a"]\nurl = -u'}), 422, "gitmodulesUrl"),
+        ]
+        for method, path, body, status, said in cases:
+            answer = await api(method, path, body, status, **(JSON if isinstance(body, bytes) else {}))
+            assert said in answer.json["detail" if path == NATIVE else "message"]
+        await api("POST", "git/blobs", b'{"content": ""}', 415, origin="https://example.org", content_type="text/plain")
+        assert await version(here) == before
+
+
+async def test_a_merge_touches_no_stored_pack(tmp_path):
+    async with site(tmp_path, access="open") as here:
+        api, first = Api(here), await here.create(WEB, {"a": "1\n2\n3\n"})
+        await here.commit(WEB, {"a": "x\n2\n3\n"}, branch="topic", onto=first)
+        await api("POST", NATIVE, files({"a": "1\n2\ny\n"}, branch="other", base="main", expected_head=None))
+        await api.create("blobs", content="x\n2\ny\n")
+        await api("GET", "contents/a")
+        packs = {path: path.stat().st_mtime_ns for path in here.cluster[A].store.path(WEB).glob("objects/pack/*.pack")}
+        await api("POST", "merges", {"base": "other", "head": "topic"}, 201)
+        assert len(packs) == 4
+        assert packs == {path: path.stat().st_mtime_ns for path in packs}
+        assert (await api("GET", "contents/a?ref=other", accept="application/vnd.github.raw")).body == b"x\n2\ny\n"
+
+
+async def test_protection_tokens_quotas_and_pre_receive_apply(tmp_path):
+    program = tmp_path / "pre-receive"
+    program.write_text('#!/bin/sh\nread old new ref\n! git log -1 --format=%s "$new" | grep WIP\n')
+    program.chmod(0o755)
+    async with site(tmp_path, pre_receive=program) as here:
+        await here.edit({"acme": {"kind": "user"}})
+        tip = await here.create(WEB, {"a": "1"}, protect={"refs/heads/bot/safe": {"push": ["admin"]}})
+        await here.commit(WEB, {"b": "1"}, branch="topic", onto=tip)
+        token = await here.service.create_token(
+            OPERATOR, TokenRequest(WEB, "ci", "write", 1, False, refs=("refs/heads/bot/*",))
+        )
+        api = Api(here, token=token.secret)
+        blob = await api.create("blobs", content="any writer may store one")
+        (entry,) = await here.service.history(NAME, await version(here) - 1, 1)
+        (row,) = audit._of_request(entry.change, *entry.change.requests)
+        assert (row["who"], row["what"], row["change"]) == ("acme/web/ci", f"object {blob}", "stored without a ref")
+        await api.create("refs", ref="refs/heads/bot/1", sha=tip)
+        await api("PUT", "contents/x", file(branch="bot/1"), 201)
+        before = await version(here)
+        (entry,) = await here.service.history(NAME, before - 1, 1)
+        assert entry.change.requests[0].actor == "acme/web/ci"
+        for method, path, body, said in (
+            ("PUT", "contents/x", file(), b"the token"),
+            ("POST", NATIVE, files({"x": ""}), b"the token"),
+            ("POST", "merges", {"base": "main", "head": "topic"}, b"the token"),
+            ("PATCH", "git/refs/heads/topic", {"sha": tip, "force": True}, b"the token"),
+            ("DELETE", "git/refs/heads/topic", None, b"the token"),
+            ("POST", "git/refs", {"ref": "refs/heads/bot/safe", "sha": tip}, b"protected"),
+            ("PUT", "contents/y", file(branch="bot/1", message="WIP: later"), b"WIP: later"),
+        ):
+            assert said in (await api(method, path, body, 422)).body
+        await api("POST", "forks", {"organization": "acme", "name": "copy"}, 404)
+        await api("POST", "/api/v3/orgs/acme/repos", {"name": "new"}, 403)
+        assert await Api(here).get("/api/v3/users/acme/repos") == []
+        await here.edit({WEB: {"quota_bytes": 1024}})
+        assert b"quota exceeded" in (await api("POST", "git/blobs", {"content": "more"}, 422)).body
+        assert b"quota exceeded" in (await api("PUT", "contents/y", file(branch="bot/1"), 422)).body
+        assert await version(here) == before
+
+
+async def test_a_key_makes_one_commit_on_any_node(tmp_path, monkeypatch):
+    async with site(tmp_path, (A, B, C), access="open") as here:
+        one, two, tip = Api(here), Api(here, B), await here.create(WEB, {"d/e/a": "1"})
+        body = files({"d/e/a": None, "d": "now a file"}, expected_head=tip)
+        push = here.service.push
+
+        async def in_doubt(*args, **options):
+            return replace(await push(*args, **options), kind=OutcomeKind.UNKNOWN)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(here.service, "push", in_doubt)
+            lost = (await one("POST", NATIVE, body, 202, idempotency_key="k")).json
+            assert "/transactions/" in (await one("PUT", "contents/x", file(), 504)).json["transaction_url"]
+        again = (await two("POST", NATIVE, body, 201, idempotency_key="k")).json
+        assert (again["transaction_id"], again["parent"]) == (lost["transaction_id"], tip)
+        for other in (files({"z": ""}), body | {"message": "Other"}, body | {"branch": "other"}):
+            assert (await two("POST", NATIVE, other, 422, idempotency_key="k")).json["type"] == "/problems/key-reused"
+
+        raced = await asyncio.gather(*(api("POST", NATIVE, files({"y": ""}), idempotency_key="l") for api in [one, two] * 2))
+        assert len({each.json["commit"] for each in raced}) == 1
+        await asyncio.gather(*(api("PUT", f"contents/{n}", file()) for n, api in enumerate([one, two] * 2)))
+        assert [each["name"] for each in await one.get("contents")] == list("0123dxy")
+        assert len(await one.get("commits")) == 8
+
+        monkeypatch.setattr(here.cluster[A].journal, "skipped", AsyncMock(return_value=range(2, 3)))
+        await one("POST", NATIVE, files({"y": ""}), 503, idempotency_key="perhaps-in-the-skipped-history")
+
+
+async def test_the_key_of_a_repository_token_outlasts_a_rename(tmp_path):
+    async with site(tmp_path, trash_days=7) as here:
+        await here.edit({"acme": {"kind": "user"}})
+        await here.create(WEB)
+        token = await here.service.create_token(OPERATOR, TokenRequest(WEB, "ci", "write", 1, False))
+        api, body = Api(here, token=token.secret), files({"a": "1"})
+        first = (await api("POST", NATIVE, body, idempotency_key="k")).json["commit"]
+        name = await here.service.access.resolve(NAME, OPERATOR)
+        await here.service.names.rename(name, RepositoryName.parse("acme/site"), by=OPERATOR)
+        for path in (NATIVE, "/repos/acme/site/commits"):
+            assert (await api("POST", path, body, idempotency_key="k")).json["commit"] == first
+
+
+async def test_objects_without_a_ref_outlast_a_sweep_until_they_expire(tmp_path, monkeypatch):
+    for module, name in (applier, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S"), (obsolete_packs, "SYNC_POLL_S"):
+        monkeypatch.setattr(module, name, 0.02)
+    monkeypatch.setattr(repacker, "NICE", 0)
+    async with site(tmp_path, access="open", replaced_packs_keep_s=0.05) as here:
+        api, tip = Api(here), await here.create(WEB, {"a": "1"})
+
+        async def swept():
+            async with asyncio.timeout(60):
+                while not await (await here.cluster[A].replica(NAME)).is_swept():  # noqa: ASYNC110
+                    await asyncio.sleep(0.02)
+
+        used, unused = [await api.create("blobs", content=content) for content in ("used", "unused")]
+        await api("POST", f"/repos/{WEB}/sweep", {})
+        tree = await api.create("trees", tree=[{"path": "run", "mode": "100755", "sha": used}])
+        await swept()
+        await api("GET", f"git/blobs/{unused}")
+        await api("PATCH", "git/refs/heads/main", {"sha": await api.create("commits", message="m", tree=tree, parents=[tip])})
+        await api("PUT", "contents/run", file(sha=used))
+        assert [each["mode"] for each in (await api.get("git/trees/main"))["tree"]] == ["100755"]
+
+        clock = here.cluster[A].clock
+        wall_ms = clock.wall_ms
+        monkeypatch.setattr(clock, "wall_ms", lambda: wall_ms() + 15 * 86_400_000)
+        await api("POST", f"/repos/{WEB}/sweep", {})
+        await swept()
+        await api("GET", f"git/blobs/{unused}", status=404)
+        await api("GET", f"git/blobs/{used}")
+        git("fsck", "--strict", cwd=here.cluster[A].store.path(WEB))
+
+
+async def test_a_tag_of_the_empty_tree_stores_that_tree(tmp_path):
+    async with site(tmp_path, access="open") as here:
+        await here.create(WEB)
+        await Api(here).create("tags", tag="empty", message="m", type="tree", object=EMPTY_TREE)
+        await Api(here).create("refs", ref="refs/tags/tree", sha=EMPTY_TREE)  # refused unless a pack has it

@@ -1,0 +1,97 @@
+"""Mutual TLS between nodes, on the port that clients use too. Real nodes use it in ``cluster/test_machines.py``."""
+
+import asyncio
+import ssl
+from base64 import b64decode
+from contextlib import suppress
+
+import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
+
+from api.server.tls import TlsLayer
+from node.crypto import peer_tls
+from node.crypto.keys import public_text
+from node.crypto.peer_tls import ALPN, PeerTls
+from node.crypto.tls import ServerCertificate
+from tests.kit.certificates import certify
+
+
+class Wire(asyncio.Transport, asyncio.Protocol):
+    """The socket below a ``TlsLayer``, and the connection above it."""
+
+    def __init__(self):
+        super().__init__()
+        self.sent, self.received = ssl.MemoryBIO(), b""
+
+    def write(self, data):
+        self.sent.write(data)
+
+    def data_received(self, data):
+        self.received += data
+
+    def get_write_buffer_size(self):
+        return 0
+
+    def close(self):
+        self.closed = True
+
+
+class Nodes:
+    def __init__(self, folder):
+        private = {name: Ed25519PrivateKey.generate() for name in "abc"}
+        self.listed = {name: [public_text(key)] for name, key in private.items()}
+        self.a, self.b, self.c = (PeerTls(key, lambda: self.listed) for key in private.values())
+        self.certificate = ServerCertificate(*certify(folder))
+
+    def connect(self, context, server):
+        """How the server sees a client that sends seven bytes at a time."""
+        wire, outgoing = Wire(), ssl.MemoryBIO()
+        layer = TlsLayer(self.certificate.context, wire, server)
+        layer.connection_made(wire)
+        client = context.wrap_bio(wire.sent, outgoing, server_hostname="localhost")
+        for _ in range(2):
+            with suppress(ssl.SSLWantReadError):
+                client.do_handshake()
+                client.write(b"request")
+            while outgoing.pending:
+                layer.data_received(outgoing.read(7))
+        return "refused" if not wire.received else "node" if layer.get_extra_info("mutual_tls") else "client"
+
+
+@pytest.fixture
+def nodes(tmp_path):
+    return Nodes(tmp_path)
+
+
+def test_nodes_and_clients_share_a_port(nodes, tmp_path):
+    assert nodes.connect(nodes.a.client("b"), nodes.b) == "node"
+    assert nodes.connect(ssl.create_default_context(cafile=tmp_path / "cert.pem"), nodes.b) == "client"
+
+
+def test_a_node_is_accepted_only_while_it_is_listed(nodes):
+    keys = nodes.listed.pop("a")
+    assert nodes.connect(nodes.a.client("b"), nodes.b) == "refused"
+    nodes.listed["a"] = [public_text(Ed25519PrivateKey.generate()), *keys]
+    assert nodes.connect(nodes.a.client("b"), nodes.b) == "node"
+    del nodes.listed["a"]
+    assert nodes.connect(nodes.a.client("b"), nodes.b) == "refused"
+
+
+def test_one_node_cannot_answer_for_another(nodes):
+    with pytest.raises(ssl.SSLCertVerificationError):
+        nodes.connect(nodes.a.client("b"), nodes.c)
+
+
+def test_a_certificate_that_only_names_a_listed_key_is_refused(nodes, monkeypatch):
+    name = peer_tls._name(Ed25519PublicKey.from_public_bytes(b64decode(nodes.listed["a"][0])))
+    with monkeypatch.context() as patch:
+        patch.setattr(peer_tls, "_name", lambda key: name)
+        stranger = PeerTls(Ed25519PrivateKey.generate(), lambda: nodes.listed)
+    assert nodes.connect(stranger.client("b"), nodes.b) == "refused"
+
+
+def test_the_protocol_name_without_a_certificate_is_refused(nodes):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.set_alpn_protocols([ALPN])
+    assert nodes.connect(context, nodes.b) == "refused"

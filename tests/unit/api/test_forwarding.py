@@ -1,0 +1,286 @@
+"""Any node takes any request: git over HTTP and SSH, large files, REST and pages, through a node without a copy."""
+
+import asyncio
+import os
+import re
+from contextlib import asynccontextmanager
+from hashlib import sha256
+
+import pytest
+
+from api.forwarding import upstream
+from api.git.pkt import FLUSH_PKT, pkt
+from api.ssh.listener import SshListener
+from node.access import operators
+from node.command.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
+from node.crypto.host_keys import HostKeys, new_pair
+from node.ports.service import TokenRequest
+from node.service import access
+from tests.cluster.harness import free_port_range, git
+from tests.kit.asgi import ask
+from tests.kit.forwarding import NODES, forwarding_site
+from tests.kit.runtime import until
+from tests.kit.site import OPERATOR, Visitor
+from tests.kit.ssh import need, new_key, ssh_command
+from tests.unit.api.test_authorization import ACCOUNT, HIDDEN, NO, OK, PATHS, READERS, TABLE, WRITERS
+
+WEB = "acme/web"
+
+
+@pytest.fixture
+async def site(tmp_path, monkeypatch):
+    monkeypatch.setattr(access, "PAUSE_S", 0.0)
+    async with forwarding_site(tmp_path, ssh_port=free_port_range(1), ssh_host_keys=tmp_path / "ssh.key") as made:
+        made.ada = await made.account("ada")
+        await made.edit({"acme": {"kind": "group", "members": {"ada": "admin"}}})
+        made.tip = await made.create(WEB, {"README.md": "hello\n"})
+        made.outsider, made.voters = await made.places(WEB)
+        yield made
+
+
+def call(site, method, path, body=b"", *, token=None, node=None, json=None, then="silence", **headers):
+    token = site.ada.token if token is None else token
+    sent = {name.replace("_", "-"): value for name, value in headers.items()}
+    sent |= {"Authorization": f"Bearer {token}"} if token else {}
+    return ask(site.apps[node or site.outsider], method, path, body, sent, json_body=json, then=then)
+
+
+def push_body(branch):
+    new, pack = commit(ZERO, branch)
+    return pkt(f"{ZERO} {new} refs/heads/{branch}\0{CAPABILITIES}".encode()) + FLUSH_PKT + pack
+
+
+def push(site, body, **options):
+    kind = "application/x-git-receive-pack-request"
+    return call(site, "POST", f"/{WEB}.git/git-receive-pack", body, Content_Type=kind, User_Agent="git/2", **options)
+
+
+async def branches(site):
+    refs = (await call(site, "GET", f"/repos/{WEB}/refs", node=site.voters[-1])).json["refs"]
+    return {ref["name"].removeprefix("refs/heads/") for ref in refs}
+
+
+def dying_before(site, node, text):
+    """The node's server dies just before it would send these bytes."""
+
+    async def fault(app, scope, receive, send):
+        held = []
+
+        async def sending(message):
+            held.append(message)
+            if text in message.get("body", b""):
+                site.cuts[node].set()
+                await asyncio.Future()
+            while held and "body" in message:
+                await send(held.pop(0))
+
+        await app(scope, receive, sending)
+
+    return fault
+
+
+async def test_rest_pages_and_large_files(site):
+    shown = await call(site, "GET", f"/repos/{WEB}")
+    assert (shown.json["version"], site.forwarded) == (2, site.voters[:1])
+    assert (await call(site, "GET", f"/repos/{WEB}", If_None_Match=shown.headers["etag"])).status == 304
+    assert (await call(site, "GET", f"/repos/{WEB}/voters")).json["voters"] == sorted(site.voters)
+    assert (await call(site, "HEAD", f"/{WEB}/raw/main/README.md")).status == 200
+    assert (await call(site, "GET", f"/{WEB}/raw/main/README.md")).body == b"hello\n"
+
+    content = os.urandom(300_000)
+    path = f"/{WEB}.git/info/lfs/objects/{sha256(content).hexdigest()}"
+    assert (await call(site, "PUT", path, content)).status == 200
+    assert (await call(site, "GET", path)).body == content
+
+    forked = await call(site, "POST", "/repos", json={"repo_id": "ada/Fork", "from": WEB})
+    assert (forked.status, forked.json["parent"]["large_files"]) == (201, 1)
+    created = [
+        await call(site, "POST", "/repos", node=node, json={"repo_id": "ada/new"}, Idempotency_Key="k") for node in NODES
+    ]
+    ((status, txn),) = {(each.status, each.json["transaction_id"]) for each in created}
+    assert status == 201
+    assert (await site.places("ada/new"))[0] != site.outsider, "the next fork must meet a repository on other voters"
+    for node in NODES:
+        assert (await call(site, "POST", "/repos", node=node, json={"repo_id": "ada/new", "from": WEB})).status == 409
+        assert (await call(site, "GET", f"/transactions/{txn}", node=node)).json["outcome"] == "committed"
+        listed = (await call(site, "GET", "/repos", node=node)).json["repositories"]
+        assert [(each["repo_id"], each["version"]) for each in listed] == [(WEB, 3), ("ada/Fork", 3), ("ada/new", 1)]
+        assert re.search("ada/new .*ada/Fork .*acme/web", await Visitor(site.apps[node], site.ada.cookie).reads("/"))
+
+    ada = Visitor(site.apps[site.outsider], site.ada.cookie)
+    assert "main" in await ada.reads(f"/{WEB}/pushes")
+    assert (await call(site, "PATCH", "/access", json={WEB: {"about": "The shop"}})).status == 200
+    assert not (site.folder / "nodes" / site.outsider / "acme").exists()
+
+    site.faults[site.voters[0]] = dying_before(site, site.voters[0], b"transaction_id")
+    site.forwarded.clear()
+    assert (await call(site, "DELETE", f"/repos/{WEB}")).status == 502
+    assert site.forwarded == site.voters[:1]
+
+
+@pytest.mark.slow
+async def test_the_github_api(site):
+    one = f"/api/v3/repos/{WEB}"
+    assert (await call(site, "PUT", f"{one}/contents/docs%2Fa b", json={"message": "Add", "content": "aGk="})).status == 201
+    assert (await call(site, "GET", f"{one}/contents/docs/a b", Accept="application/vnd.github.raw")).body == b"hi"
+    blob = (await call(site, "POST", f"{one}/git/blobs", json={"content": "loose"})).json["sha"]
+    assert (await call(site, "POST", f"{one}/forks")).json["full_name"] == "ada/web"
+    assert site.forwarded == site.voters[:1] * 4
+    for node in NODES:
+        assert (await call(site, "GET", f"{one}/git/blobs/{blob}", node=node)).status == 200
+    (outsider,) = set(NODES) - set(site.cluster[node].runtime.nodes.place("ada/new"))
+    assert (
+        await call(site, "POST", "/api/v3/user/repos", node=outsider, json={"name": "new", "auto_init": True})
+    ).status == 201
+    assert [each["name"] for each in (await call(site, "GET", "/api/v3/users/ada/repos")).json] == ["new", "web"]
+
+
+async def test_a_push_fails_over_until_its_body_is_sent_and_never_after(site, monkeypatch):
+    first, second, third = site.voters
+    await push(site, [push_body("abandoned")[:-30]], then="hang up")
+
+    async def replaced(_):
+        return False
+
+    with monkeypatch.context() as patch:
+        patch.setattr(site.cluster[first].service.routing, "pin", replaced)
+        site.forwarded.clear()
+        assert meaning((await push(site, push_body("one"))).body)[0] is Fate.ACKNOWLEDGED
+        assert site.forwarded == [first, second]
+
+    site.forwarded.clear()
+    site.faults[first] = dying_before(site, first, b"unpack ok")
+    told = re.search(r"\x03outcome unknown, transaction (\S+);", (await push(site, push_body("two"))).body.decode())
+    assert site.forwarded == [first]
+    assert (await call(site, "GET", f"/transactions/{told[1]}")).json["outcome"] == "committed"
+    assert site.ssh_contexts[site.outsider].request_log.told["push", "unknown"] == 1
+
+    frozen = asyncio.Event()
+
+    async def freeze(*_):
+        frozen.set()
+        await asyncio.Future()
+
+    site.faults[second] = freeze
+    routing = site.cluster[site.outsider].service.routing
+    monkeypatch.setattr(routing, "silence", lambda node, _: frozen.wait() if node == second else asyncio.Future())
+    assert meaning((await push(site, push_body("three"))).body)[0] is Fate.ACKNOWLEDGED
+    assert site.forwarded[-2:] == [second, third]
+    assert await branches(site) == {"main", "one", "two", "three"}
+
+    monkeypatch.setattr(site.cluster[third].service.routing, "pin", replaced)
+    for answer in (await push(site, push_body("four")), await call(site, "GET", f"/repos/{WEB}")):
+        assert answer.status == 503, "silence is not absence"
+
+
+async def test_a_signature_is_good_for_one_request_to_one_node(site):
+    routing, (voter, other, _) = site.cluster[site.outsider].service.routing, site.voters
+    context = '{"method": "GET", "scheme": "http", "host": null, "address": "127.0.0.1"}'
+
+    async def status(node, signature, path=f"/repos/{WEB}", token=None):
+        headers = {upstream.CONTEXT_HEADER: context, upstream.SIGNATURE_HEADER: signature}
+        return (await call(site, "GET", f"{upstream.PATH}http{path}", node=node, token=token, **headers)).status
+
+    def signed(to):
+        return routing.sign(to, f"http/repos/{WEB}? {context}".encode())[0]
+
+    good = signed(voter)
+    assert [await status(voter, ""), await status(other, good), await status(voter, good, "/repos")] == [421] * 3
+    assert [await status(voter, good), await status(voter, good)] == [200, 421]
+    assert await status(voter, signed(voter), token="") == 401, "the voter checks the credential itself"
+    assert await status(site.outsider, signed(site.outsider)) == 421, "there is no second hop"
+    assert (await call(site, "POST", f"{upstream.PATH}ssh", node=voter)).status == 421
+
+
+@pytest.mark.slow
+async def test_routes_and_roles_hold_through_a_node_without_a_copy(site):
+    async def token(holder, may):
+        return (await site.service.create_token(OPERATOR, TokenRequest(holder, may, may, None, False))).secret
+
+    users = {name: {"kind": "user", "admin": name == "root"} for name in ("bob", "eve", "gone", "root")}
+    await site.edit({**users, "acme": {"members": {"bob": "write"}}})
+    box, sign = site.cluster[site.outsider], site.cluster.signers[site.outsider].sign
+    secrets = {
+        "nobody": "",
+        "reader": await token(WEB, "read"),
+        "writer": await token("bob", "write"),
+        "weak": await token("ada", "read"),
+        "rival": await token("eve", "all"),
+        "disabled": await token("gone", "all"),
+        "revoked": "what",
+        "admin": site.ada.token,
+        "root": await token("root", "all"),
+        "operator": operators.secret(
+            site.cluster.config(box.node).cluster, box.node, box.clock.wall_ms() // 1000, sign, box.node
+        ),
+    }
+    await site.edit({"gone": {"disabled": True}})
+    routes = {route: row for route, row in TABLE.items() if route[1].startswith("/repos/{owner}/{repo}")}
+    routes["GET", f"/{WEB}.git/info/refs?service=git-upload-pack"] = READERS
+    routes["GET", f"/{WEB}.git/info/refs?service=git-receive-pack"] = WRITERS
+
+    async def check():
+        await box.service.access.ask()
+        for (method, pattern), row in routes.items():
+            path = re.sub(r"\{.*?}", lambda part: PATHS.get(part[0], "main"), pattern) + "?dry" * (method == "DELETE")
+            for who, secret in secrets.items():
+                site.forwarded.clear()
+                answer = await call(site, method, path, token=secret)
+                direct = await call(site, method, path, token=secret, node=site.voters[0])
+                assert who == "operator" or answer.status == direct.status, (method, path, who)
+                if row[who] == OK:
+                    assert answer.status not in (ACCOUNT, NO), (method, path, who)
+                    assert answer.status < 500, (method, path, who)
+                    assert len(site.forwarded) == (not path.endswith(("/voters", "/recover"))), (method, path, who)
+                else:
+                    assert (answer.status, site.forwarded) == (row[who], []), (method, path, who)
+
+    await check()
+    assert (await call(site, "POST", f"/repos/{WEB}/rename", json={"to": "acme/shop"})).status == 200
+    await check()
+    assert (await call(site, "DELETE", "/repos/acme/shop")).status == 200
+    for path in (f"/repos/{WEB}", "/repos/acme/shop/voters", f"/{WEB}.git/info/refs?service=git-upload-pack"):
+        assert (await call(site, "GET", path)).status == HIDDEN
+
+
+@asynccontextmanager
+async def ssh_port(site):
+    context, states = site.ssh_contexts[site.outsider], []
+    context.config.ssh_host_keys.touch(0o600)
+    context.config.ssh_host_keys.write_text(new_pair())
+    keys = HostKeys(context.config.ssh_host_keys)
+    (site.folder / "known_hosts").write_text("".join(f"* {key}\n" for key in keys.public))
+    await site.edit({"ada": {"keys": {"id": {"key": new_key(site.folder / "id")}}}})
+    async with SshListener(context, keys, lambda: True, states.append).open():
+        await until(lambda: states and states[-1].word == "open", every_s=0.02)
+        yield context.config.ssh_url
+
+
+@pytest.mark.slow
+async def test_stock_git_over_http_and_ssh(site):
+    need("ssh")
+    work, first = site.folder / "work", site.voters[0]
+
+    def run(*arguments, cwd=work, ok=True):
+        return asyncio.to_thread(git, *arguments, cwd=cwd, ok=ok, GIT_SSH_COMMAND=ssh_command(site.folder))
+
+    async with ssh_port(site) as base:
+        ssh, http = f"{base}/{WEB}.git", f"{site.url(site.outsider)}/{WEB}.git".replace("//", f"//ada:{site.ada.token}@")
+        await run("clone", ssh, str(work), cwd=site.folder)
+        for number, url in enumerate((http, ssh)):
+            (work / "README.md").write_bytes(content := os.urandom(1_500_000))
+            await run("commit", "-am", "More than git buffers")
+            await run("push", url, "main")
+            for version in (0, 2):
+                clone = site.folder / f"clone-{number}-{version}"
+                await run("-c", f"protocol.version={version}", "clone", url, str(clone))
+                assert (clone / "README.md").read_bytes() == content
+        assert "README.md" in (await run("archive", f"--remote={ssh}", "main")).out
+        assert set(site.forwarded) == {first}
+
+        for voter, url in zip(site.voters, (ssh, http), strict=False):
+            site.faults[voter] = dying_before(site, voter, b"unpack ok")
+            pushed = await run("push", url, f"main:{voter}", ok=False)
+            assert "outcome unknown, transaction" in pushed.err
+            assert "rejected" not in pushed.err
+            assert voter in await branches(site)

@@ -1,0 +1,51 @@
+"""Text search over REST and with the command, on real git."""
+
+from unittest.mock import Mock
+from urllib.parse import urlencode
+
+from tests.kit.site import site
+from tests.kit.terminal import terminal
+
+FILES = {
+    "a.txt": "one\nNeedle\r\n--all\n",
+    "src/b:c.py": "needle\x1b[0m\nn.edle" + "x" * 900,
+    "mixed": "stray äöüß".encode() + b"\xff",
+    "bin": b"\0needle",
+    b"\xff": b"caf\xe9",
+}
+
+
+async def test_search_finds_lines_at_any_revision_and_names_bad_input(tmp_path, capsys):
+    async with site(tmp_path) as here, terminal(here, capsys) as shell:
+        first = await here.create("root/web", FILES)
+        await here.commit("root/web", {"a.txt": None})
+        here.service.contents.doubt = Mock()
+
+        async def search(**query):
+            return await shell.rest("GET", f"/repos/root/web/search?{urlencode(query)}")
+
+        async def places(**query):
+            return [f"{each['path']}:{each['line']}" for each in (await search(**query)).body["matches"]]
+
+        assert (await search(q="needle", rev=first[:8], ignore_case=True, limit=1)).body == {
+            "commit": first,
+            "matches": [{"path": "a.txt", "line": 2, "text": "Needle"}],
+            "complete": False,
+        }
+        assert await places(q="Needle") == []
+        assert await places(q="--all", rev=first) == ["a.txt:3"]
+        assert (await search(q="stray")).body["matches"][0]["text"] == "stray äöüß\ufffd"
+        assert await places(q="caf") == ["\ufffd:1"]
+        assert await places(q="^.e|x$", regex=True, rev=first, path="src/") == ["src/b:c.py:1", "src/b:c.py:2"]
+        assert [len(each["text"]) for each in (await search(q="n.edle")).body["matches"]] == [500]
+        for query, status, said in (
+            ({"q": "(", "regex": True}, 422, "regular expression is not valid"),
+            ({"q": "a\n"}, 422, "query q"),
+            ({"q": ""}, 422, "query q"),
+            ({"q": "a", "rev": "nope"}, 404, "no branch, tag or commit nope"),
+            ({"q": "a", "path": "../x"}, 404, "no ../x in main"),
+        ):
+            answer = await search(**query)
+            assert (answer.status, said in answer.body["detail"]) == (status, True), answer
+        assert not here.service.contents.doubt.called
+        assert (await shell.run("repo search root/web -i NEEDLE")).out == "src/b:c.py:1:needle\\x1b[0m\n"

@@ -1,0 +1,19 @@
+"""The cluster page shows the list of nodes and their moves."""
+
+from node.ports.nodes import NodeUpdate
+from node.protocol.progress import Progress
+from tests.kit.runtime import A
+from tests.kit.site import site
+
+
+async def test_only_admins_see_placement_and_moves(tmp_path, monkeypatch):
+    async with site(tmp_path, replicas=3) as web:
+        await web.service.nodes.update("operator", A, NodeUpdate(zone="east"))
+        admin, user = await web.account("ada", admin=True), await web.account("bob")
+        web.cluster[A].runtime._context.transfers.progress = Progress(2, voting=12, incoming={A: 30}, under_replicated=1)
+        report = web.service.nodes.report()
+        monkeypatch.setattr(web.service.nodes, "report", lambda: report)
+        page = await admin.reads("/-/cluster")
+        for text in ("Replicas: 3. Rebalancing.", "1 repository has too few", "zone east", "30 incoming 12 repositories"):
+            assert text in page
+        assert "Placement" not in await user.reads("/-/cluster")

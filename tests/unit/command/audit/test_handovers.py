@@ -1,0 +1,83 @@
+"""``gitquorum audit`` on a founder whose ``members`` setting lacks a later node, after handovers and a rename."""
+
+import asyncio
+import json
+from dataclasses import replace
+
+import pytest
+
+from node.access.log import blobs_of
+from node.access.records import REGISTER
+from node.command.audit.audit import proofs_for
+from node.command.audit.cluster import list_blobs
+from node.command.audit.writers import Json
+from node.command.journals import copied
+from node.config import Config
+from tests.kit.runtime import A, B, simulated
+from tests.unit.command.audit.test_audit import Recorded, keep, lines, run
+from tests.unit.service.test_partial_copies import Placed
+
+
+@simulated
+async def live(recorded):
+    async with Placed(3) as cluster:
+        await cluster.make("bob/web")
+        await cluster.add_node()
+        await cluster.drain(B)
+        await cluster.rebalanced()
+        await cluster[A].service.nodes.remove("operator", B)
+        await cluster.make("bob/later", "bob/elsewhere")
+        await cluster.rename("bob/web", "bob/site")
+        await cluster.settle(2)
+        for key in ("bob/later", "bob/web", REGISTER.key):
+            recorded.entries += await cluster[A].journal.history(key, 0, 100)
+        wanted = set().union(*(blobs_of(entry.change) | list_blobs(entry.change) for entry in recorded.entries))
+        recorded.blobs = await cluster[A].store.reader.read_blobs(str(REGISTER), wanted)
+        recorded.config = cluster.config(A)
+        recorded.joined, recorded.nodes = cluster.config("node-4"), cluster[A].runtime.nodes.current
+
+
+@pytest.fixture(scope="module")
+def recorded():
+    live(made := Recorded())
+    return made
+
+
+def test_history_is_proven_across_handovers_and_what_is_elsewhere_is_named(recorded, tmp_path, capsys):
+    asyncio.run(keep(recorded.entries, tmp_path))
+    assert run(recorded, tmp_path, Json()) == 0
+    printed = capsys.readouterr()
+    result = json.loads(printed.out)
+    assert result["disk"]["elsewhere"] == ["bob/elsewhere"]
+    assert "does not store bob/elsewhere" in printed.err
+    assert [each["change"].split(",")[0] for each in result["changes"] if each["what"] == f"node {B}"] == [
+        "active",
+        "draining",
+        "removed",
+    ]
+    first, *_, handover, last = (each["change"] for each in lines(recorded, tmp_path, capsys, repository="bob/site"))
+    assert (first, last) == ("created", "renamed: bob/web → bob/site")
+    assert handover.endswith("→ node-1 node-3 node-4")
+
+
+@pytest.mark.parametrize(("damage", "proven"), [(lambda _: None, True), (lambda each: replace(each, votes=()), False)])
+def test_new_voters_count_only_after_a_proven_handover(recorded, tmp_path, capsys, damage, proven):
+    entries = [
+        replace(each, certificate=damage(each.certificate))
+        if each.change.handover and each.change.repository == "bob/web"
+        else each
+        for each in recorded.entries
+    ]
+    asyncio.run(keep(entries, tmp_path))
+    problems = [each["problem"] for each in lines(recorded, tmp_path, capsys, repository="bob/site")]
+    assert [not problem for problem in problems] == [True, *[proven] * (len(problems) - 1)]
+
+
+@pytest.mark.parametrize(("first", "joined", "proven"), [(0, False, True), (2, True, True), (2, False, False)])
+def test_only_a_node_that_joined_takes_keys_from_the_audited_disk(recorded, tmp_path, first, joined, proven):
+    asyncio.run(keep(recorded.entries, tmp_path))
+    config = Config(**{**dict(recorded.joined), "members": recorded.joined.members[first:], "existing_cluster": joined})
+    proofs = proofs_for(config, recorded.nodes)
+    with copied(tmp_path) as db:
+        proofs.read_lists(db, lambda oids: recorded.blobs)
+        assert {not each.flaw for each in proofs.changes(db)} == {proven}

@@ -1,0 +1,109 @@
+"""GitHub's and Slack's formats. githubkit checks the signatures and validates the bodies."""
+
+import json
+from itertools import pairwise
+
+import pytest
+from githubkit.webhooks import parse, verify
+
+from node.hooks import commits, events
+from node.ports.objects import EMPTY_PACK
+from node.ports.service import Command
+from node.protocol.names import RepositoryName
+from tests.kit.git_node import git
+from tests.kit.runtime import oid, simulated, stream, until
+from tests.kit.site import OPERATOR, site
+from tests.kit.terminal import terminal
+from tests.unit.hooks.world import BOB, TARGET, URL, World
+
+
+def bodies(world):
+    return [json.loads(posted.body) for posted in world.receiver.taken]
+
+
+@pytest.mark.slow
+async def test_githubkit_accepts_ping_and_every_kind_of_push(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.0)
+    monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.02)
+    async with site(tmp_path, hook_targets=(TARGET,)) as here, terminal(here, capsys) as shell:
+        secret = json.loads((await shell.run(f"hook add ci {URL} --repos '*' --format github --json")).out)["secret"]
+        taken, client = here.cluster.receiver.taken, here.client("acme/web")
+
+        async def event():
+            await until(lambda: taken, every_s=0.01)
+            posted = taken.pop(0)
+            assert all(verify(secret, posted.body, posted.headers[f"X-Hub-Signature{each}"]) for each in ("", "-256"))
+            return parse(posted.headers["X-GitHub-Event"], posted.body)
+
+        await shell.run("hook test ci")
+        assert (await event()).hook.config.url == TARGET
+
+        first = await here.create("acme/web", {"a": "1", "b": "1"})
+        push = await event()
+        assert (push.created, push.after, push.head_commit.added) == (True, first, ["a", "b"])
+        assert (push.repository.full_name, push.repository.default_branch, push.repository.private) == (
+            "acme/web",
+            "main",
+            True,
+        )
+
+        empty = b"commit refs/heads/main\ncommitter <> 1 +0000\ndata 0\n"
+        tip = await here.commit("acme/web", {"a": "2", "b": None, b"c\n\xff": ""}, "Two\n\nlines\n", more=empty)
+        push = await event()
+        assert (push.before, push.forced, push.head_commit.id) == (first, False, tip)
+        assert [(each.message, each.added, each.modified, each.removed) for each in push.commits] == [
+            ("Two\n\nlines", ["c\n\ufffd"], ["a"], ["b"]),
+            ("", [], [], []),
+        ]
+
+        git("-c", "user.name=a", "-c", "user.email=a@b", "tag", "-m", "v1", "v1", first, cwd=client)
+        git("tag", "v2-blob", f"{first}:a", cwd=client)
+        await here.push("acme/web")
+        tag, blob = await event(), await event()
+        assert (tag.ref, tag.commits, tag.head_commit.id, blob.head_commit) == ("refs/tags/v1", [], first, None)
+
+        monkeypatch.setattr(commits, "COMMITS_MAX", 1)
+        tip = await here.commit("acme/web", {"a": "3"}, onto=first, more=empty)
+        push = await event()
+        assert (push.forced, push.commits, push.head_commit.id) == (True, [], tip)
+
+        await here.service.push(
+            RepositoryName("acme", "web"), [Command(tag.ref, tag.after, oid(0))], stream(EMPTY_PACK), by=OPERATOR
+        )
+        assert (await event()).deleted
+
+
+@simulated
+async def test_github_events_miss_and_repeat_no_ref_after_an_outage(monkeypatch):
+    monkeypatch.setattr(events, "CHANGES_MAX", 3)
+    async with World() as world:
+        await world.make("bob/web")
+        await world.service.hooks.add(BOB, "ci", URL, ["bob/*"], "github")
+        world.receiver.status = lambda posted: 503
+        for number in range(8):
+            await world.move("bob/web", ["main", f"b{number}"])
+        await world.settle()
+        assert len(world.receiver.tried) > len({each.headers["X-GitHub-Delivery"] for each in world.receiver.tried})
+        world.receiver.status = lambda posted: 200 if len(world.receiver.tried) % 2 else 503
+        await world.settle(60)
+        main = [each for each in bodies(world) if each["ref"] == "refs/heads/main"]
+        assert [each["ref"] for each in bodies(world) if each not in main] == [f"refs/heads/b{number}" for number in range(8)]
+        assert all(one["after"] == following["before"] for one, following in pairwise(main))
+        assert (len(main), main[-1]["after"], main[-1]["pusher"]["name"]) == (3, oid(8), "ada")
+
+
+@simulated
+async def test_slack_gets_a_line_in_which_names_stay_text():
+    async with World() as world:
+        await world.make("bob/web")
+        await world.service.hooks.add(BOB, "chat", URL, ["bob/*"], "slack")
+        await world.service.hooks.test(BOB, "chat")
+        await world.move("bob/web", ["<!channel>"])
+        await world.settle(3)
+        await world.drop("bob/web")
+        await world.settle(3)
+        assert [each["text"].partition(" http")[0] for each in bodies(world)] == [
+            "This is a test of the gitquorum webhook chat.",
+            "bob/web: ada created &lt;!channel&gt; (0000000)",
+            "bob/web: ada deleted the repository",
+        ]

@@ -1,0 +1,128 @@
+"""Which moves the nodes make by themselves, within which limits."""
+
+import asyncio
+
+import pytest
+
+from node.access.records import REGISTER
+from node.maintenance.move_plan import next_step
+from node.protocol.messages import Claim
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import OutcomeKind
+from tests.kit.figures import Figures
+from tests.kit.insides import context
+from tests.kit.moves import LARGE, Placed
+from tests.kit.runtime import NAME, A, simulated
+
+
+@pytest.mark.parametrize(
+    ("voters", "wanted", "down", "after", "urgency"),
+    [
+        ("abc", "abc", "c", None, None),
+        ("abc", "abd", "", "abd", "BALANCE"),
+        ("abc", "abd", "d", None, None),
+        ("abc", "ade", "c", "abd", "BALANCE"),
+        ("abc", "ade", "bc", None, None),
+        ("abg", "ade", "g", "abd", "REPAIR"),
+        ("abr", "ade", "", "abd", "DRAIN"),
+        ("abg", "ab", "g", None, None),
+        ("a", "abc", "", "abc", "REPAIR"),
+        ("abc", "abcde", "", "abcd", "REPAIR"),
+        ("abcde", "abc", "", "abce", "BALANCE"),
+        ("abcde", "abc", "a", None, None),
+    ],
+)
+def test_the_next_handover_changes_one_voter_and_never_gives_up_a_needed_copy(voters, wanted, down, after, urgency):
+    states = dict.fromkeys("abcde", "active") | {"g": "gone", "r": "draining"}
+    step = next_step(voters, wanted, states.keys() - set(down), states, 3)
+    assert (("".join(sorted(step.nodes)), step.urgency.name) if step else (None, None)) == (after, urgency)
+
+
+async def filled(cluster, count, content=LARGE):
+    names = [RepositoryName("acme", f"r{number}") for number in range(count)]
+    for name in names:
+        await cluster.create(A, name)
+        outcome = await cluster.push(cluster.voters(name).nodes[0], 1, name=name, content=content + name.key.encode())
+        assert outcome.kind is OutcomeKind.COMMITTED
+    return names
+
+
+def total(cluster, metric):
+    return sum(Figures.of(box.runtime)(metric) for box in cluster.boxes.values() if box.up)
+
+
+@simulated
+async def test_the_copies_of_a_dead_node_are_made_again_without_a_command():
+    async with Placed(6, replace_after_s=8) as cluster:
+        names, dead = [NAME, *await filled(cluster, 6)], cluster.first
+        await cluster.rebalanced()
+        lost = sum(dead in cluster.voters(name).nodes for name in (*names, REGISTER))
+        await cluster[dead].crash()
+        earlier = total(cluster, "handovers_total")
+        await cluster.settle(5)
+        assert total(cluster, "under_replicated") == lost > 1
+        await cluster.until(lambda: not any(cluster.progress(node).under_replicated for node in cluster.nodes if node != dead))
+        for name in names:
+            assert cluster.holders(name) == set(cluster.voters(name).nodes)
+            assert len(cluster.holders(name)) == 3
+        assert total(cluster, "handovers_total") - earlier == lost
+        assert total(cluster, "moved_bytes_total") >= (lost - 1) * len(LARGE)
+
+
+@simulated
+async def test_a_change_of_replicas_adds_and_removes_copies_but_every_node_keeps_the_access_records():
+    async with Placed() as cluster:
+        for replicas in (1, 4):
+            await cluster[A].service.nodes.set_replicas("operator", replicas)
+            await cluster.rebalanced()
+            assert cluster.holders() == set(cluster.voters().nodes)
+            assert len(cluster.holders()) == replicas
+        assert cluster.voters().number == 4, "one voter became three in one step"
+        await cluster[A].service.nodes.set_replicas("operator", 3)
+        await cluster.begin_move()
+        await cluster.rebalanced()
+        assert cluster.leaver in cluster.holders(REGISTER) - set(cluster.voters(REGISTER).nodes)
+
+
+@simulated
+async def test_a_node_receives_two_copies_at_a_time_at_a_limited_rate():
+    async with Placed(move_bytes_per_s=1024**2) as cluster:
+        await cluster.begin_move()
+        await cluster.moved()
+        await filled(cluster, 7, LARGE * 10)
+        await cluster.move_back()
+        transfers = context(cluster[cluster.leaver].runtime).transfers
+        await cluster.until(lambda: transfers.incoming.keys() - {REGISTER.key})
+        assert total(cluster, "moves_pending")
+        before, at_once = transfers.received_bytes, set()
+        for _ in range(15):
+            await asyncio.sleep(0.1)
+            at_once.add(len(transfers.incoming))
+        assert max(at_once) == 2
+        assert 1e6 <= transfers.received_bytes - before < 2.7e6
+
+
+@simulated
+async def test_a_nearly_full_node_takes_copies_from_a_draining_node_but_none_for_balance():
+    async with Placed() as cluster:
+        for box in cluster.boxes.values():
+            box.store.used_share = lambda: 0.9
+        await cluster.begin_move()
+        await cluster.moved()
+        await cluster.move_back()
+        await cluster.until(lambda: any("more than 85% full" in cluster.progress(node).problem for node in cluster.nodes))
+        assert cluster.leaver not in cluster.holders()
+
+
+@simulated
+async def test_a_listed_repository_whose_creation_failed_leaves_a_draining_node():
+    async with Placed() as cluster:
+        name = RepositoryName("acme", "unborn")
+        cluster.lose(lambda _, to, message: isinstance(message, Claim) and message.repository == name.key)
+        assert (await cluster.create(A, name)).kind is OutcomeKind.ABORTED
+        cluster.heal()
+        await cluster.drain(leaver := cluster.voters(name).nodes[-1])
+        await cluster.rebalanced()
+        assert leaver not in cluster.voters(name).nodes
+        assert not cluster.holders(name)
+        assert (await cluster.create(A, name)).kind is OutcomeKind.COMMITTED

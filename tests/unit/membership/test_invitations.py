@@ -1,0 +1,95 @@
+"""Invitations, and the file that keeps the list of nodes."""
+
+import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from msgspec.structs import replace
+
+from node.access.node_edits import NodeChangeRefused
+from node.access.nodes import NodeList, NodeRecord
+from node.access.records import RecordRefused
+from node.crypto.invitations import InvitationText
+from node.crypto.keys import KeyRefused, public_text
+from node.service.nodes import INVITATION_S
+from node.storage.node_list import FILE_NAME, load_nodes, save_nodes
+from tests.kit.runtime import A, B, Cluster, simulated
+
+RECORD = NodeRecord("http://127.0.0.1:3002")
+KEY, OTHER = Ed25519PrivateKey.generate(), Ed25519PrivateKey.generate()
+
+
+async def invited(box):
+    invitation = InvitationText.parse((await box.service.nodes.invite("operator", B, RECORD))[0])
+    return invitation, invitation.request(public_text(KEY), 2, box.clock.wall_ms())
+
+
+async def test_an_invitation_gives_the_shared_keys_to_one_machine(tmp_path):
+    (tmp_path / "hooks").write_text(secret := "the key of webhooks")
+    broker = "amqp://node-1:private@127.0.0.1/gitquorum"
+    async with Cluster((A,), access="tokens", hook_key=tmp_path / "hooks", sweep_days=30, amqp_url=broker) as cluster:
+        nodes, (invitation, request) = cluster[A].service.nodes, await invited(cluster[A])
+        for _ in range(2):
+            sealed = await nodes.join(request)
+        welcome = invitation.open(request, sealed, KEY)
+        assert (welcome.files["hook.key"], welcome.settings["sweep_days"]) == (secret.encode(), 30)
+        assert "private" not in welcome.settings["amqp_url"]
+        assert b"sweep_days" not in sealed
+        with pytest.raises(KeyRefused, match="not signed"):
+            invitation.open(request, welcome.seal(request, OTHER.sign), KEY)
+        with pytest.raises(NodeChangeRefused, match="in use"):
+            await nodes.join(invitation.request(public_text(OTHER), 2, request.at_ms))
+        assert B in cluster[A].runtime.nodes
+        await nodes.remove("operator", B)
+        assert B not in cluster[A].runtime.nodes
+
+
+@pytest.mark.parametrize("flaw", ["expired", "revoked", "replaced", "altered", "too old"])
+@simulated
+async def test_a_request_that_is_not_valid_lists_no_node(flaw):
+    async with Cluster((A,), access="tokens") as cluster:
+        nodes, (invitation, request) = cluster[A].service.nodes, await invited(cluster[A])
+        match flaw:
+            case "expired":
+                cluster[A].clock.ahead_ms = 1000 * (INVITATION_S + 2)
+            case "revoked":
+                await nodes.remove("operator", B)
+            case "replaced":
+                await invited(cluster[A])
+            case "altered":
+                request = replace(request, public_key=public_text(OTHER))
+            case "too old":
+                request = invitation.request(request.public_key, 1, request.at_ms)
+        with pytest.raises(NodeChangeRefused, match=flaw if flaw == "too old" else "the invitation"):
+            await nodes.join(request)
+        assert cluster[A].runtime.nodes.members == (A,)
+
+
+@simulated
+async def test_another_machine_needs_tls():
+    async with Cluster((A,), access="tokens") as cluster:
+        with pytest.raises(RecordRefused, match="without TLS"):
+            await cluster[A].service.nodes.invite("operator", B, NodeRecord("http://git2.invalid"))
+
+
+@simulated
+async def test_a_single_node_does_not_grow_if_it_could_forget_that():
+    async with Cluster((A,), access="tokens") as cluster:
+        cluster[A].runtime.nodes.outlasts_data = False
+        for grow in (cluster.add_node, lambda: invited(cluster[A])):
+            with pytest.raises(NodeChangeRefused, match="existing_cluster"):
+                await grow()
+
+
+def test_a_truncated_invitation_is_explained():
+    text = InvitationText(B, RECORD.url, (public_text(KEY),)).encode()
+    for length in range(len(text)):
+        with pytest.raises(KeyRefused, match="copy all of it"):
+            InvitationText.parse(text[:length])
+
+
+async def test_a_damaged_list_is_ignored(tmp_path):
+    await save_nodes(tmp_path, tmp_path / "key.pem", nodes := NodeList(3, {B: RECORD}, (B,)))
+    assert load_nodes(tmp_path) == nodes
+    whole = (tmp_path / FILE_NAME).read_bytes()
+    for damaged in (whole[:50], whole.replace(b'"version":3', b'"version":7')):
+        (tmp_path / FILE_NAME).write_bytes(damaged)
+        assert load_nodes(tmp_path) is None

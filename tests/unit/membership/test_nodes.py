@@ -1,0 +1,180 @@
+"""Nodes are added, changed and removed, on simulated time."""
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from node.access.node_edits import NodeChangeRefused
+from node.access.records import RecordRefused
+from node.crypto.keys import KeyRefused
+from node.ports.nodes import NodeUpdate
+from node.protocol.levels import UNAWARE
+from node.protocol.names import RepositoryName
+from tests.kit.levels import at_level_1
+from tests.kit.runtime import MAIN, A, B, C, Cluster, oid, simulated
+
+D, E = "node-4", "node-5"
+BY = "operator"
+KEY = "11qYAYKxCrfVS/7TyWQHOg7hcvPapiMlrwIaaPcHURo="
+NAMES = [RepositoryName("acme", f"r{number}") for number in range(4)]
+QUIET = {"replicas": 3, "heartbeat_s": 1.0, "suspect_after_s": 2.0}
+
+
+def states(cluster, node):
+    return {box.runtime.nodes.state(node) for box in cluster.boxes.values() if box.up}
+
+
+async def fill(cluster):
+    for name in NAMES:
+        assert (await cluster.create(A, name)).position
+        assert (await cluster.push(A, 1, name=name)).position
+
+
+@simulated
+async def test_one_node_grows_and_then_leaves():
+    async with Cluster((A,), **QUIET) as cluster:
+        await fill(cluster)
+        for _ in range(3):
+            await cluster.add_node()
+        await cluster.drain(A, B)
+        with pytest.raises(NodeChangeRefused, match="still"):
+            await cluster[B].service.nodes.remove(BY, A)
+        await cluster.rebalanced(B)
+        for _ in range(2):
+            await cluster[B].service.nodes.remove(BY, A)
+        await cluster[A].crash()
+        await cluster[B].crash()
+        await cluster[B].start()
+        await cluster.settle(3)
+        assert [peer.node for peer in cluster[B].service.state().peers] == [C, D]
+        signed = (A, b"text", cluster.signers[A].sign(b"text"))
+        assert (cluster.signers[B].verify(*signed), cluster.signers[B].verify_history(*signed)) == (False, True)
+        for name in NAMES:
+            assert (await cluster.push(B, 2, 1, name=name)).position
+            assert (await cluster.read(D, name)).refs[MAIN].oid == oid(2)
+        with pytest.raises(NodeChangeRefused, match="was removed"):
+            await cluster[B].service.nodes.add(BY, A, (await cluster.new_machine())[1])
+
+
+@simulated
+async def test_bad_input_changes_nothing():
+    async with Cluster() as cluster:
+        nodes, (_, record) = cluster[A].service.nodes, await cluster.new_machine()
+
+        async def refused(reason, change, *arguments):
+            with pytest.raises((NodeChangeRefused, RecordRefused, KeyRefused), match=reason):
+                await change(BY, *arguments)
+
+        await refused("in use", nodes.add, B, record)
+        for reason, wrong in {
+            "address of node-2": {"url": "http://127.0.0.1:3002/"},
+            "not an http": {"url": "git4"},
+            "belongs to node-1": {"public_keys": cluster.members[0].public_keys},
+            "not an Ed25519": {"public_keys": ("x",)},
+            "weight": {"weight": 0},
+            "zone": {"zone": "a b"},
+        }.items():
+            await refused(reason, nodes.add, D, replace(record, **wrong))
+        await refused("too few", nodes.update, B, NodeUpdate(draining=True))
+        await refused("not a member", nodes.update, E, NodeUpdate(zone="a"))
+        await refused("is active", nodes.remove, B)
+        await refused("between 1", nodes.set_replicas, 0)
+        await refused("use --key", nodes.invite, D, record)
+        cluster[D].clock.ahead_ms = 3_600_000
+        await refused("clock", nodes.add, D, record)
+        cluster[D].journal.levels.current = UNAWARE
+        await refused("too old", nodes.add, D, record)
+        await cluster[D].crash()
+        await refused("must run at", nodes.add, D, record)
+        await cluster[C].crash()
+        await refused("must run at", nodes.update, C, NodeUpdate(url="http://127.0.0.1:3009"))
+        assert (cluster[A].journal.sequence, cluster[A].node_list) == (0, None)
+
+
+@pytest.mark.parametrize(("start", "reason"), [(at_level_1, "finalize"), (lambda: Cluster(quorum="2"), "numeric quorum")])
+@simulated
+async def test_some_clusters_keep_their_members(start, reason):
+    async with start() as cluster:
+        with pytest.raises(NodeChangeRefused, match=reason):
+            await cluster[A].service.nodes.set_replicas(BY, 3)
+
+
+@simulated
+async def test_a_node_stays_joining_until_all_running_nodes_reach_it():
+    async with Cluster(**QUIET) as cluster:
+        cluster.network.cut.add(frozenset((C, D)))
+        await cluster[A].service.nodes.add(BY, *await cluster.new_machine())
+        await cluster.settle(15)
+        assert states(cluster, D) == {"joining"}
+        assert (await cluster[B].service.nodes.survey()).nodes[-1].problem
+        cluster.network.cut.clear()
+        await cluster.settle()
+        assert states(cluster, D) == {"active"}
+
+
+@simulated
+async def test_of_two_simultaneous_drains_that_leave_too_few_one_is_refused():
+    async with Cluster((A, B, C, D), **QUIET) as cluster:
+        ends = await asyncio.gather(cluster.drain(C, A), cluster.drain(D, B), return_exceptions=True)
+        assert {type(end) for end in ends} == {type(None), NodeChangeRefused}
+        await cluster[A].service.nodes.update(BY, (C, D)[ends.index(None)], NodeUpdate(draining=False))
+        assert cluster[A].node_list.having("active") == (A, B, C, D)
+
+
+@simulated
+async def test_only_one_silent_node_at_a_time_is_gone_and_it_may_return():
+    async with Cluster((A, B, C, D, E), replace_after_s=10, **QUIET) as cluster:
+        await fill(cluster)
+        cluster.network.cut.add(frozenset((A, D)))
+        await cluster.settle(25)
+        assert states(cluster, D) == {"active"}, "the others still hear it"
+        await cluster[A].crash()
+        cluster.network.cut.clear()
+        await cluster.settle(25)
+        assert states(cluster, A) == {"gone"}
+        await cluster.rebalanced(B)
+        for name in NAMES:
+            assert sum(str(name) in cluster[node].store.repositories for node in (B, C, D, E)) == 3
+        await cluster[E].crash()
+        await cluster.settle(25)
+        assert states(cluster, E) == {"active"}
+        await cluster[A].start()
+        await cluster.settle(15)
+        assert (states(cluster, A), states(cluster, E)) == ({"active"}, {"gone"})
+        await cluster.rebalanced(B)
+        await cluster[B].service.nodes.remove(BY, E)
+        assert cluster[B].runtime.nodes.members == (A, B, C, D)
+
+
+@simulated
+async def test_a_node_whose_copies_have_nowhere_to_go_is_not_marked():
+    async with Cluster(replace_after_s=5, **QUIET) as cluster:
+        await fill(cluster)
+        await cluster[C].crash()
+        await cluster.settle(20)
+        assert (cluster[A].runtime.nodes.version, states(cluster, C)) == (1, {"active"})
+
+
+@simulated
+async def test_a_new_address_and_key_override_members_also_on_a_node_that_was_down():
+    async with Cluster(**QUIET) as cluster:
+        await fill(cluster)
+        await cluster[C].crash()
+        await cluster[A].service.nodes.update(BY, B, NodeUpdate(url="http://127.0.0.1:3009", public_key=KEY))
+        await cluster[C].start()
+        known = cluster[C].runtime.nodes.records[B]
+        assert (known.url, known.public_keys) == ("http://127.0.0.1:3009", (KEY,))
+        assert known.retired_keys == cluster.members[1].public_keys
+
+
+@simulated
+async def test_a_node_publishes_the_keys_in_its_own_settings():
+    async with Cluster(**QUIET) as cluster:
+        await fill(cluster)
+        await cluster[C].crash()
+        *others, own = cluster.members
+        cluster.members = (*others, own.model_copy(update={"public_keys": (*own.public_keys, KEY)}))
+        await cluster[C].start()
+        await cluster.settle(15)
+        assert (cluster[A].node_list.version, cluster[A].node_list.nodes[C].public_keys) == (2, (*own.public_keys, KEY))

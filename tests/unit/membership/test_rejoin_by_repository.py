@@ -1,0 +1,154 @@
+"""In a cluster with lists, a node that has lost its disk returns one repository at a time (P6, P14)."""
+
+from itertools import count
+
+import pytest
+
+from node.ports.errors import NotAMember, RejoinRefused
+from node.protocol.ids import NodeId
+from node.protocol.messages import AcceptorRecords
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import OutcomeKind
+from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, number, simulated, until
+
+D, E = NodeId("node-4"), NodeId("node-5")
+FIVE = (A, B, C, D, E)
+COMMITTED = OutcomeKind.COMMITTED
+
+
+async def created_on(cluster, *voters):
+    """A repository with these voters and one push."""
+    await until(lambda: all(box.runtime.nodes.listed for box in cluster.boxes.values()), every_s=0.1)
+    names = (RepositoryName("alice", f"r{n}") for n in count())
+    name = next(each for each in names if set(cluster[A].runtime.nodes.place(each.key)) == set(voters))
+    assert (await cluster.create(voters[0], name)).kind is COMMITTED
+    assert (await cluster.push(voters[0], 1, content=b"1", name=name)).kind is COMMITTED
+    return name
+
+
+async def lose_disk(box, copy=None):
+    before = box.journal.identity.incarnation
+    await box.crash()
+    box.wipe()
+    if copy:
+        box.journal, box.store = copy
+    await box.start()
+    await until(lambda: box.journal.identity.incarnation > before, every_s=0.05)
+
+
+async def restored(box, *left):
+    await until(lambda: box.journal.epochs.unrestored == {name.key for name in left}, every_s=0.05)
+
+
+async def main_on(box, name):
+    return number((await box.replica(name)).register.refs[MAIN].oid)
+
+
+@simulated
+async def test_a_dead_peer_delays_only_the_repositories_that_it_shares():
+    async with Cluster(FIVE, replicas=3) as cluster:
+        shared, own, foreign = [await created_on(cluster, *each) for each in ((A, B, C), (C, D, E), (A, D, E))]
+        await cluster[B].crash()
+        assert (await cluster.push(A, 2, 1, content=b"2", name=shared)).kind is COMMITTED  # only A and C have it
+        await cluster[A].crash()
+        await cluster[B].start()
+        await lose_disk(cluster[C])
+        await restored(cluster[C], shared)
+        assert (await cluster.push(C, 2, 1, name=own)).kind is COMMITTED
+        assert str(foreign) not in cluster[C].store.repositories
+
+        await cluster[C].crash()
+        await cluster[C].start()
+        await cluster.settle(2)
+        assert (await cluster.push(B, 3, 1, name=shared)).kind is not COMMITTED
+        with pytest.raises(NotAMember):
+            await cluster[C].replica(shared)
+        state = cluster[C].service.state()
+        assert (state.ready, state.unrestored) == (True, 1)
+        assert not cluster[C].runtime.status.passes_probe("read")
+        assert not state.history_whole
+        assert "1 repository to be restored (no usable answer from node-1)" in state.problem
+
+        await cluster[A].start()
+        await restored(cluster[C])
+        assert await main_on(cluster[C], shared) == 2
+        await until(lambda: cluster[C].service.state().history_whole, every_s=0.1)
+
+
+@simulated
+async def test_two_lost_voters_do_not_restore_each_other_unless_an_operator_accepts_the_loss():
+    async with Cluster(FIVE, replicas=3) as cluster:
+        name = await created_on(cluster, A, B, C)
+        await cluster[C].crash()
+        await lose_disk(cluster[B])
+        cluster[C].wipe()
+        await cluster[C].start()
+        await cluster.settle(5)
+        assert cluster[B].journal.epochs.unrestored == cluster[C].journal.epochs.unrestored == {name.key}
+        with pytest.raises(RejoinRefused, match="--accept-loss"):
+            cluster[B].runtime.membership.plan(frozenset({A}), accept_loss=False)
+        await cluster[B].runtime.membership.take(frozenset({A}))
+        await restored(cluster[C])
+        assert await main_on(cluster[B], name) == await main_on(cluster[C], name) == 1
+
+
+@simulated
+async def test_a_requested_repository_is_restored_first():
+    async with Cluster(replicas=3) as cluster:
+        other = await created_on(cluster, A, B, C)
+        await cluster.create(A)
+        await cluster.push(A, 1, content=b"1")
+        cluster.network.rule = lambda _, __, message: (
+            None if isinstance(message, AcceptorRecords) and other.key in (message.repositories or ()) else 0.001
+        )
+        await lose_disk(cluster[B])
+        assert await main_on(cluster[B], NAME) == 1
+        assert cluster[B].journal.epochs.unrestored == {other.key}
+
+
+@pytest.mark.parametrize("old_copy", [False, True])
+@simulated
+async def test_a_replaced_first_voter_learns_again_that_it_was_replaced(old_copy):
+    async with Cluster((A, B, C, D), replicas=3) as cluster:
+        name = await created_on(cluster, A, B, C)
+        await cluster.settle(2)
+        await cluster[C].crash()
+        copy = cluster[C].copy_disk()
+        await cluster[C].start()
+        await cluster.drain(C)
+        await until(lambda: str(name) not in cluster[C].store.repositories, 120, 0.5)
+        await lose_disk(cluster[C], copy if old_copy else None)
+        await restored(cluster[C])
+        assert (await cluster[C].replica(name)).voters.nodes == (A, B, D)
+        await until(lambda: str(name) not in cluster[C].store.repositories, 120, 0.5)
+
+
+@simulated
+async def test_an_added_node_has_nothing_to_restore_until_it_loses_its_disk():
+    def asked():
+        questions = (each for _, _, each in cluster.network.log if isinstance(each, AcceptorRecords))
+        return any(name.key in (each.repositories or ()) for each in questions)
+
+    async with Cluster((A,), replicas=3) as cluster:
+        name = await created_on(cluster, A)
+        await cluster.add_node()
+        await cluster.add_node()
+        await cluster.rebalanced()
+        assert not asked()
+        await lose_disk(cluster[B])
+        await restored(cluster[B])
+        assert asked()
+        assert await main_on(cluster[B], name) == 1
+
+
+@simulated
+async def test_a_founder_that_hears_the_others_late_becomes_a_member_without_rejoining():
+    cluster = Cluster(replicas=3)
+    cluster.network.rule = lambda _, to, __: None if to == C else 0.001
+    async with cluster:
+        await cluster.settle(3)
+        assert (await cluster.create(A)).kind is COMMITTED
+        assert cluster[C].runtime.membership.view().waits_for == "node-1, node-2"
+        cluster.network.rule = lambda *_: 0.001
+        await until(lambda: cluster[C].service.access.snapshot.lists.complete, every_s=0.1)
+        assert cluster[C].journal.identity.incarnation == 1

@@ -1,0 +1,52 @@
+"""``repo recover``: a repository continues under a new id after two of its three voters are lost."""
+
+import pytest
+
+from node.ports.recovery import RecoveryRefused
+from tests.kit.runtime import MAIN, A, B, C, Cluster, number, simulated
+from tests.unit.membership.test_rejoin_by_repository import COMMITTED, FIVE, D, E, created_on
+
+
+@simulated
+async def test_the_last_copy_takes_over_the_name_once_it_has_three_voters():
+    async with Cluster(FIVE, replicas=3) as cluster:
+        name = await created_on(cluster, A, B, C)
+
+        def recover(node=C, accept_loss=True):
+            return cluster[node].service.recovery.recover("operator", name, accept_loss=accept_loss)
+
+        def lists(node=C):
+            return cluster[node].service.access.snapshot.lists
+
+        await cluster.settle(1)
+        await cluster[A].crash()
+        with pytest.raises(RecoveryRefused, match="needs no recovery"):
+            await recover()
+        await cluster[B].crash()
+        await cluster.settle(3)
+        with pytest.raises(RecoveryRefused, match="--from node-3"):
+            await recover(D)
+        with pytest.raises(RecoveryRefused, match="node drain"):
+            await recover()
+        await cluster.drain(A, C)
+        await cluster.drain(B, C)
+        plan = await recover(accept_loss=False)
+        assert (plan.state, plan.version, plan.lost_voters) == ("planned", 2, (A, B))
+        assert list(lists().entries) == [name.key]
+
+        assert (await recover()).state == "copying"
+        assert lists().id_of(name.key) == name.key
+        await cluster.settle(5)
+        assert (await recover()).state == "done"
+        new = lists().resolve(name)
+        assert (new.key, str(new)) == (plan.new_id, str(name))
+        assert (await cluster[C].replica(new)).voters.nodes == (C, D, E)
+        assert (await cluster.push(C, 2, 1, content=b"2", name=new)).kind is COMMITTED
+        assert number((await cluster.read(E, new)).refs[MAIN].oid) == 2
+
+        await cluster.rebalanced(C)
+        await cluster[C].service.nodes.remove("operator", B)
+        await cluster[A].start()
+        await cluster.settle(3)
+        assert lists(A).id_of(name.key) == new.key
+        assert (await cluster.push(A, 3, 1, name=name)).kind is not COMMITTED  # the old id has a majority again

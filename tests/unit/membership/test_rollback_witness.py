@@ -1,0 +1,72 @@
+"""R4: a node with a rolled-back disk is exposed even if it cannot reach the peers that know better."""
+
+from node.membership.membership import Membership
+from node.protocol.ids import NodeId
+from node.protocol.messages import Ping, Pong, Prepare, Promise
+from node.protocol.outcome import OutcomeKind
+from node.protocol.unset import UNSET
+from tests.kit.runtime import A, B, C, Cluster, simulated, until
+
+D, E = NodeId("node-4"), NodeId("node-5")
+
+
+async def forget_a_vote(cluster, unaware):
+    """B votes for a push through C while the ``unaware`` nodes are down. Then it is stopped, and its disk rolled back."""
+    await cluster.create(A)
+    await cluster.settle(2)
+    for node in (B, *unaware):
+        await cluster[node].crash()
+    copy = cluster[B].copy_disk()
+    await cluster[B].start()
+    await cluster.settle(2)
+    assert (await cluster.push(C, 1, content=b"1")).kind is OutcomeKind.COMMITTED
+    await cluster.settle(1)
+    await cluster[B].crash()
+    cluster[B].journal, cluster[B].store = copy
+    cluster[B].journal.epochs.next_start()
+    cluster.network.cut.add(frozenset((B, C)))
+
+
+@simulated
+async def test_a_starting_node_asks_through_others_what_an_unreachable_peer_has_seen(monkeypatch):
+    tell = Membership.seen_of_others
+    monkeypatch.setattr(Membership, "seen_of_others", lambda self, ping: tell(self, ping) if ping.about else UNSET)
+    async with Cluster() as cluster:
+        await forget_a_vote(cluster, [A])
+        await cluster[A].start()
+        await cluster[B].start()
+        assert cluster[B].runtime.membership.view().standing == "rejoining"
+
+
+@simulated
+async def test_heartbeats_pass_on_what_a_peer_has_seen_of_a_node_that_it_cannot_reach():
+    async with Cluster() as cluster:
+        await forget_a_vote(cluster, [A])
+        await cluster[B].start()
+        assert cluster[B].runtime.membership.view().standing == "member"
+        await cluster[A].start()
+        await until(lambda: cluster[B].runtime.membership.view().standing == "rejoining", every_s=0.1)
+
+
+@simulated
+async def test_a_promise_voids_an_earlier_one_from_a_rolled_back_disk(monkeypatch):
+    """B, C and E have acknowledged a push. D has missed it, but has seen B's later epoch. A, B and D must not replace it."""
+    monkeypatch.setattr(Membership, "seen_of_others", lambda *_: UNSET)
+    async with Cluster((A, B, C, D, E)) as cluster:
+        network = cluster.network
+        network.cut |= {frozenset((D, C)), frozenset((D, E))}
+        network.rule = lambda sender, to, message: (
+            None if (sender, to) == (D, B) and not isinstance(message, Ping | Pong) else 0.001
+        )
+        await forget_a_vote(cluster, [A])
+        await cluster[C].crash()
+        await cluster[E].crash()
+        network.cut.add(frozenset((B, D)))
+        network.rule = lambda sender, _, message: 0.05 if sender == D and isinstance(message, Promise) else 0.001
+        await cluster[B].start()
+        await cluster[A].start()
+        await cluster.settle(2)
+        network.log.clear()
+        assert (await cluster.push(A, 2, content=b"2")).kind is OutcomeKind.ABORTED
+        assert {sender for sender, _, message in network.log if isinstance(message, Promise)} == {B, D}
+        assert not any(isinstance(message, Prepare) for _, _, message in network.log)

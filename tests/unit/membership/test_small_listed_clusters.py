@@ -1,0 +1,124 @@
+"""Faults in clusters of up to three nodes that list their repositories."""
+
+import pytest
+
+from node.access.records import REGISTER
+from node.ports.errors import ReadUnavailable
+from node.protocol.outcome import OutcomeKind
+from tests.kit.insides import context
+from tests.kit.names import Client, committed
+from tests.kit.runtime import A, B, C, Cluster, simulated, until
+
+NEW = {"replicas": 3, "trash_days": 7}
+
+
+async def continue_from_a(cluster):
+    """B loses its disk, C stays off, and an operator accepts the loss of whatever A lacks."""
+    await cluster[B].crash()
+    await cluster[C].crash()
+    cluster.network.rule = lambda *_: 0.001
+    cluster[B].wipe()
+    await cluster[A].start()
+    await cluster[B].start()
+    await cluster.settle(2)
+    await cluster[B].runtime.membership.take(frozenset({A}))
+    await cluster.settle(30)
+
+
+@simulated
+async def test_a_node_whose_list_has_diverged_uses_the_cluster_s_list_after_rejoining():
+    async with Cluster(**NEW) as cluster:
+        committed(await Client(cluster).create("acme/kept"))
+        await cluster[A].crash()
+        committed(await Client(cluster, C).create("acme/lost"))
+        await cluster.settle(2)
+        await continue_from_a(cluster)
+        committed(await Client(cluster).create("acme/later"))
+        await cluster[C].start()
+        await until(lambda: cluster[C].journal.identity.incarnation > 1, 120, 0.5)
+        await cluster.settle(10)
+        committed(await Client(cluster, C).push("acme/later", 1))
+        assert context(cluster[C].runtime).catalog.ids("", 10) == ["acme/kept", "acme/later"]
+
+
+@simulated
+async def test_a_disk_that_returns_with_a_longer_list_does_not_set_the_majority_aside():
+    async with Cluster(**NEW) as cluster:
+        committed(await Client(cluster).create("acme/kept"))
+        await cluster[A].crash()
+        for n in range(4):
+            committed(await Client(cluster, C).create(f"acme/lost-{n}"))
+        await cluster.settle(2)
+        await continue_from_a(cluster)
+        committed(await Client(cluster).create("acme/later"))
+        await cluster[C].start()
+        await cluster.settle(40)
+        assert "a peer's change stands on" in cluster[A].service.state().problem
+        await cluster[C].crash()
+        cluster[C].wipe()
+        await cluster[C].start()
+        await cluster.settle(30)
+        for node in cluster.nodes:
+            committed(await Client(cluster, node).create(f"acme/{node}"))
+        committed(await Client(cluster, C).push("acme/later", 1))
+
+
+@simulated
+async def test_a_label_whose_version_of_the_list_was_lost_does_not_block_pushes():
+    async with Cluster(**NEW) as cluster:
+        committed(await Client(cluster).create("acme/web"))
+        await cluster.settle(2)
+        cluster.network.rule = lambda sender, to, message: (
+            None if A in (sender, to) and REGISTER.key in repr(message) else 0.001
+        )
+        renamed = committed(await Client(cluster, C).rename("acme/web", "acme/shop"))
+        await cluster.settle(2)
+        await cluster[A].crash()
+        await continue_from_a(cluster)
+        register = (await cluster[A].replica(await Client(cluster).resolve("acme/web"))).register
+        assert register.position == renamed.position
+        assert register.labeled > context(cluster[A].runtime).catalog.version
+        committed(await Client(cluster).push("acme/web", 1))
+
+
+@simulated
+async def test_without_its_quorum_a_repository_is_neither_deleted_nor_renamed():
+    async with Cluster(quorum="all", **NEW) as cluster:
+        client = Client(cluster)
+        committed(await client.create("acme/web"))
+        await cluster[C].crash()
+        await cluster.settle(10)
+        assert (await client.delete("acme/web", permanent=True)).kind is OutcomeKind.ABORTED
+        with pytest.raises(ReadUnavailable, match="node-3 unreachable"):
+            await client.rename("acme/web", "acme/shop")
+        assert client.lists.holder("acme/web")
+
+
+@simulated
+async def test_a_trash_that_is_configured_but_not_enabled_yet_is_not_bypassed(monkeypatch):
+    async def stalled(*_):
+        raise ReadUnavailable("not yet")
+
+    monkeypatch.setattr("node.service.lists.ListWriter._begin", stalled)
+    async with Cluster(**NEW) as cluster:
+        await cluster[C].crash()
+        await cluster.settle(10)
+        monkeypatch.undo()
+        client = Client(cluster)
+        committed(await client.create("acme/web"))
+        assert not client.lists.enabled
+        assert (await client.delete("acme/web")).kind is OutcomeKind.ABORTED
+        committed(await client.delete("acme/web", permanent=True))
+
+
+@pytest.mark.parametrize("nodes", [(A,), (A, B)])
+@simulated
+async def test_an_operator_readmits_a_node_whose_peers_are_no_majority(nodes):
+    async with Cluster(nodes, **NEW) as cluster:
+        committed(await Client(cluster).create("acme/web"))
+        cluster[A].runtime.membership.lose("a record is damaged")
+        await cluster.settle(2)
+        await cluster[A].runtime.membership.take(frozenset(nodes[1:]))
+        await cluster.settle(10)
+        committed(await Client(cluster).push("acme/web", 1))
+        committed(await Client(cluster).create("acme/new"))

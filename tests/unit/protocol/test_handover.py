@@ -1,0 +1,123 @@
+"""Handovers and labels: their values, their encoding, and what clients are told. The simulation covers their safety."""
+
+from dataclasses import replace
+
+import msgspec
+import pytest
+
+from node.protocol.batch import Pending, form
+from node.protocol.change import Change, ChangeKind, Label, Request
+from node.protocol.events import Submitted
+from node.protocol.handover import Handover
+from node.protocol.ids import NO_BALLOT, ORIGIN, digest_of
+from node.protocol.messages import Claim, HistoryEntry, Query, Refused, SnapshotPage, Status
+from node.protocol.outcome import OutcomeKind
+from node.protocol.quorum import VoterSet
+from node.protocol.register import LABELED_ALREADY, LABELED_MEANWHILE, Register
+from node.protocol.snapshot import Snapshot, proved
+from tests.scenarios.script import Script
+from tests.scenarios.values import REPOSITORY, creation
+
+ABC = VoterSet.of("abc")
+CREATED = Register(REPOSITORY, ABC).applied(creation(ABC))
+REPLACE = Handover(ABC, ABC.successor("abd", 7))
+
+
+def formed(register, kind, listed=None, **fields):
+    """The change, or why the request is rejected."""
+    name = REPOSITORY if kind is ChangeKind.CREATE else ""
+    batch = form(register, [Pending.of(Submitted(kind, Request("t", "alice", "a", 0, **fields), 1, name=name, listed=listed))])
+    return batch.change or batch.rejected[0][1]
+
+
+def after(register, kind, **fields):
+    return register.applied(formed(register, kind, **fields))
+
+
+def told(*commands):
+    script = Script()
+    for command in (*commands, "run 1"):
+        script.do(command)
+    return {txn: outcomes[-1] for txn, outcomes in script.world.laws.told.items()}
+
+
+def test_level_1_keeps_its_digests_and_fields():
+    assert ABC.digest == digest_of("gitquorum-voters-v1", "a", "b", "c")
+    messages = (
+        Snapshot(CREATED, HistoryEntry(creation(ABC), None, 0)).page(0),
+        Claim(REPOSITORY, ABC.digest, NO_BALLOT, 1),
+        Refused(REPOSITORY, NO_BALLOT, NO_BALLOT),
+        Query(REPOSITORY),
+    )
+    text = msgspec.json.encode(messages)
+    assert b'"voters":{"nodes":["a","b","c"]}' in text
+    assert not [word for word in (b"handover", b"label", b'"committed"', b"moved") if word in text]
+    assert b"in_force" not in msgspec.json.encode(Status(REPOSITORY, ABC.digest, 1, ORIGIN, NO_BALLOT, ORIGIN, False, 0))
+
+
+def test_digests_cover_every_new_field():
+    sets = (ABC, ABC.successor("abc", 0), ABC.successor("abc", 1), VoterSet(ABC.nodes, 0, 1))
+    changes = [creation(voters) for voters in sets]
+    changes += (formed(CREATED, ChangeKind.HANDOVER, handover=Handover(ABC, new)) for new in sets[1:3])
+    changes += (formed(CREATED, ChangeKind.LABEL, label=label) for label in (Label(1), Label(2), Label(2, "x")))
+    assert len({replace(change, value="").position for change in changes}) == len(changes)
+    assert msgspec.json.decode(msgspec.json.encode(changes), type=list[Change]) == changes
+
+
+@pytest.mark.parametrize(
+    ("old", "allowed", "refused"),
+    [("abc", "abd ab abcd", "ade a abcde"), ("a", "b ab abc", "bc abcd"), ("ab", "a ac abc", "abcd cd")],
+)
+def test_a_handover_changes_one_voter_or_grows_from_one_to_three(old, allowed, refused):
+    voters = VoterSet.of(old)
+    for new in f"{allowed} {refused}".split():
+        assert (Handover(voters, voters.successor(new, 0)).objection(voters) is None) == (new in allowed.split()), new
+
+
+def test_a_handover_from_outdated_knowledge_is_rejected():
+    moved = after(CREATED, ChangeKind.HANDOVER, handover=REPLACE)
+    assert formed(moved, ChangeKind.HANDOVER, handover=REPLACE) == "the voters have changed meanwhile"
+    back = Handover(moved.voters, moved.voters.successor("abc", 6))
+    assert "version 6 of the node list" in formed(moved, ChangeKind.HANDOVER, handover=back)
+
+
+def test_voters_and_label_outlast_a_deletion_and_travel_in_a_snapshot():
+    deleted = after(after(CREATED, ChangeKind.LABEL, label=Label(5)), ChangeKind.DELETE)
+    moved = after(deleted, ChangeKind.HANDOVER, handover=REPLACE)
+    again = moved.applied(change := formed(moved, ChangeKind.CREATE))
+    assert (moved.exists, again.voters, again.labeled) == (False, REPLACE.new, 5)
+    text = msgspec.json.encode(Snapshot(again, HistoryEntry(change, None, 0)).page(0))
+    assert proved(REPOSITORY, [msgspec.json.decode(text, type=SnapshotPage)], None, {again.position}).register == again
+
+
+def test_a_label_rejects_what_was_judged_by_an_older_list():
+    labeled = after(CREATED, ChangeKind.LABEL, label=Label(5))
+    assert formed(labeled, ChangeKind.DELETE, listed=4) == LABELED_MEANWHILE
+    assert formed(labeled, ChangeKind.DELETE, listed=5).kind is ChangeKind.DELETE
+    assert formed(labeled, ChangeKind.LABEL, label=Label(5)) == LABELED_ALREADY
+
+
+def test_a_handover_cannot_hide_in_another_kind_of_change():
+    with pytest.raises(ValueError, match="kind of a change"):
+        formed(CREATED, ChangeKind.UPDATE, handover=REPLACE)
+
+
+def test_a_numeric_quorum_stays_possible_for_any_voters():
+    assert [VoterSet.of(nodes).quorum("2") for nodes in ("a", "abd", "abcd")] == [1, 2, 3]
+
+
+def test_a_push_behind_a_handover_goes_on_at_a_voter_that_stays():
+    push = told("placed 4 3", "handover node-1 h1 1 2 4", "push node-1 t1 main - a")["t1"]
+    assert push.position.version == 3
+    assert [report.node for report in push.votes] == ["node-1", "node-2", "node-4"]
+
+
+def test_a_push_behind_a_handover_is_given_back_by_a_replaced_voter():
+    push = told("placed 4 3", "handover node-3 h1 1 2 4", "push node-3 t1 main - a")["t1"]
+    assert (push.kind, push.moved) == (OutcomeKind.ABORTED, True)
+
+
+def test_pushes_go_on_if_the_new_voters_are_not_ready():
+    outcomes = told("placed 3 1", "cut node-1", "handover node-1 h1 1 2 3", "push node-1 t1 main - a")
+    assert outcomes["h1"].reason == "too few of the new voters have caught up (1/2); nothing was sent"
+    assert outcomes["t1"].position.version == 2

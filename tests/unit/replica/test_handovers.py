@@ -1,0 +1,266 @@
+"""Running nodes during a handover: what is copied, who counts, and when a copy may go."""
+
+import asyncio
+
+import pytest
+
+from node.access.rules import Credential
+from node.maintenance.handovers import NotMoved
+from node.ports.errors import DamagedPart, JournalDamaged, NotAVoter, ReadUnavailable
+from node.protocol import snapshot
+from node.protocol.ids import Ballot
+from node.protocol.messages import (
+    CheckCopy,
+    Claim,
+    Commit,
+    Delegate,
+    Delegated,
+    Download,
+    DownloadFile,
+    History,
+    Prepare,
+    Query,
+    Refused,
+    Stage,
+    StageFile,
+    Summaries,
+    TreeHashes,
+)
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import OutcomeKind
+from tests.kit.insides import context, rows
+from tests.kit.lfs import file_of, upload
+from tests.kit.moves import LARGE, Placed
+from tests.kit.runtime import NAME, simulated
+
+LOGO = b"a large file"
+
+
+def about(message, *kinds):
+    return isinstance(message, kinds) and message.repository == NAME.key
+
+
+def with_logo(cluster):
+    return {node for node, box in cluster.boxes.items() if file_of(LOGO).sha256 in box.store.files.whole}
+
+
+async def hand_over(cluster):
+    """Replaces ``leaver`` by ``spare``, and keeps the rebalancers from undoing that."""
+    old, runtime = cluster.voters(), cluster[cluster.first].runtime
+    nodes = (cluster.first, cluster.second, cluster.spare)
+    for box in cluster.boxes.values():
+        place = box.runtime.nodes.place
+        box.runtime.nodes.place = lambda key, place=place: nodes if key == NAME.key else place(key)
+    await runtime.rebalancer.handovers.hand_over(NAME.key, old, old.successor(nodes, runtime.nodes.version))
+
+
+@simulated
+async def test_objects_go_to_voters_only_and_nodes_compare_only_what_they_share():
+    async with Placed(anti_entropy_interval_s=2) as cluster:
+        await upload(cluster, cluster.first, LOGO)
+        await cluster.settle(5)
+        staged = {to for _, to, message in cluster.network.log if about(message, Stage, StageFile)}
+        assert staged == {cluster.second, cluster.leaver}
+        cluster.network.log.clear()
+        await cluster.settle(10)
+        assert not [message for *_, message in cluster.network.log if isinstance(message, TreeHashes)]
+        with pytest.raises(NotAVoter):
+            await cluster.read(cluster.spare)
+        assert cluster.holders() == with_logo(cluster) == {cluster.first, cluster.second, cluster.leaver}
+
+
+@simulated
+async def test_a_copy_moves_whole_and_returns_by_a_snapshot_with_its_history_across_handovers(monkeypatch):
+    async with Placed(replaced_packs_keep_s=1) as cluster:
+        first, leaver = cluster.first, cluster[cluster.leaver]
+        await upload(cluster, first, LOGO)
+        await cluster.begin_move()
+        await cluster.moved()
+        await leaver.runtime.integrity.repair(NAME.key)
+        await cluster.until(lambda: with_logo(cluster) == cluster.holders() == {first, cluster.second, cluster.spare})
+        assert not rows(leaver.journal)[NAME.key].history
+
+        monkeypatch.setattr(snapshot, "FAR", 0)
+        await cluster.push(cluster.spare, 2, 1, content=b"two")
+        await cluster.move_back()
+        await cluster.until(lambda: cluster.holders() == {first, cluster.second, leaver.node})
+        assert cluster.network.sent[leaver.node, "SnapshotWanted"]
+        history = await leaver.journal.history(NAME.key, 0, 99)
+        assert [each.change.kind.value for each in history] == ["create", "update", "upload", "handover", "update", "handover"]
+        assert leaver.node in with_logo(cluster)
+        assert await cluster.main(leaver.node) == 2
+        assert not any(context(box.runtime).alarms for box in cluster.boxes.values())
+
+        repaired, repair = [], leaver.journal.integrity.repair_history
+        leaver.journal.integrity.repair_history = lambda entry: repaired.append(entry) or repair(entry)
+        leaver.journal.damaged[NAME.key, DamagedPart.HISTORY, 2] = JournalDamaged(NAME.key, DamagedPart.HISTORY, "rot", 2)
+        await cluster.until(lambda: repaired)
+        assert repaired[0].certificate == history[1].certificate is not None
+
+
+@pytest.mark.parametrize("withheld", ["history", "files"])
+@simulated
+async def test_a_node_gets_no_vote_before_its_copy_is_complete(monkeypatch, withheld):
+    async with Placed() as cluster:
+        monkeypatch.setattr(snapshot, "FAR", 0)
+        await upload(cluster, cluster.first, LOGO)
+        if withheld == "files":
+            lost = cluster.lose(lambda _, to, message: isinstance(message, DownloadFile))
+        else:
+            lost = cluster.lose(lambda _, to, message: about(message, History) and not message.with_packs)
+        await cluster.begin_move()
+        await cluster.settle(6)
+        assert lost
+        assert cluster.spare in cluster.holders()
+        assert cluster.voters().number == 0
+        cluster.heal()
+        await cluster.until(lambda: cluster.voters().number == 1)
+
+
+@simulated
+async def test_no_handover_is_proposed_until_a_majority_of_the_new_voters_confirms_its_base():
+    async with Placed() as cluster:
+        cluster.lose(lambda _, to, message: about(message, CheckCopy))
+        with pytest.raises(NotMoved, match=r"too few of the new voters have caught up \(1/2\)"):
+            await hand_over(cluster)
+        assert (await cluster.push(cluster.first, 2, 1)).kind is OutcomeKind.COMMITTED
+
+
+@simulated
+async def test_a_replaced_copy_stays_until_every_voter_is_complete():
+    async with Placed() as cluster:
+        await cluster[cluster.second].crash()
+        await cluster.begin_move()
+        await cluster.until(lambda: f"{cluster.second} is unreachable" in cluster.progress(cluster.leaver).problem)
+        assert cluster.leaver not in cluster.voters().nodes
+        assert cluster.leaver in cluster.holders()
+        assert cluster.progress(cluster.leaver).copies
+        await cluster[cluster.second].start()
+        await cluster.moved()
+        await cluster.until(lambda: not cluster.progress(cluster.leaver).copies)
+
+
+@simulated
+async def test_a_departed_node_never_answers_for_the_old_voters_even_while_it_copies_again():
+    async with Placed() as cluster:
+        old, leaver = cluster.voters(), cluster[cluster.leaver]
+
+        async def claim():
+            await leaver.crash()
+            await leaver.start()
+            await cluster.settle(1)
+            replies, outbox = [], context(leaver.runtime).peers.outbox
+            outbox.reply, reply = lambda to, number, message: replies.append(message), outbox.reply
+            (await leaver.replica()).request(cluster.second, "1", Claim(NAME.key, old.digest, Ballot(99, cluster.second, 0), 1))
+            outbox.reply = reply
+            return replies[0]
+
+        await cluster.begin_move()
+        await cluster.moved()
+        moved = (await claim()).moved
+        assert (moved.voters, moved.committed.version) == (cluster.voters(), 3)
+
+        cluster.lose(lambda _, to, message: about(message, Download))
+        await cluster.move_back()
+        await cluster.until(lambda: cluster.voters(on=[leaver.node]) == old)
+        assert isinstance(await claim(), Refused)
+        assert (await leaver.replica()).status().set_aside
+
+
+@simulated
+async def test_a_read_that_waits_for_a_handover_asks_the_new_voters():
+    async with Placed() as cluster:
+        stale = {cluster.second, cluster.leaver}
+
+        def hidden(sender, to, message):
+            crossing = (sender in stale) != (to in stale)
+            later = about(message, Claim, Prepare) and message.ballot.set_number
+            return crossing and (later or about(message, Commit, Query, History) or isinstance(message, Summaries))
+
+        cluster.lose(hidden)
+        await hand_over(cluster)
+        assert (await cluster.push(cluster.first, 2, 1)).kind is OutcomeKind.COMMITTED
+        replica, read = await cluster[cluster.second].replica(), asyncio.create_task(cluster.main(cluster.second))
+        await asyncio.sleep(0.03)
+        commits = [message for *_, message in cluster.network.log if about(message, Commit)]
+        assert replica.in_doubt
+        replica.request(cluster.first, "1", next(each for each in commits if each.position.version == 3))
+        with pytest.raises(ReadUnavailable):
+            await read
+        cluster.heal()
+        await cluster.settle(3)
+        assert await cluster.main(cluster.second) == 2
+
+
+@simulated
+async def test_a_replaced_voter_that_missed_the_handover_finds_out_without_a_request():
+    async with Placed(anti_entropy_interval_s=2) as cluster:
+        lost = cluster.lose(lambda _, to, message: to == cluster.leaver and about(message, Prepare, Commit))
+        await hand_over(cluster)
+        assert lost["Prepare"]
+        await cluster.until(lambda: cluster.leaver not in cluster.holders(), 30)
+
+
+@simulated
+async def test_writes_at_a_replaced_voter_are_passed_on_once():
+    async with Placed() as cluster:
+        leaver, outcomes = cluster.leaver, []
+        moving = asyncio.create_task(hand_over(cluster))
+        while not moving.done() or len(outcomes) < 3:
+            tip = len(outcomes) + 1
+            outcomes.append(await cluster.push(leaver, tip + 1, tip, content=b"%d" % tip))
+        await moving
+        outcomes += [await cluster.push(leaver, 900, tip + 1, content=LARGE + b"!"), await upload(cluster, leaver, LOGO)]
+        assert {each.kind for each in outcomes} == {OutcomeKind.COMMITTED}
+        assert {vote.node for vote in outcomes[-1].votes} == set(cluster.voters().nodes)
+
+        _, voter, last = [each for each in cluster.network.log if about(each[2], Delegate)][-1]
+        assert (await cluster[voter].runtime.serving.on_question(leaver, last)).outcome.position == outcomes[-1].position
+
+        context(cluster[leaver].runtime).locator.pins[NAME.key] += 1
+        lost = cluster.lose(lambda _, to, message: isinstance(message, Delegated))
+        unknown = await cluster.push(leaver, 901, 900)
+        assert (unknown.kind, unknown.base, lost["Delegated"]) == (OutcomeKind.UNKNOWN, None, 1)
+        assert await cluster.main(cluster.first) == 901
+        assert leaver in cluster.holders(), "a request still uses the copy"
+
+
+@pytest.mark.parametrize("far", [0, 256], ids=["snapshot", "history"])
+@simulated
+async def test_a_fork_that_moves_links_the_packs_of_its_parent(monkeypatch, far):
+    async with Placed() as cluster:
+        monkeypatch.setattr(snapshot, "FAR", far)
+        await cluster[cluster.first].service.fork(NAME, fork := RepositoryName("ada", "fork"), by=Credential(), key=None)
+        await cluster.begin_move()
+        await cluster.moved(fork)
+        downloads = [message for sender, _, message in cluster.network.log if sender == cluster.spare]
+        assert {each.repository for each in downloads if isinstance(each, Download) and each.size_bytes > 99_000} == {NAME.key}
+        assert cluster[cluster.spare].store.repositories[str(fork)].packs
+
+
+@simulated
+async def test_a_repository_moves_although_one_of_its_large_files_is_lost_everywhere():
+    async with Placed() as cluster:
+        await upload(cluster, cluster.first, LOGO)
+        await cluster.settle(1)
+        for box in cluster.boxes.values():
+            box.store.files.whole.clear()
+            context(box.runtime).files.activity.set()
+        await cluster.begin_move()
+        await cluster.moved()
+        assert cluster[cluster.spare].service.state().lfs_missing == 1
+
+
+@simulated
+async def test_a_voter_that_has_inferred_a_handover_keeps_its_late_certificate():
+    async with Placed() as cluster:
+        cluster.network.rule = lambda _, to, message: 0.1 if about(message, Commit) else 0.001
+        await hand_over(cluster)
+        pushing = asyncio.create_task(cluster.push(cluster.first, 2, 1))
+        await cluster.settle(0.05)  # its claim has arrived, and the commit has not
+        journal = cluster[cluster.second].journal
+        assert (await journal.history(NAME.key, 2, 1))[0].certificate is None
+        await pushing
+        await cluster.settle(0.2)
+        await journal.flush()
+        assert (await journal.history(NAME.key, 2, 1))[0].certificate

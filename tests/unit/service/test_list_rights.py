@@ -1,0 +1,55 @@
+"""Who can write the lists, and what renames and invitations disclose."""
+
+import pytest
+
+from api.rest.repositories import RepositoryRoutes
+from node.access.lists import entry_tag
+from node.access.records import REGISTER
+from node.command.local import authority
+from node.membership.welcome import welcome
+from node.ports.errors import AccessRefused
+from node.ports.service import Command
+from node.protocol.ids import ZERO_OID
+from node.service.access import EVERYBODY
+from tests.kit.names import OPERATOR, committed
+from tests.kit.runtime import A, Cluster, simulated, stream
+from tests.unit.service.test_names import TARGET, WEB, account, with_web
+
+
+@simulated
+async def test_clients_of_an_open_cluster_cannot_write_the_lists():
+    async with with_web(access="open") as (cluster, client):
+        removal = Command(entry_tag(WEB), client.service.access.refs[entry_tag(WEB)].oid, ZERO_OID)
+        for attempt in (
+            lambda: client.service.push(REGISTER, [removal], stream(b""), by=client.by),
+            lambda: client.service.writes.mark(REGISTER, by=client.by, now=True),
+            lambda: client.create(REGISTER.key),
+            lambda: client.delete(REGISTER.key),
+            lambda: client.rename(WEB, REGISTER.key),
+        ):
+            with pytest.raises(AccessRefused, match="reserved"):
+                await attempt()
+        assert await client.main(WEB) == 1
+        listed = await RepositoryRoutes(client.service, cluster.config(A)).readable(EVERYBODY, "", 10)
+        assert [each.name for each in listed] == [WEB]
+
+
+@pytest.mark.parametrize(("keep_access", "shown"), [(False, WEB), (True, "sales/secret")])
+@simulated
+async def test_a_hook_follows_a_transfer_only_if_its_maker_can_still_read(keep_access, shown):
+    async with with_web(access="tokens", hook_targets=[TARGET]) as (cluster, client):
+        bob = await account(cluster, "bob")
+        await client.service.edit_access(OPERATOR, {WEB: {"grants": {"bob": "admin"}}})
+        await bob.service.hooks.add(bob.by, "ci", TARGET, [WEB])
+        committed(await client.rename(WEB, "sales/secret", keep_access=keep_access))
+        assert [each.hook.repos for each in await bob.service.hooks.states(bob.by)] == [(shown,)]
+
+
+@pytest.mark.parametrize(("issuer", "shared"), [(authority.AUTHORITY_NAME, True), ("our authority", False)])
+async def test_an_invitation_passes_on_only_the_clusters_own_ca(tmp_path, monkeypatch, issuer, shared):
+    monkeypatch.setattr(authority, "AUTHORITY_NAME", issuer)
+    authority.create(tmp_path)
+    authority.issue(tmp_path, ["localhost"])
+    async with Cluster((A,)) as cluster:
+        config = cluster.config(A).model_copy(update={"tls_certificate": tmp_path / authority.CERTIFICATE})
+        assert (authority.CA_KEY in welcome(config, ()).files) == shared

@@ -1,0 +1,355 @@
+"""The list of repositories, renames and the trash (N1–N6), on simulated time."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+
+from node.access import naming
+from node.access.naming import NameTaken
+from node.access.records import REGISTER
+from node.access.rules import Credential
+from node.ports.errors import AccessRefused, ReadUnavailable, RepositoryAbsent
+from node.ports.levels import UpgradeRefused
+from node.ports.service import Consistency, TokenRequest
+from node.protocol.change import ChangeKind
+from node.protocol.messages import Prepare, Promise
+from node.protocol.outcome import OutcomeKind
+from node.protocol.register import LABELED_MEANWHILE
+from node.protocol.table import SMALL_MAX, Table
+from tests.fakes.fakes import LATENCY_S
+from tests.kit.levels import at_level_1
+from tests.kit.names import OPERATOR, Client, committed, parse, race
+from tests.kit.runtime import A, B, C, Cluster, simulated, until
+
+WEB, SITE = "acme/web", "acme/site"
+TARGET = "https://ci.example.org"
+
+
+@asynccontextmanager
+async def with_web(**settings):
+    async with Cluster(**{"trash_days": 7, **settings}) as cluster:
+        client = Client(cluster)
+        committed(await client.create(WEB))
+        committed(await client.push(WEB, 1))
+        await cluster.settle(1)
+        yield cluster, client
+
+
+async def account(cluster, name):
+    await cluster[A].service.edit_access(OPERATOR, {name: {"kind": "user"}})
+    return await holder(cluster, name, "all")
+
+
+async def holder(cluster, name, may="write"):
+    made = await cluster[A].service.create_token(OPERATOR, TokenRequest(name, "t", may, None, False))
+    return Client(cluster, B, Credential.of(made.secret))
+
+
+def hide_list(cluster, node):
+    """The node hears of every repository but ``gitquorum/access``."""
+    cluster.network.rule = lambda sender, to, message: (
+        None if node in (sender, to) and getattr(message, "repository", "") == REGISTER.key else LATENCY_S
+    )
+
+
+def overtake(client, work):
+    """``work`` runs after the client has computed its next write, and before that is submitted."""
+    writes = client.service.writes
+
+    async def later(*arguments, **options):
+        del writes.submit
+        committed(await work)
+        return await writes.submit(*arguments, **options)
+
+    writes.submit = later
+
+
+def reveal_list(cluster):
+    cluster.network.rule = lambda *_: LATENCY_S
+
+
+@simulated
+async def test_two_nodes_that_want_one_name_have_one_winner():
+    assert len(await race(8, seed=1)) > 2
+
+
+@simulated
+async def test_the_first_rename_lists_an_existing_cluster_while_it_creates_repositories():
+    async with with_web(trash_days=0) as (cluster, client):
+        for name in ("Acme/Docs", "acme/.github", "acme/gone"):
+            committed(await client.create(name))
+        committed(await client.delete("acme/gone"))
+        with pytest.raises(NameTaken):
+            await client.rename(WEB, "acme/docs")
+        assert (await cluster[A].replica(REGISTER)).register.position.version == 0
+
+        async def create(n):
+            await asyncio.sleep(0.02 * n)
+            return await Client(cluster, (B, C)[n % 2]).create(f"new/r{n}")
+
+        for outcome in await asyncio.gather(client.rename(WEB, "acme/gone"), *map(create, range(10))):
+            committed(outcome)
+        await cluster[C].crash()
+        await cluster[C].start()
+        await cluster.settle(2)
+        other = Client(cluster, C)
+        assert [await other.main(f"new/r{n}") for n in range(10)] == [0] * 10
+        assert [await other.main(name) for name in (WEB, "acme/gone", "acme/.github")] == [1, 1, 0]
+        assert str(await other.resolve("acme/docs")) == "Acme/Docs"
+
+
+@simulated
+async def test_a_slow_creation_from_before_the_lists_is_not_listed_as_absent():
+    async with with_web(trash_days=0) as (cluster, client):
+        cluster.network.rule = lambda sender, to, message: (
+            1.0 if isinstance(message, Promise) and message.repository == SITE else LATENCY_S
+        )
+        creating = asyncio.create_task(Client(cluster, C).create(SITE))
+        enabling = asyncio.create_task(client.service.names.set_trash_days(1, by=OPERATOR))
+        await cluster.settle(0.9)
+        assert (client.lists.enabled, creating.done()) == (True, False)
+        committed(await creating)
+        await enabling
+        assert await client.main(SITE) == 0
+
+
+@simulated
+async def test_the_lists_need_level_2_and_every_member():
+    async with at_level_1(trash_days=7) as cluster:
+        committed(await Client(cluster).create(WEB))
+        with pytest.raises(UpgradeRefused, match="upgrade finalize"):
+            await Client(cluster).rename(WEB, SITE)
+        assert not Client(cluster).lists.enabled
+    async with with_web(trash_days=0) as (cluster, client):
+        await cluster[C].crash()
+        await cluster.settle(5)
+        with pytest.raises(ReadUnavailable, match="start node-3"):
+            await client.rename(WEB, SITE)
+        assert not client.lists.enabled
+
+
+@simulated
+async def test_settings_move_with_the_name_and_the_next_holder_inherits_nothing():
+    async with with_web(access="tokens") as (cluster, client):
+        await client.service.edit_access(OPERATOR, {WEB: {"public": True}})
+        deployer, stranger = await holder(cluster, WEB), Client(cluster, C, Credential())
+        committed(await client.rename(WEB, SITE))
+        committed(await deployer.push(WEB, 2, 1))
+        await client.service.edit_access(OPERATOR, {WEB: {"about": "by its old name"}})
+        committed(await client.create(WEB))
+        await cluster.settle(1)
+        assert (await stranger.main(SITE), await client.main(WEB)) == (2, 0)
+        assert client.service.access.snapshot.named(SITE).about == "by its old name"
+        for outsider in (stranger, deployer):
+            with pytest.raises(AccessRefused):
+                await outsider.main(WEB)
+        log = await client.service.access_log(0, 100, Consistency.LINEARIZABLE)
+        assert {each.name for each in log.changes} == {WEB, SITE}
+
+
+@simulated
+async def test_a_setting_that_races_with_a_rename_is_never_left_behind():
+    async with with_web(access="tokens") as (cluster, client):
+        other = Client(cluster, B)
+        overtake(other, client.rename(WEB, SITE))
+        with pytest.raises(RepositoryAbsent):
+            await other.service.edit_access(OPERATOR, {WEB: {"archived": True}})
+        overtake(client, other.service.edit_access(OPERATOR, {SITE: {"archived": True}}))
+        committed(await client.rename(SITE, WEB))
+        assert set(client.service.access.snapshot.records) == {WEB}
+
+
+@simulated
+async def test_a_transfer_needs_both_owners_and_drops_what_the_old_one_granted():
+    async with with_web(access="tokens") as (cluster, client):
+        old, new, deployer = await account(cluster, "acme"), await account(cluster, "bob"), await holder(cluster, WEB)
+        await client.service.edit_access(OPERATOR, {WEB: {"grants": {"bob": "admin"}, "about": "stays"}})
+        for owner in (old, new):
+            with pytest.raises(AccessRefused):
+                await owner.rename(WEB, "bob/web")
+        with pytest.raises(AccessRefused, match="reserved"):
+            await client.rename(WEB, str(REGISTER))
+        committed(await client.rename(WEB, "eve/web", keep_access=True))
+        assert await deployer.main(WEB) == 1
+        committed(await client.rename(WEB, "bob/web"))
+        await cluster.settle(1)
+        assert (await new.main(WEB), client.service.access.snapshot.named("bob/web").about) == (1, "stays")
+        for outsider in (old, deployer):
+            with pytest.raises(AccessRefused) as refused:
+                await outsider.main(WEB)
+            assert "bob" not in str(refused.value)
+        committed(await old.create(WEB))
+
+
+@pytest.mark.parametrize("reused", [False, True])
+@simulated
+async def test_a_node_with_an_old_list_acknowledges_no_push_into_the_wrong_repository(reused):
+    async with with_web() as (cluster, client):
+        hide_list(cluster, C)
+        stale = Client(cluster, C)
+        committed(await (client.rename(WEB, SITE) if reused else client.delete(WEB)))
+        if reused:
+            committed(await client.create(WEB))
+        assert stale.lists.holder(WEB) == WEB
+        assert (await stale.push(WEB, 2, 1)).kind is OutcomeKind.ABORTED
+        with pytest.raises(ReadUnavailable):
+            await stale.main(WEB)
+        reveal_list(cluster)
+        if not reused:
+            committed(await client.undelete(WEB, SITE))
+        await cluster.settle(10)
+        assert await stale.main(SITE) == 1
+
+
+@simulated
+async def test_a_push_that_meets_a_newer_label_is_judged_again_and_commits(monkeypatch):
+    async with with_web() as (cluster, client):
+        replica, reasons = await cluster[B].replica(parse(WEB)), []
+        submit = replica.submit
+
+        async def overtaken(*arguments):
+            if not reasons:
+                committed(await client.rename(WEB, SITE))
+            reasons.append((outcome := await submit(*arguments)).reason)
+            return outcome
+
+        monkeypatch.setattr(replica, "submit", overtaken)
+        committed(await Client(cluster, B).push(WEB, 2, 1))
+        assert (reasons, await client.main(SITE)) == ([LABELED_MEANWHILE, ""], 2)
+
+
+@simulated
+async def test_the_trash_frees_the_name_and_keeps_content_and_settings():
+    async with with_web(access="tokens") as (cluster, client):
+        deployer, eve = await holder(cluster, WEB), await account(cluster, "eve")
+        first = committed(await client.delete(WEB, key="once"))
+        with pytest.raises(RepositoryAbsent):
+            await Client(cluster, C).main(WEB)
+        assert (await client.push(WEB, 2, 1)).kind is OutcomeKind.REJECTED
+        committed(await client.create(WEB))
+        assert (await Client(cluster, B).delete(WEB, key="once")).txn == first.txn
+        await client.service.edit_access(OPERATOR, {WEB: {"grants": {"eve": "admin"}}})
+        assert await eve.service.names.trash(eve.by, "", 10) == []
+        with pytest.raises(AccessRefused):
+            await eve.undelete(WEB, "eve/mine")
+        with pytest.raises(NameTaken):
+            await client.undelete(WEB)
+        committed(await client.undelete(WEB, SITE))
+        assert (await deployer.main(SITE), await client.main(WEB)) == (1, 0)
+
+
+@simulated
+async def test_the_trash_is_emptied_when_its_time_is_over(monkeypatch):
+    monkeypatch.setattr(naming, "DAY_MS", 10_000)
+    async with with_web() as (cluster, client):
+        committed(await client.delete(WEB))
+        await cluster.settle(65)
+        assert WEB in cluster[B].store.repositories
+        await cluster.settle(65)
+        assert not any(WEB in box.store.repositories for box in cluster.boxes.values())
+        with pytest.raises(RepositoryAbsent, match="not in the trash"):
+            await client.undelete(WEB)
+
+
+@simulated
+async def test_of_an_undelete_and_an_erasure_at_once_only_the_first_succeeds():
+    async with with_web() as (cluster, client):
+        other = Client(cluster, B)
+        committed(await client.delete(WEB))
+        overtake(other, client.undelete(WEB))
+        with pytest.raises(RepositoryAbsent):
+            await other.service.names.purge(WEB, by=OPERATOR)
+        assert await other.main(WEB) == 1
+        committed(await client.delete(WEB))
+        overtake(client, other.service.names.purge(WEB, by=OPERATOR))
+        with pytest.raises(RepositoryAbsent):
+            await client.undelete(WEB)
+
+
+@simulated
+async def test_a_late_deletion_spares_the_next_repository_whose_versions_continue(monkeypatch):
+    async with with_web() as (cluster, client):
+        submit, held, go = client.service.writes.submit, asyncio.Event(), asyncio.Event()
+
+        async def late(kind, *arguments, **options):
+            if kind is ChangeKind.DELETE:
+                held.set()
+                await go.wait()
+            return await submit(kind, *arguments, **options)
+
+        monkeypatch.setattr(client.service.writes, "submit", late)
+        deleting = asyncio.create_task(client.delete(WEB, permanent=True))
+        await held.wait()
+        other = Client(cluster, B)
+        assert committed(await other.create(WEB)).position.version == 5
+        committed(await other.push(WEB, 7))
+        go.set()
+        committed(await deleting)
+        assert await other.main(WEB) == 7
+
+
+@simulated
+async def test_others_finish_a_rename_whose_node_has_died():
+    async with with_web() as (cluster, client):
+        cluster.network.rule = lambda sender, to, message: (
+            None if sender == A and isinstance(message, Prepare) and message.repository == WEB else LATENCY_S
+        )
+        renaming, other = asyncio.create_task(client.rename(WEB, SITE)), Client(cluster, B)
+        await until(lambda: other.lists.get(WEB).pending)
+        renaming.cancel()
+        await cluster[A].crash()
+        assert not (await cluster[B].replica(parse(WEB))).register.labeled
+        await cluster.settle(20)
+        assert not other.lists.get(WEB).pending
+        assert [entry.change.kind.value for entry in await cluster[B].journal.history(WEB, 2, 10)] == ["label"]
+
+
+@simulated
+async def test_first_voters_follow_placement_and_a_fork_joins_its_parent():
+    async with Cluster((A, B, C, "node-4", "node-5"), replicas=3) as cluster:
+        client = Client(cluster)
+        sets = {committed(await client.create(f"acme/r{n}")).change.voters.nodes for n in range(6)}
+        assert {len(each) for each in sets} == {3}
+        assert any(A not in each for each in sets)
+        assert [len(await client.service.history(parse(f"acme/r{n}"), 0, 9)) for n in range(6)] == [1] * 6
+        voter = Client(cluster, client.lists.get("acme/r0").nodes[0])
+        committed(await voter.push("acme/r0", 1))
+        committed(await client.rename("acme/r0", SITE))
+        committed((await voter.service.fork(parse(SITE), parse("acme/r0"), by=OPERATOR, key=None)).outcome)
+        fork = voter.lists.get(voter.lists.id_of("acme/r0"))
+        assert (fork.nodes, fork.placed_by, await voter.main("acme/r0")) == (voter.lists.get("acme/r0").nodes, "acme/r0", 1)
+
+
+@simulated
+async def test_a_hook_follows_a_rename_and_hears_of_the_trash():
+    async with with_web(access="tokens", hook_targets=[TARGET]) as (cluster, client):
+        await client.service.hooks.add(OPERATOR, "ci", TARGET, [WEB])
+        for step in (client.rename(WEB, SITE), client.delete(SITE), client.undelete(WEB), client.push(SITE, 2, 1)):
+            committed(await step)
+            await cluster.settle(3)
+        fields = "repository", "id", "previous", "exists", "created", "pushes"
+        assert [tuple(map(event.get, fields)) for event in cluster.receiver.events] == [
+            (SITE, WEB, WEB, True, True, 0),
+            (SITE, WEB, None, False, False, 0),
+            (SITE, WEB, SITE, True, True, 0),
+            (SITE, WEB, None, True, False, 1),
+        ]
+
+
+@simulated
+async def test_a_change_of_the_list_walks_no_large_table(monkeypatch):
+    monkeypatch.setattr("node.service.access.RECORDS_INLINE_MAX", 10_000)  # simulated time has no threads
+    async with with_web(access="tokens") as (cluster, client):
+        listing = client.lists.get(WEB)
+        (blob,) = naming.listed(client.lists, WEB, listing).values()
+        many = {naming.entry_tag(f"idle/r{n}"): blob for n in range(SMALL_MAX + 1)}
+        await client.service.names.transitions.change("test", lambda _: many)
+        await cluster.settle(3)
+        walked, whole = [], Table._whole
+        monkeypatch.setattr(Table, "_whole", lambda table: walked.append(table.count) or whole(table))
+        for box in cluster.boxes.values():
+            monkeypatch.setattr(box.store, "_show", lambda *_: None)  # the fake disk rewrites all refs
+        committed(await client.create("acme/new"))
+        committed(await client.rename(WEB, SITE))
+        assert max(walked) < SMALL_MAX < len(client.lists.entries)

@@ -1,0 +1,209 @@
+"""Webhooks, quotas, the list for backups and the bucket's sweep, on six nodes of which three store each repository."""
+
+import asyncio
+from dataclasses import replace
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+
+from node.ports.errors import QuotaExceeded, ReadUnavailable
+from node.ports.service import Command
+from node.protocol.change import ChangeKind, Request
+from node.protocol.lfs import LfsUpdate
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import OutcomeKind
+from node.protocol.register import preferred
+from node.service.lfs import in_bucket
+from node.service.write import always
+from tests.kit.access import user
+from tests.kit.lfs import file_of
+from tests.kit.runtime import A, Cluster, oid, simulated, stream, until
+from tests.unit.hooks.world import ADA, BOB, OPERATOR, TARGET, URL
+
+parse = RepositoryName.parse
+
+
+class Placed(Cluster):
+    """Its methods take names, and act through a voter."""
+
+    def __init__(self, count=6):
+        nodes = tuple(f"node-{number + 1}" for number in range(count))
+        super().__init__(nodes, access="tokens", replicas=3, trash_days=7, hook_targets=(TARGET,))
+
+    async def __aenter__(self):
+        await super().__aenter__()
+        await until(lambda: all(self.context(node).catalog.complete for node in self.nodes), every_s=0.1)
+        await self[A].service.edit_access(OPERATOR, {"ada": user("ada", admin=True), "bob": user("bob")})
+        return self
+
+    def context(self, node=A):
+        return self[node].service._context
+
+    async def voters(self, name):
+        context = self.context(next(node for node in self.nodes if self[node].up))
+        await context.catalog.refresh()
+        return (await context.locator.find(context.catalog.id_of(name), fresh=True)).voters
+
+    async def outsider(self, name):
+        return min(set(self.nodes) - set((await self.voters(name)).nodes))
+
+    async def at(self, name):
+        service = next(self[node].service for node in (await self.voters(name)).nodes if self[node].up)
+        await service.access.ask()
+        return service, await service.access.resolve(parse(name), ADA)
+
+    async def make(self, *names):
+        for name in names:
+            assert (await self[A].service.create(parse(name), by=ADA, head=None, key=None)).kind is OutcomeKind.COMMITTED
+
+    async def branch(self, name, branch, size_bytes=0):
+        service, found = await self.at(name)
+        pack = stream(Random(name + branch).randbytes(size_bytes))
+        return await service.push(found, [Command(f"refs/heads/{branch}", oid(0), oid(1))], pack, by=ADA)
+
+    async def rename(self, name, new):
+        service, found = await self.at(name)
+        assert (await service.names.rename(found, parse(new), by=ADA)).kind is OutcomeKind.COMMITTED
+
+    async def trash(self, name):
+        service, found = await self.at(name)
+        assert (await service.delete(found, by=ADA, key=None)).kind is OutcomeKind.COMMITTED
+
+    async def told(self, *fields):
+        await self.settle(3)
+        events, self.receiver.taken = self.receiver.events, []
+        return [tuple(event.get(field) for field in fields) for event in events]
+
+
+@pytest.mark.slow
+@simulated
+async def test_each_push_is_told_once_while_all_voters_are_replaced():
+    async with Placed() as cluster:
+        names = [f"bob/r{number}" for number in range(4)]
+        await cluster.make(*names)
+        await cluster[A].service.hooks.add(BOB, "ci", URL, ["bob/*"])
+        for name in names:
+            await cluster.branch(name, "one")
+        assert sorted(await cluster.told("repository")) == [(name,) for name in names]
+
+        cluster.receiver.status, old = lambda posted: 503, await cluster.voters("bob/r0")
+        await cluster.branch("bob/r0", "two")
+        await cluster.settle(2)
+        (state,) = await cluster[await cluster.outsider("bob/r0")].service.hooks.states(BOB)
+        assert (state.waiting, state.problem) == (1, "the receiver answered 503")
+        for node in old.nodes:
+            await cluster.drain(node)
+        await cluster.rebalanced()
+        new = await cluster.voters("bob/r0")
+        assert set(old.nodes).isdisjoint(new.nodes)
+        await cluster[preferred("bob/r0", new, new.nodes)].crash()
+        await cluster.settle(5)
+        cluster.receiver.status = lambda posted: 200
+        assert await cluster.told("repository", "from", "pushes") == [("bob/r0", 2, 1)]
+        assert not any(box.runtime.hooks.oldest_s() for box in cluster.boxes.values() if box.up)
+
+
+@simulated
+async def test_a_hook_follows_names_through_renames_and_the_trash():
+    fields = "repository", "previous", "exists", "created", "refs_left_out"
+    async with Placed(4) as cluster:
+        await cluster.make("ada/web")
+        await cluster.branch("ada/web", "main")
+        await cluster[A].service.hooks.add(ADA, "ci", URL, ["bob/*"])
+        await cluster.rename("ada/web", "bob/Site")
+        assert await cluster.told("id", *fields) == [("ada/web", "bob/Site", "ada/web", True, True, 1)]
+        await cluster.trash("bob/site")
+        assert await cluster.told(*fields) == [("bob/Site", None, False, False, 0)]
+        await cluster[A].service.names.undelete("ada/web", None, by=ADA)
+        assert await cluster.told(*fields) == [("bob/Site", "bob/Site", True, True, 1)]
+        await cluster.trash("bob/site")
+        assert await cluster.told("exists") == [(False,)]
+        await cluster[A].service.names.purge("ada/web", by=ADA)
+        await cluster.make("bob/leaves")
+        await cluster.rename("bob/leaves", "ada/left")
+        await cluster.branch("ada/left", "main")
+        assert await cluster.told(*fields) == []
+
+
+@simulated
+async def test_an_owners_quota_counts_other_nodes_transfers_and_the_trash():
+    async with Placed() as cluster:
+        names = [f"bob/r{number}" for number in range(4)]
+        await cluster.make(*names, "ada/web")
+        await cluster[A].service.edit_access(ADA, {"bob": {"quota_bytes": 49_000}})
+        for name in (*names, "ada/web"):
+            await cluster.branch(name, "main", 10_000)
+        await cluster.settle(2)
+        assert not set.intersection(*[set((await cluster.voters(name)).nodes) for name in names])
+        assert {(await box.service.quotas.usage("bob")).used_bytes // 10_000 for box in cluster.boxes.values()} == {4}
+        await cluster.trash("bob/r0")
+        await cluster.rename("bob/r1", "bob/renamed")
+        assert "bob uses" in (await cluster.branch("bob/renamed", "more", 10_000)).reason
+        with pytest.raises(QuotaExceeded):
+            await cluster.rename("ada/web", "bob/web")
+        await cluster[A].service.names.purge("bob/r0", by=ADA)
+        await cluster.settle(2)
+        await cluster.rename("ada/web", "bob/web")
+        assert "bob uses" in (await cluster.branch("bob/web", "more", 10_000)).reason
+        await cluster[A].service.edit_access(ADA, {"bob/r2": {"quota_bytes": 25_000}})
+        await cluster.rename("bob/r2", "ada/r2")
+        assert (await cluster.branch("ada/r2", "more", 10_000)).kind is OutcomeKind.COMMITTED
+        assert "ada/r2 uses" in (await cluster.branch("ada/r2", "most", 10_000)).reason
+
+
+@simulated
+async def test_one_node_lists_every_id_for_a_backup_while_others_are_created(monkeypatch):
+    monkeypatch.setattr("node.service.snapshots.SUMMARY_PAGE", 3)
+    async with Placed() as cluster:
+        names = {f"bob/r{number}" for number in range(6)}
+        await cluster.make(*sorted(names))
+        await cluster.rename("bob/r1", "bob/r3a")
+        assert not names <= {each.repository for each in await cluster[A].journal.repositories("", 100)}
+        found, page = set(), None
+        while page is None or len(page.summaries) == 3:
+            page = await cluster[A].service.snapshots.known(A, page.sequence if page else 0)
+            found |= {each.repository for each in page.summaries}
+            await cluster.make(f"ada/new{page.sequence}")
+        assert found == names | {"gitquorum/access"}
+
+
+@pytest.mark.slow
+@simulated
+async def test_the_bucket_keeps_a_file_that_evades_two_rounds_of_questions(monkeypatch):
+    """Before a node is asked, the file passes to a repository that this node does not store."""
+    file, garbage = (replace(file_of(b"logo"), upload=upload) for upload in ("tx-1", "tx-2"))
+
+    async def older(prefix, before_ms):
+        for each in (file, garbage):
+            yield each
+
+    async with Placed(4) as cluster:
+        names, holder, answers, named = (f"bob/r{number}" for number in range(999)), [], [], in_bucket.named
+
+        async def evade(node):
+            name = next(each for each in names if node not in cluster.context().nodes.place(each))
+            await cluster.make(name)
+            service, found = await cluster.at(name)
+            request = Request(cluster.context().entropy.txn_id(), "ada", A, 1, lfs=LfsUpdate(adds=(file,)))
+            assert (await service.writes.submit(ChangeKind.UPLOAD, found, request, always)).kind is OutcomeKind.COMMITTED
+            for previous in holder:
+                await cluster.trash(previous)
+                await service.names.purge(previous, by=ADA)
+            holder[:] = [name]
+            await asyncio.sleep(1.5)
+
+        async def evaded(context, prefix):
+            if len(answers) < 8:
+                await evade(context.config.me)
+            answers.append(await named(context, prefix))
+            return answers[-1]
+
+        monkeypatch.setattr(in_bucket, "named", evaded)
+        sweep = cluster.context(), SimpleNamespace(older=older), file.sha256[:2]
+        assert await in_bucket.unneeded(*sweep) == [garbage]
+        assert not any(page.named for page in answers[:8])
+
+        with monkeypatch.context() as patch, pytest.raises(ReadUnavailable, match="still restoring"):  # noqa: PT012
+            patch.setattr("node.peers.fencing.Fence.restoring", 1)
+            await in_bucket.unneeded(*sweep)

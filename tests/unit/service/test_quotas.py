@@ -1,0 +1,108 @@
+"""Quotas of repositories and owners."""
+
+import asyncio
+import json
+from random import Random
+
+import pytest
+
+from node.ports.errors import AccessRefused, QuotaExceeded
+from node.ports.service import Command
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import OutcomeKind
+from node.service.quotas import stored_bytes
+from tests.cluster.harness import git
+from tests.kit.asgi import ask
+from tests.kit.lfs import file_of
+from tests.kit.runtime import A, B, oid, simulated, stream
+from tests.kit.site import site
+from tests.kit.terminal import terminal
+from tests.unit.hooks.world import ADA, BOB, World
+
+WEB = RepositoryName("bob", "web")
+
+
+async def fits(world, name, branch, node=A):
+    """Pushes 10 kB."""
+    commands, pack = [Command(f"refs/heads/{branch}", oid(0), oid(1))], Random(branch).randbytes(10_000)
+    outcome = await world[node].service.push(RepositoryName.parse(name), commands, stream(pack), by=ADA)
+    assert outcome.kind is OutcomeKind.COMMITTED or "quota exceeded" in outcome.reason, outcome
+    return outcome.kind is OutcomeKind.COMMITTED
+
+
+@simulated
+async def test_an_owners_quota_covers_all_its_repositories_and_concurrent_pushes():
+    async with World() as world:
+        await world.make("bob/web", "bob/api", "bobby/web")
+        await world.edit({"bob": {"quota_bytes": 39_000}})
+        assert await fits(world, "bobby/web", "main")
+        assert await fits(world, "bob/api", "main", B)
+        await world.settle(2)
+        assert sum(await asyncio.gather(*(fits(world, "bob/web", number) for number in range(8)))) == 2
+        await world.settle(2)
+        assert not await fits(world, "bob/api", "more", B)
+        await world.drop("bob/api")
+        assert await fits(world, "bob/web", "more")
+
+
+@simulated
+async def test_a_fork_counts_in_full_and_a_refused_one_leaves_nothing():
+    async with World() as world:
+        await world.make("bob/web")
+        await fits(world, "bob/web", "main")
+        await world.edit({"bob": {"quota_bytes": 29_000}})
+        for _ in range(2):  # the repeated request needs no more room
+            forked = await world.service.fork(WEB, RepositoryName("bob", "one"), by=BOB, key="same")
+            assert forked.outcome.kind is OutcomeKind.COMMITTED
+        with pytest.raises(QuotaExceeded):
+            await world.service.fork(WEB, RepositoryName("bob", "two"), by=BOB, key=None)
+        assert "bob/two" not in [each.name for each in await world.service.repositories("", 10)]
+
+
+@simulated
+async def test_only_a_cluster_admin_changes_a_quota():
+    async with World() as world:
+        await world.make("bob/web")
+        group = {"kind": "group", "members": {"bob": "admin"}, "quota_bytes": 1}
+        await world.edit({"bob": {"quota_bytes": 1}, "bob/web": {"quota_bytes": 1}, "acme": group}, ADA)
+        for patch in ({"bob": {"quota_bytes": 2}}, {"acme": {"quota_bytes": None}}, {"bob/web": None}):
+            with pytest.raises(AccessRefused):
+                await world.edit(patch, BOB)
+        await world.edit({"bob/web": {"public": True}}, BOB)
+        assert (await world.service.delete(WEB, by=BOB, key=None)).kind is OutcomeKind.COMMITTED
+
+
+async def test_a_full_repository_takes_deletions_and_no_bytes(tmp_path, capsys):
+    async with site(tmp_path) as here, terminal(here, capsys) as shell:
+        await here.create("root/web", {"a": "a"})
+        for branch in ("old", "older"):
+            await here.commit("root/web", {branch: "a"}, branch=branch)
+        await here.create("other/web", {"b": "b"})
+
+        async def push(*refs):
+            return await asyncio.to_thread(git, "push", shell.remote("root/web"), *refs, cwd=here.client("other/web"), ok=False)
+
+        used = json.loads((await shell.run("quota set root/web 1KiB --json")).out)["used_bytes"]
+        assert f"root/web uses {round(used / 1024, 2):g} KiB of 1 KiB" in (await push("--atomic", "main:new", ":old")).err
+        assert "[deleted]" in (await push("main:new", ":old")).err
+        assert (await push(":older")).code == 0
+
+        lfs, sha256 = "/root/web.git/info/lfs/objects", file_of(b"logo").sha256
+        headers = {
+            "Host": "localhost",
+            "Authorization": f"Bearer {shell.token}",
+            "Content-Type": "application/vnd.git-lfs+json",
+        }
+        batch = json.dumps({"operation": "upload", "objects": [{"oid": sha256, "size": 4}]}).encode()
+        assert (await ask(here.apps[A], "POST", f"{lfs}/batch", batch, headers)).json["objects"][0]["error"]["code"] == 413
+        assert (await ask(here.apps[A], "PUT", f"{lfs}/{sha256}", b"logo", headers)).status == 413
+        register = await here.cluster.read(A, RepositoryName("root", "web"))
+        assert (list(register.refs), stored_bytes(register)) == (["refs/heads/main"], used)
+
+        await shell.run(f"quota set root {used + 4}")
+        await shell.run("quota set root/web none")
+        assert (await ask(here.apps[A], "PUT", f"{lfs}/{sha256}", b"logo", headers)).status == 200
+        assert "uota exceeded: root uses" in (await shell.run("repo fork other/web root/fork", code=1)).err
+        assert "is not a size" in (await shell.run("quota set root lots", code=2)).err
+        listed = json.loads((await shell.run("quota list --json")).out)
+        assert listed == [{"name": "root", "used_bytes": used + 4, "quota_bytes": used + 4}]

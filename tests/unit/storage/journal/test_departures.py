@@ -1,0 +1,102 @@
+"""Handovers, labels and departures in the journal, and in the fake that stands for it."""
+
+from dataclasses import replace
+
+import pytest
+
+from node.protocol.acceptor import SnapshotOp, WriteVerdict
+from node.protocol.change import Change, ChangeKind, Label
+from node.protocol.handover import Handover
+from node.protocol.hash_tree import HashTree, Leaf
+from node.protocol.ids import ORIGIN
+from node.protocol.messages import Moved
+from node.protocol.register import Register
+from node.storage.journal.journal import SqliteJournal
+from tests.fakes.journal import MemoryJournal
+from tests.kit.journal_values import (
+    ME,
+    MEMBERS,
+    REPO,
+    ballot,
+    commit,
+    create,
+    delete,
+    pack,
+    point,
+    promise,
+    request,
+    update,
+    upload,
+)
+
+PEER, OTHER = MEMBERS.others(ME)
+WITH_ME = MEMBERS.successor((ME, PEER, "node-9"), 1)
+WITHOUT_ME = WITH_ME.successor((PEER, "node-8", "node-9"), 2)
+
+
+@pytest.fixture(params=["sqlite", "memory"])
+async def journal(request, tmp_path):
+    journal = SqliteJournal.open(tmp_path, node=ME, cluster="test") if request.param == "sqlite" else MemoryJournal(ME)
+    yield journal
+    await journal.close()
+
+
+def handover(base, old, new):
+    return Change(REPO, base, ChangeKind.HANDOVER, (replace(request(f"h-{new.number}"), handover=Handover(old, new)),))
+
+
+async def write(journal, change, **more):
+    assert (await journal.write(commit(change), at_ms=1, **more))[0] is WriteVerdict.DONE
+    return change
+
+
+async def test_voters_and_label_are_stored_as_the_register_has_them(journal):
+    early = handover(ORIGIN, MEMBERS, WITH_ME)
+    created = replace(create(base=early.position), voters=WITH_ME)
+    labeled = Change(REPO, created.position, ChangeKind.LABEL, (replace(request("label"), label=Label(7)),))
+    deleted = delete(labeled, "delete")
+    register = Register(REPO, MEMBERS)
+    for change in (early, created, labeled, deleted, last := handover(deleted.position, WITH_ME, WITHOUT_ME)):
+        register = register.applied(await write(journal, change))
+        assert (await journal.load(REPO, MEMBERS)).register.value == register.value
+    await journal.depart(REPO, Moved(last.position, WITHOUT_ME))
+    await journal.write(SnapshotOp(REPO, last, register), at_ms=1)
+    assert (await journal.load(REPO, MEMBERS)).register.value == register.value
+    assert register.labeled == 7
+
+
+async def test_a_departure_leaves_only_a_promise_and_the_way_to_the_voters(journal):
+    ref, inline = pack(1)
+    pushed = await write(journal, update(await write(journal, create()), "push", point(), packs=(ref,)), packs=[inline])
+    last = await write(journal, handover((await write(journal, upload(pushed, "upload", 1))).position, MEMBERS, WITH_ME))
+    assert not await journal.depart(REPO, Moved(pushed.position, MEMBERS)), "it knows a later set"
+    assert await journal.depart(REPO, moved := Moved(last.position, WITHOUT_ME))
+
+    loaded = await journal.load(REPO, MEMBERS)
+    assert (loaded.departure, loaded.register) == (moved, Register(REPO, WITHOUT_ME))
+    assert (await journal.find("push"), await journal.inline_pack(ref)) == (None, None)
+    assert not await journal.integrity.file_prefixes()
+    assert await journal.summaries(0, 9) == (5, [])
+    assert await journal.integrity.verify(REPO, 0) == ([], None)
+
+    await write(journal, create())
+    assert journal.sequence == 6, "peers that have read up to 5 must see the next change"
+    assert (await journal.write(promise(ballot(WITH_ME.first_round + 99)), at_ms=1))[0] is WriteVerdict.REFUSED
+
+
+async def test_the_tree_of_a_peer_has_what_both_vote_on(journal):
+    async def shared(change):
+        await journal.tree.grow(16)
+        roots = {peer: root for peer, root in (await journal.tree.roots()).items() if root}
+        assert set(roots.values()) <= {HashTree([Leaf(REPO, change.position)]).hash()}
+        return set(roots)
+
+    created = await write(journal, replace(create(), voters=MEMBERS))
+    await journal.tree.grow(16)
+    journal.tree.per_peer = True
+    assert await shared(created) == {PEER, OTHER}
+    last = await write(journal, handover(created.position, MEMBERS, WITH_ME))
+    assert await shared(last) == {PEER, "node-9"}
+    assert [len((await journal.tree.subtrees([""], peer))[0].leaves) for peer in (PEER, OTHER)] == [1, 0]
+    await journal.depart(REPO, Moved(last.position, WITHOUT_ME))
+    assert not await shared(last)

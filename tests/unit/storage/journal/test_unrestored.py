@@ -1,0 +1,45 @@
+"""P6: the journal remembers which repositories are not restored yet."""
+
+from contextlib import asynccontextmanager
+
+from node.protocol.epochs import MemberState
+from node.protocol.ids import Position, digest_of
+from node.protocol.levels import FINAL
+from node.protocol.messages import Moved
+from node.protocol.quorum import VoterSet
+from node.storage.journal.journal import SqliteJournal
+from tests.unit.storage.journal.test_levels import sql
+
+
+@asynccontextmanager
+async def opened(folder):
+    journal = SqliteJournal.open(folder, node="node-1", cluster="test")
+    try:
+        await journal.levels.raise_to(FINAL)
+        yield journal
+    finally:
+        await journal.close()
+
+
+async def test_the_list_survives_a_restart_and_a_damaged_one_makes_the_node_rejoin(tmp_path):
+    async with opened(tmp_path) as journal:
+        await journal.epochs.set_unrestored({"a/one", "a/two"})
+        await journal.epochs.clear_rejoining(2, (), (), 0)
+        await journal.epochs.mark_restored("a/one")
+    async with opened(tmp_path) as journal:
+        assert (journal.epochs.member_record.state, journal.epochs.unrestored) == (MemberState.MEMBER, {"a/two"})
+    sql(tmp_path, "UPDATE unrestored SET repository = 'a/twn'")
+    async with opened(tmp_path) as journal:
+        assert journal.epochs.member_record.state is MemberState.REJOINING
+
+
+async def test_a_source_reports_its_tombstones_and_never_takes_a_damaged_record_for_none(tmp_path):
+    moved = Moved(Position(7, digest_of("7")), VoterSet(("node-2",), 1))
+    async with opened(tmp_path) as journal:
+        for repository in ("a/left", "a/damaged"):
+            await journal.depart(repository, moved)
+        sql(tmp_path, "UPDATE registers SET promised_round = 1 WHERE repository = 'a/damaged'")
+        found = await journal.epochs.records_of(["a/left", "a/damaged", "a/unknown"], VoterSet(("node-1",)))
+    left = found.pop("a/left")
+    assert Moved(left.committed, left.voters) == moved
+    assert found == {"a/unknown": None}
