@@ -22,7 +22,7 @@ from node.access.records import RecordRefused
 from node.config import Config
 from node.crypto.invitations import JoinRequest
 from node.crypto.keys import KeyRefused
-from node.ports.nodes import NodeReport, NodeUpdate
+from node.ports.nodes import NodeReport, NodeUpdate, PlacementUpdate
 from node.ports.service import Service
 from node.protocol.names import check_node_id
 
@@ -40,6 +40,7 @@ class InviteNode(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     url: str
     zone: str = ""
     weight: float = 1.0
+    region: str = ""
 
 
 class AddNode(InviteNode, kw_only=True):
@@ -56,12 +57,15 @@ class UpdateNode(msgspec.Struct, forbid_unknown_fields=True):
     zone: str | None = None
     weight: float | None = None
     draining: bool | None = None
+    region: str | None = None
 
 
-class SetReplicas(msgspec.Struct, forbid_unknown_fields=True):
-    """How many nodes store each repository."""
+class SetPlacement(msgspec.Struct, forbid_unknown_fields=True):
+    """Omitted values are kept. The name of another region moves the home there; a new name renames the home region."""
 
-    replicas: int | Literal["all"]
+    replicas: int | Literal["all"] | None = None
+    read_replicas: int | None = None
+    home: str | None = None
 
 
 _NEW = {"node_id": "node-4", "url": "https://git4.example.org", "zone": "b"}
@@ -70,7 +74,7 @@ _EXAMPLES: dict[type, dict[str, Any]] = {
     InviteNode: _NEW,
     AddNode: {**_NEW, "public_key": _KEY},
     UpdateNode: {"draining": True},
-    SetReplicas: {"replicas": 3},
+    SetPlacement: {"replicas": 3},
     JoinRequest: {"node_id": "node-4", "public_key": _KEY, "supported_level": 2, "at_ms": 1795395723000, "signature": "c2ln"},
 }
 
@@ -84,7 +88,7 @@ class NodeRoutes:
         self.router = APIRouter(tags=["nodes"], dependencies=[Depends(only())])
         self._route("GET", PATH, "listNodes", self.show, {200: ListedNodes})
         self._route("POST", PATH, "addNode", self.add, {202: ListedNodes}, AddNode)
-        self._route("PATCH", PATH, "setReplicas", self.set_replicas, {200: ListedNodes}, SetReplicas)
+        self._route("PATCH", PATH, "setPlacement", self.set_placement, {200: ListedNodes}, SetPlacement)
         self._route("PATCH", f"{PATH}/{{node}}", "updateNode", self.update, {200: ListedNodes}, UpdateNode)
         self._route("DELETE", f"{PATH}/{{node}}", "removeNode", self.remove, {200: ListedNodes})
         self._route("POST", "/-/invitations", "inviteNode", self.invite, {201: NodeInvitation}, InviteNode)
@@ -123,7 +127,7 @@ class NodeRoutes:
         """Add a node that runs with an empty data directory and existing_cluster = true. It becomes active once the other
         nodes reach it. Safe to repeat."""
         body = await self._body(request, AddNode)
-        record = NodeRecord(body.url, (body.public_key,), zone=body.zone, weight=body.weight)
+        record = NodeRecord(body.url, (body.public_key,), zone=body.zone, weight=body.weight, region=body.region)
         with _refusals():
             await self._service.nodes.add(request.state.who.name, check_node_id(body.node_id), record)
         return await self._listed(202)
@@ -131,7 +135,7 @@ class NodeRoutes:
     async def invite(self, request: Request) -> Response:
         """Make an invitation for gitquorum node join. It replaces an earlier one for that name."""
         body = await self._body(request, InviteNode)
-        record = NodeRecord(body.url, zone=body.zone, weight=body.weight)
+        record = NodeRecord(body.url, zone=body.zone, weight=body.weight, region=body.region)
         with _refusals():
             text, expires_at_s = await self._service.nodes.invite(request.state.who.name, check_node_id(body.node_id), record)
         return answer(NodeInvitation(node_id=body.node_id, invitation=text, expires_at=at(1000 * expires_at_s)), 201)
@@ -155,11 +159,11 @@ class NodeRoutes:
             await self._service.nodes.remove(request.state.who.name, check_node_id(node))
         return await self._listed()
 
-    async def set_replicas(self, request: Request) -> Response:
-        """Set how many nodes store each repository."""
-        replicas = (await self._body(request, SetReplicas)).replicas
+    async def set_placement(self, request: Request) -> Response:
+        """Set how many nodes vote on each repository, how many keep a copy in each other region, and the home region."""
+        update = PlacementUpdate(**msgspec.structs.asdict(await self._body(request, SetPlacement)))
         with _refusals():
-            await self._service.nodes.set_replicas(request.state.who.name, None if replicas == "all" else replicas)
+            await self._service.nodes.set_placement(request.state.who.name, update)
         return await self._listed()
 
     async def _body(self, request: Request, shape: type[Body]) -> Body:
@@ -171,7 +175,9 @@ class NodeRoutes:
         listed = ListedNodes(
             version=report.version,
             replicas=report.replicas or "all",
-            nodes=[_node(each) for each in report.nodes],
+            read_replicas=report.read_replicas,
+            home=report.home,
+            nodes=[_node(each, report.home) for each in report.nodes],
             invited=list(report.invited),
             under_replicated=report.under_replicated,
             settled=report.settled,
@@ -189,13 +195,14 @@ def _refusals() -> Iterator[None]:
         raise problem("invalid-request", str(error)) from error
 
 
-def _node(report: NodeReport) -> ListedNode:
+def _node(report: NodeReport, home: str) -> ListedNode:
     record = report.record
     return ListedNode(
         node_id=report.node,
         url=record.url,
         public_keys=list(record.public_keys),
         state=record.state,
+        region=record.region or home,
         zone=record.zone,
         weight=record.weight,
         reachable=report.reachable,

@@ -53,7 +53,7 @@ from api.rest.schemas.repositories import (
 )
 from api.rest.tagged import TaggedRoute
 from node.access.lists import asked_of
-from node.access.records import REGISTER
+from node.access.records import REGISTER, RecordRefused
 from node.access.rules import Right, Who, right_of
 from node.config import Config
 from node.ports.lfs import Forked
@@ -212,7 +212,12 @@ class RepositoryRoutes:
         self._keys.check(_of(request, key), content)
         forked = None
         if asked.parent is None:
-            outcome = await self._service.create(name, by=by(request), head=head, key=key)
+            try:
+                outcome = await self._service.create(name, by=by(request), head=head, key=key, home=asked.home or "")
+            except RecordRefused as error:
+                raise problem("invalid-request", str(error)) from error
+        elif asked.home is not None:
+            raise problem("invalid-request", "A fork has the home region of its parent: leave home out.")
         elif head is None:
             forked = await self._service.fork(RepositoryName.parse(asked.parent), name, by=by(request), key=key)
             outcome = forked.outcome

@@ -88,6 +88,8 @@ class Listing(_Strict, frozen=True):
     state: State = "live"
     placed_by: str = ""
     """The id that decides its placement, if not its own."""
+    home: str = ""
+    """The region that votes on it, if not the cluster's home region."""
     follows: str = ""
     """The id that its first name led to before."""
     last: Transition | None = None

@@ -48,7 +48,7 @@ def created(access: Snapshot, name: RepositoryName, listing: Listing, suffix: st
     lists, repository = access.lists, name.key
     _check_free(lists, name)
     if reuse and (erased := lists.get(lists.id_of(name.key))) and (erased.state, erased.key) == ("erased", name.key):
-        repository, listing = lists.id_of(name.key), replace(erased, state="live", last=None)
+        repository, listing = lists.id_of(name.key), replace(erased, state="live", last=None, home=listing.home)
     elif name.key in lists.entries:
         repository = RepoId(f"{name.owner}/{name.name[: SEGMENT_MAX - len(suffix) - 1]}-{suffix}".lower())
         if repository in lists.entries:

@@ -14,6 +14,8 @@ MEMBERS_MAX = 64
 """Every pair of nodes exchanges heartbeats."""
 WEIGHT_MIN, WEIGHT_MAX = 0.01, 100.0
 ZONE_PATTERN = r"^[A-Za-z0-9._-]{0,63}$"
+REGION_PATTERN = r"^[a-z][a-z0-9-]{0,31}$"
+"""It has to fit into ref names and repository ids."""
 ACTIVE_MIN = 3
 """A drain leaves this many active nodes if ``replicas`` is ``all``."""
 
@@ -59,24 +61,30 @@ def activate(nodes: NodeList, node: NodeId) -> NodeList:
 
 
 def mark_gone(nodes: NodeList, node: NodeId) -> NodeList:
-    """Only if other nodes can take its copies, and only one at a time: a failed switch must not fill the remaining disks."""
-    active = nodes.having("active")
-    if node not in active or nodes.having("gone") or nodes.replicas is None or len(active) <= nodes.replicas:
+    """Only if other nodes of its region can take its copies, and only one there at a time: a failed switch must not fill the
+    remaining disks."""
+    region = nodes.region_of(node)
+    active, needed = nodes.within(region, "active"), nodes.replicas if region == nodes.home else max(1, nodes.read_replicas)
+    if node not in active or nodes.within(region, "gone") or needed is None or len(active) <= needed:
         return nodes
     return _in_state(nodes, node, "gone")
 
 
 def drain(nodes: NodeList, node: NodeId) -> NodeList:
-    state = member(nodes, node).state
-    if state == "joining":
+    if member(nodes, node).state == "joining":
         raise NodeChangeRefused(f"{node} is still joining and stores nothing; to cancel that: gitquorum node remove {node}")
-    left, needed = len(nodes.having("active")) - 1, nodes.replicas or ACTIVE_MIN
-    if state == "active" and left < needed:
-        raise NodeChangeRefused(
-            f"draining {node} would leave too few active nodes ({left}) for {needed} replicas: add a node first, or lower the "
-            "number with: gitquorum node replicas N"
-        )
+    _check_home_can_spare(nodes, node, f"draining {node}")
     return _in_state(nodes, node, "draining")
+
+
+def _check_home_can_spare(nodes: NodeList, node: NodeId, change: str) -> None:
+    """Other regions may shrink to nothing: their repositories then move to the home region."""
+    active, needed = nodes.within(nodes.home, "active"), nodes.replicas or ACTIVE_MIN
+    if node in active and len(active) <= needed:
+        raise NodeChangeRefused(
+            f"{change} would leave too few active nodes ({len(active) - 1}) for {needed} replicas: add a node first, or lower "
+            "the number with: gitquorum node replicas N"
+        )
 
 
 def stop_draining(nodes: NodeList, node: NodeId) -> NodeList:
@@ -100,6 +108,8 @@ def remove(nodes: NodeList, node: NodeId) -> NodeList:
 def update(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
     """The state stays as it is."""
     _check(nodes, node, record)
+    if record.region not in ("", nodes.home):
+        _check_home_can_spare(nodes, node, f"taking {node} out of the home region ({nodes.home})")
     return _with(nodes, node, replace(record, state=member(nodes, node).state))
 
 
@@ -108,6 +118,31 @@ def set_replicas(nodes: NodeList, replicas: int | None) -> NodeList:
     if replicas is not None and not 1 <= replicas <= MEMBERS_MAX:
         raise RecordRefused(f"the number of replicas is between 1 and {MEMBERS_MAX}, or all")
     return replace(nodes, replicas=replicas)
+
+
+def set_read_replicas(nodes: NodeList, count: int) -> NodeList:
+    if not 0 <= count <= MEMBERS_MAX:
+        raise RecordRefused(f"the number of read replicas is between 0 and {MEMBERS_MAX}")
+    return replace(nodes, read_replicas=count)
+
+
+def set_home(nodes: NodeList, region: str) -> NodeList:
+    """The name of another region moves the home there. A new name renames the home region."""
+    _check_region(region)
+    if region == nodes.home:
+        return nodes
+    members = nodes.within(nodes.home, "joining", "active", "draining", "gone")
+    moves = any(record.region == region for record in nodes.nodes.values())
+    active, needed = len(nodes.within(region, "active")), nodes.replicas or ACTIVE_MIN
+    if moves and active < needed:
+        raise NodeChangeRefused(f"{region} has too few active nodes ({active}) for {needed} replicas: add a node there first")
+    labeled = {node: replace(nodes.nodes[node], region=nodes.home if moves else "") for node in members}
+    return replace(nodes, nodes={**nodes.nodes, **labeled}, home=region)
+
+
+def _check_region(region: str) -> None:
+    if not re.fullmatch(REGION_PATTERN, region):
+        raise RecordRefused("a region's name has up to 32 lower-case letters, digits or '-', and begins with a letter")
 
 
 def _check_new(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
@@ -123,6 +158,8 @@ def _check_new(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
 def _check(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
     if not re.fullmatch(ZONE_PATTERN, record.zone):
         raise RecordRefused("a zone's name has up to 63 letters, digits, '.', '_' or '-'")
+    if record.region:
+        _check_region(record.region)
     if not WEIGHT_MIN <= record.weight <= WEIGHT_MAX:
         raise RecordRefused(f"a weight is between {WEIGHT_MIN:g} and {WEIGHT_MAX:g}")
     keys = set(record.public_keys)

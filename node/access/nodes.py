@@ -13,6 +13,8 @@ NODES_KEY = "nodes"
 LIST_BYTES_MAX = 60 * 1024
 """Enough for about 300 nodes, including removed ones. The list has to fit into a heartbeat."""
 
+UNNAMED_HOME = "home"
+
 NodeStanding = Literal["joining", "active", "draining", "gone", "removed"]
 """Repositories are placed on active nodes only. A removed node stays listed, because old certificates need its keys."""
 
@@ -26,6 +28,8 @@ class NodeRecord(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_d
     state: NodeStanding = "active"
     zone: str = ""
     weight: float = 1.0
+    region: str = ""
+    """Empty: the cluster's home region."""
     former_urls: tuple[str, ...] = ()
     """Addresses that an operator has replaced. A ``members`` setting that still has one of them is overridden."""
 
@@ -54,6 +58,10 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     replicas: int | None = None
     """``None``: all active nodes."""
     invitations: Mapping[NodeId, Invitation] = {}
+    home: str = UNNAMED_HOME
+    """The region that votes on ``gitquorum/access``, and on every repository that names no other."""
+    read_replicas: int = 1
+    """How many nodes of each other region keep a copy of a repository."""
 
     def __post_init__(self) -> None:
         for node in (*self.nodes, *self.invitations):
@@ -68,6 +76,14 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     def having(self, *states: NodeStanding) -> tuple[NodeId, ...]:
         """The nodes in these states, sorted."""
         return tuple(sorted(node for node, record in self.nodes.items() if record.state in states))
+
+    def region_of(self, node: NodeId) -> str:
+        record = self.nodes.get(node)
+        return (record and record.region) or self.home
+
+    def within(self, region: str, *states: NodeStanding) -> tuple[NodeId, ...]:
+        """Like ``having``, in one region."""
+        return tuple(node for node in self.having(*states) if self.region_of(node) == region)
 
 
 def encode_nodes(nodes: NodeList) -> bytes:

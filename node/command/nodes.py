@@ -69,7 +69,23 @@ def set_replicas(url: str, number: str, output: Output, confirm: Callable[[str],
         failures = counted((after - 1) // 2, "failed node")
         output.warning(f"With {counted(after, 'replica')} instead of {before}, a repository survives {failures}.")
         confirm("Delete the other copies?")
-    show(_call(url, "PATCH", PATH, "cannot set the number of replicas", body), output)
+    show(set_placement(url, body), output)
+
+
+def set_home(url: str, region: str, output: Output, confirm: Callable[[str], None]) -> None:
+    """``confirm`` is called before repositories move, and raises to cancel."""
+    listed = survey(url)
+    before, moves = listed["home"], region != listed["home"] and region in _regions(listed)
+    if moves:
+        confirm(f"Move the voters of all repositories from {before} to {region}?")
+    listed = set_placement(url, {"home": region})
+    if region != before:
+        output.progress(f"the home moves from {before} to {region}" if moves else f"the home region is now called {region}")
+    show(listed, output)
+
+
+def set_placement(url: str, body: Mapping[str, Any]) -> Listed:
+    return _call(url, "PATCH", PATH, "cannot change the placement", body)
 
 
 def wait_active(url: str, names: Collection[str], output: Output) -> Listed:
@@ -101,9 +117,10 @@ def watch(url: str, output: Output) -> Listed:
 
 
 def show(listed: Listed, output: Output) -> None:
+    places = ("region", "zone") if len(_regions(listed)) > 1 else ("zone",)
     rows = [
         [
-            *(each[field] for field in ("node_id", "url", "zone")),
+            *(each[field] for field in ("node_id", "url", *places)),
             f"{each['weight']:g}",
             each["state"],
             each["repositories"],
@@ -115,11 +132,13 @@ def show(listed: Listed, output: Output) -> None:
     notes = [f"replicas: {listed['replicas']}"]
     if listed["replicas"] == "all" and _copies(listed) > 3:
         notes[0] += " (every node stores everything; to spread the load: gitquorum node replicas 3)"
+    if "region" in places:
+        notes.append(f"home region: {listed['home']}; read replicas in each other region: {listed['read_replicas']}")
     if listed["under_replicated"]:
         notes.append(f"repositories with too few copies: {listed['under_replicated']:,}")
     notes += [f"{each['node_id']}: {each['problem']}" for each in listed["nodes"] if each["problem"]]
     notes += [f"{name}: invited" for name in listed["invited"]]
-    columns = ("node", "url", "zone", "weight", "state", "repositories", "free", "moving")
+    columns = ("node", "url", *places, "weight", "state", "repositories", "free", "moving")
     output.result(listed, Group(table(columns, rows), "", *notes))
 
 
@@ -131,8 +150,12 @@ def _joined(*parts: str) -> str:
     return ", ".join(filter(None, parts))
 
 
+def _regions(listed: Listed) -> set[str]:
+    return {each["region"] for each in listed["nodes"]}
+
+
 def _copies(listed: Listed) -> int:
-    active = len([each for each in listed["nodes"] if each["state"] == "active"])
+    active = len([each for each in listed["nodes"] if each["state"] == "active" and each["region"] == listed["home"]])
     return active if listed["replicas"] == "all" else min(active, int(listed["replicas"]))
 
 

@@ -16,10 +16,11 @@ FORK_S = 3600.0
 """Each node reads the packs once."""
 
 
-def create(url: str, name: str, output: Output) -> dict[str, Any]:
+def create(url: str, name: str, output: Output, home: str | None = None) -> dict[str, Any]:
     """``POST /repos``."""
     repository = repository_name(name)
-    answer = write(url, "POST", "/repos", {"repo_id": str(repository)}, look=f"gitquorum repo show {name}")
+    asked = {"repo_id": str(repository)} | ({} if home is None else {"home": home})
+    answer = write(url, "POST", "/repos", asked, look=f"gitquorum repo show {name}")
     if answer.status == 409:
         raise CommandError(f"{name} exists already")
     body = settled(answer, f"{name} was not created")

@@ -50,7 +50,7 @@ class Handovers:
         try:
             await self._reader.linearizable(replica)
         except ReadUnavailable:
-            for peer in set(context.nodes.place(context.catalog.placement_id(repository))) & context.peers.others:
+            for peer in set(context.catalog.wanted(repository)) & context.peers.others:
                 with suppress(TransportError):
                     status = await context.peers.ask(peer, Query(repository), timeout_s=ASK_TIMEOUT_S)
                     if later := moved(replica.voters, status):

@@ -175,9 +175,9 @@ class PackScheduler:
 
     def _patience_s(self, repository: RepoId, size: int) -> float:
         """How long this node leaves a job to another one."""
-        config, nodes = self._context.config, self._context.nodes
+        config = self._context.config
         replica = self._registry.peek(repository)
-        voters = replica.voters.nodes if replica else nodes.place(self._context.catalog.placement_id(repository))
+        voters = replica.voters.nodes if replica else self._context.catalog.wanted(repository)
         return (config.join_quiet_s / 8 + size / REPACK_BYTES_PER_S) * (1 + sum(node < config.me for node in voters))
 
     async def _look(self, move: DirtyEntry, removal: ObsoletePackRemoval) -> None:

@@ -70,12 +70,13 @@ class _View:
         self.live = peers.others - peers.heartbeats.unanswering | {context.config.me}
         self.states = {node: record.state for node, record in nodes.current.nodes.items()}
         self._replicas = nodes.replicas
-        self._gone = len(nodes.current.having("gone"))
+        self._gone = Counter(map(nodes.region_of, nodes.current.having("gone")))
+        self._home_of = context.catalog.home_of
 
     def least(self, repository: RepoId, wanted: int) -> int:
         """How many voters it needs. A gone node lowers that number only if enough are left."""
         floor = COPIES_MIN if repository == REGISTER.key else self._replicas or COPIES_MIN
-        return max(1, wanted, min(floor, wanted + self._gone))
+        return max(1, wanted, min(floor, wanted + self._gone[self._home_of(repository)]))
 
     def step(self, repository: RepoId, voters: VoterSet, wanted: tuple[NodeId, ...]) -> Step | None:
         if voters.listed > self.version:
@@ -191,7 +192,7 @@ class Rebalancer:
     def _inspect(self, held: Held, voters: VoterSet, view: _View, tally: _Tally) -> None:
         context, repository, counts = self._context, held.repository, tally.counts
         me, family = context.config.me, context.catalog.placement_id(repository)
-        wanted = context.nodes.place(family)
+        wanted = context.catalog.wanted(repository)
         job = _Job(Urgency.DRAIN, 0, family, family != repository, repository)
         if repository == REGISTER.key and voters == self._access_released:
             return
@@ -258,10 +259,12 @@ class Rebalancer:
         if replica.votes:
             voters = (await self.handovers.current(repository)).voters
             view = _View(context)
-            if context.config.me in voters.nodes and (step := view.step(repository, voters, context.nodes.place(job.family))):
+            if context.config.me in voters.nodes and (
+                step := view.step(repository, voters, context.catalog.wanted(repository))
+            ):
                 new = voters.successor(step.nodes, view.version)
                 await self.handovers.hand_over(repository, voters, new, urgent=step.urgency is not Urgency.BALANCE)
-        elif replica.has_copy and context.config.me not in context.nodes.place(job.family):
+        elif replica.has_copy and context.config.me not in context.catalog.wanted(repository):
             voters = replica.voters
             if await self.handovers.release(repository) and repository == REGISTER.key:
                 self._access_released = voters

@@ -35,7 +35,7 @@ def sources(context: Context, register: Register) -> list[NodeId]:
 
 def history_sources(context: Context, repository: RepoId) -> list[NodeId]:
     """Needs no row of the journal, which may be the damaged part. The likely voters come first, and suspected nodes last."""
-    likely = context.nodes.place(context.catalog.placement_id(repository))
+    likely = context.catalog.wanted(repository)
     return sorted(context.nodes.others, key=lambda node: (node in context.peers.suspected, node not in likely))
 
 

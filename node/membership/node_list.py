@@ -125,9 +125,11 @@ class NodeListKeeper:
     async def _check_peers(self) -> None:
         context, current, now = self._context, self._nodes.current, self._context.clock.now()
         heard = context.peers.heartbeats.heard
-        silent = set(self._nodes.others).difference(heard) if heard else ()  # a node that hears nobody is cut off itself
+        # A node that hears nobody is cut off itself, and so is a region of which nobody is heard.
+        reached = {current.region_of(node) for node in (*heard, context.config.me)} if heard else ()
+        silent = {node for node in self._nodes.others if node not in heard and current.region_of(node) in reached}
         self._silent_since = {node: self._silent_since.get(node, now) for node in silent}
-        if min(set(current.having("active")) - context.peers.silent, default=None) != context.config.me:
+        if min(set(current.within(current.home, "active")) - context.peers.silent, default=None) != context.config.me:
             return
         for node in current.having("joining", "gone"):
             if node in heard and not self.obstacle(node, await self.survey()):

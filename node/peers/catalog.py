@@ -13,12 +13,14 @@ from node.access.lists import Listing, Lists, Resolved, key_of
 from node.access.records import REGISTER
 from node.peers.nodes import Nodes
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
-from node.protocol.ids import RefName, RepoId
+from node.protocol.ids import NodeId, RefName, RepoId
 from node.protocol.names import RepositoryName
 from node.protocol.quorum import VoterSet
 
 INSERTS_MAX = 100
 """With more new keys, the index is sorted again."""
+
+_WITHOUT_READ_REPLICAS = ("erased", "abandoned", "recovering")
 
 Edit = Callable[[Lists], Mapping[str, bytes | None]]
 """Computes cluster records from the present ones; ``None`` deletes. It may be called several times."""
@@ -69,9 +71,27 @@ class Catalog:
     def founders(self) -> VoterSet:
         return self.lists.founders if self.enabled else self._nodes.founders
 
-    def place(self, placement_id: RepoId) -> VoterSet:
+    def place(self, placement_id: RepoId, home: str = "") -> VoterSet:
         """The first voters of a new repository."""
-        return VoterSet.of(self._nodes.place(placement_id))
+        return VoterSet.of(self._nodes.place(placement_id, home))
+
+    def home_of(self, repository: RepoId) -> str:
+        """The region that should vote on it."""
+        listing, nodes = self.get(repository), self._nodes
+        return listing.home if listing and listing.home in nodes.regions else nodes.home
+
+    def wanted(self, repository: RepoId) -> tuple[NodeId, ...]:
+        """The nodes that should vote on it, best first."""
+        return self._nodes.place(self.placement_id(repository), self.home_of(repository))
+
+    def read_replicas(self, repository: RepoId) -> tuple[NodeId, ...]:
+        """The nodes of other regions that should keep a copy without a vote. Nothing records them: if two nodes disagree for a
+        while, there is a copy too many or too few."""
+        nodes = self._nodes
+        if len(nodes.regions) == 1 or (listing := self.get(repository)) is None or listing.state in _WITHOUT_READ_REPLICAS:
+            return ()
+        key, home = self.placement_id(repository), self.home_of(repository)
+        return tuple(node for region in nodes.regions if region != home for node in nodes.place_read_replicas(key, region))
 
     def get(self, repository: RepoId) -> Listing | None:
         return self.lists.get(repository)

@@ -103,7 +103,7 @@ class Locator:
             if voters := self.known.get(repository):
                 yield from self.ranked(repository, self._peers.others.intersection(voters.nodes))
             if everywhere:
-                yield from self._nodes.place(self._catalog.placement_id(repository))
+                yield from self._catalog.wanted(repository)
                 yield from self._nodes.others
 
     async def _ask(self, node: NodeId, question: Locate) -> Sequence[Location]:

@@ -62,9 +62,21 @@ class Nodes:
         self.urls = {node: self.records[node].url for node in self.members}
         self.public_keys = {node: record.public_keys for node, record in self.records.items() if record.public_keys}
         self.retired_keys = {node: record.retired_keys for node, record in self.records.items()}
-        self._candidates = [Candidate(node, merged[node].zone, merged[node].weight) for node in current.having("active")]
-        self.copies = min(current.replicas or len(self._candidates), len(self._candidates))
-        """How many voters a repository should have."""
+        self.home, self.region_of = current.home, current.region_of
+        self.region = current.region_of(self._config.me)
+        self._candidates: dict[str, list[Candidate]] = {self.home: []}
+        for node in current.having("active"):
+            self._candidates.setdefault(self.region_of(node), []).append(
+                Candidate(node, merged[node].zone, merged[node].weight)
+            )
+        self.regions = tuple(self._candidates)
+        """Those with an active node, the home region first."""
+        self.copies = self._copies(self.home)
+        """How many voters a repository of the home region should have."""
+
+    def _copies(self, region: str) -> int:
+        active = len(self._candidates[region])
+        return min(self.replicas or active, active)
 
     def __contains__(self, sender: object) -> bool:
         """Whether messages from this sender are accepted."""
@@ -79,9 +91,20 @@ class Nodes:
         record = self.current.nodes.get(node)
         return None if record is None else record.state
 
-    def place(self, key: str) -> tuple[NodeId, ...]:
-        """The nodes that should vote on the repositories with this placement id, best first."""
-        return place(key, self._candidates, max(self.copies, ACCESS_VOTERS) if key == REGISTER.key else self.copies)
+    def place(self, key: str, region: str = "") -> tuple[NodeId, ...]:
+        """The nodes that should vote on the repositories with this placement id, best first. The home region takes those of a
+        region that has no active node."""
+        region = region if region in self._candidates else self.home
+        return place(key, self._candidates[region], max(self._copies(region), ACCESS_VOTERS * (key == REGISTER.key)))
+
+    def place_read_replicas(self, key: str, region: str) -> tuple[NodeId, ...]:
+        """The nodes of that region that should keep a copy without a vote."""
+        return place(key, self._candidates.get(region, ()), self.current.read_replicas)
+
+    def check_region(self, region: str) -> None:
+        """Raises ``RecordRefused`` unless it has an active node."""
+        if region not in self._candidates:
+            raise RecordRefused(f"there is no region {region[:40]!r}; this cluster has: {', '.join(self.regions)}")
 
     def first_list(self, replicas: int | None = None) -> NodeList:
         """What to write when ``gitquorum/access`` has no list."""

@@ -2,9 +2,9 @@
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Literal, Protocol
 
-from node.access.nodes import NodeRecord
+from node.access.nodes import UNNAMED_HOME, NodeRecord
 from node.crypto.invitations import JoinRequest
 from node.protocol.ids import NodeId
 from node.protocol.messages import Pong
@@ -38,6 +38,8 @@ class ClusterReport:
     under_replicated: int
     settled: bool
     """Whether all reachable nodes have examined this version of the list, and have nothing left to move."""
+    home: str = UNNAMED_HOME
+    read_replicas: int = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +51,16 @@ class NodeUpdate:
     zone: str | None = None
     weight: float | None = None
     draining: bool | None = None
+    region: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class PlacementUpdate:
+    """``None`` keeps a value."""
+
+    replicas: int | Literal["all"] | None = None
+    read_replicas: int | None = None
+    home: str | None = None
 
 
 class NodeAdministration(Protocol):
@@ -79,4 +91,4 @@ class NodeAdministration(Protocol):
 
     async def remove(self, actor: str, node: NodeId) -> None: ...
 
-    async def set_replicas(self, actor: str, replicas: int | None) -> None: ...
+    async def set_placement(self, actor: str, update: PlacementUpdate) -> None: ...

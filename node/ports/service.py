@@ -325,8 +325,11 @@ class Service(Protocol):
         """
         ...
 
-    async def create(self, name: RepositoryName, *, by: Credential, head: RefName | None, key: str | None) -> Outcome:
-        """REJECTED if it exists. If it was created with the same ``key``, returns the original outcome again."""
+    async def create(
+        self, name: RepositoryName, *, by: Credential, head: RefName | None, key: str | None, home: str = ""
+    ) -> Outcome:
+        """REJECTED if it exists. If it was created with the same ``key``, returns the original outcome again. Raises
+        ``RecordRefused`` if ``home`` names no region."""
         ...
 
     async def fork(self, source: RepositoryName, name: RepositoryName, *, by: Credential, key: str | None) -> Forked:

@@ -77,7 +77,7 @@ class Directory:
                 raise
         if not found.exists:
             raise RepositoryAbsent("the repository does not exist")
-        target = self._context.nodes.place(catalog.placement_id(name.key)) if catalog.complete else found.voters.nodes
+        target = catalog.wanted(name.key) if catalog.complete else found.voters.nodes
         return replace(found, name=catalog.lists.name_of(name.key, found.name)), sorted(target)
 
     async def latest(self) -> AsyncGenerator[Changed, None]:

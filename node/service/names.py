@@ -62,11 +62,20 @@ class NameService:
         self._quotas = quotas
 
     async def create(
-        self, name: RepositoryName, *, by: Credential, head: RefName | None, key: str | None, parent: Register | None = None
+        self,
+        name: RepositoryName,
+        *,
+        by: Credential,
+        head: RefName | None,
+        key: str | None,
+        parent: Register | None = None,
+        home: str = "",
     ) -> Outcome:
         """See ``ports.Service``."""
         admit, source = partial(self.admit_name, by, name), parent.repository if parent else ""
         await self._access.require(by, Right.ADMIN, name.owner_id)
+        if home:
+            self._context.nodes.check_region(home)
         try:
             await self._writer.prepare()
             if not self._catalog.enabled:
@@ -75,7 +84,7 @@ class NameService:
             actor = (await admit()).name
             if done := await self._done_before(ChangeKind.CREATE, name, key):
                 return done
-            await self.transitions.change(actor, await self._reservation(name, parent), admit)
+            await self.transitions.change(actor, await self._reservation(name, parent, home), admit)
         except (Busy, AccessRefused):
             raise
         except NodeError as error:  # an entry alone is no repository
@@ -86,12 +95,14 @@ class NameService:
         outcome = await self._writes.create(found, by=by, head=head, key=key, parent=source)
         return replace(outcome, reason=f"{found} exists") if outcome.reason.endswith(" exists") else outcome
 
-    async def _reservation(self, name: RepositoryName, parent: Register | None) -> Callable[[Snapshot], Tags]:
+    async def _reservation(self, name: RepositoryName, parent: Register | None, home: str) -> Callable[[Snapshot], Tags]:
         """A fork shares disks with its parent. A namesake shares them with its predecessor, whose history has earlier keys."""
         catalog = self._catalog
         if not catalog.complete and catalog.get(name.key) is None:
             await self._writer.adopt(name.key)
         reuse, former = True, catalog.get(catalog.id_of(name.key))
+        home = catalog.home_of(parent.repository) if parent else home
+        home = "" if home == self._context.nodes.home else home
         if parent and former and former.state != "live":
             reuse = (await self._context.locator.find(catalog.id_of(name.key))).voters.nodes == parent.voters.nodes
 
@@ -99,8 +110,10 @@ class NameService:
             if access.lists.holder(name.key):
                 return {}
             placed_by = catalog.placement_id(parent.repository if parent else catalog.id_of(name.key))
-            voters = catalog.founders if not catalog.complete else parent.voters if parent else catalog.place(placed_by)
-            listing = Listing(voters.nodes, placed_by=placed_by if parent or name.key in access.lists.entries else "")
+            voters = catalog.founders if not catalog.complete else parent.voters if parent else catalog.place(placed_by, home)
+            listing = Listing(
+                voters.nodes, placed_by=placed_by if parent or name.key in access.lists.entries else "", home=home
+            )
             return naming.created(access, name, listing, self._context.entropy.txn_id()[-8:], reuse=reuse)
 
         return reserve

@@ -16,7 +16,7 @@ from node.crypto.keys import read_public
 from node.membership.node_list import NodeListKeeper
 from node.membership.welcome import welcome
 from node.ports.errors import TransportError
-from node.ports.nodes import ClusterReport, NodeReport, NodeUpdate, Probe
+from node.ports.nodes import ClusterReport, NodeReport, NodeUpdate, PlacementUpdate, Probe
 from node.protocol.epochs import MemberState
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.levels import too_low
@@ -75,8 +75,9 @@ class NodeService:
         invitations = nodes.current.invitations.items()
         invited = tuple(node for node, each in invitations if node not in nodes.members and each.expires_at_s >= self._now_s)
         lacking = sum(each.under_replicated for each in progress.values())
+        settled = not nodes.listed or (examined and not moving)
         return ClusterReport(
-            nodes.version, nodes.replicas, reports, invited, lacking, not nodes.listed or (examined and not moving)
+            nodes.version, nodes.replicas, reports, invited, lacking, settled, nodes.home, nodes.current.read_replicas
         )
 
     # ------------------------------------------------------------ new nodes
@@ -178,6 +179,8 @@ class NodeService:
                 record = replace(record, zone=update.zone)
             if update.weight is not None:
                 record = replace(record, weight=update.weight)
+            if update.region is not None:
+                record = replace(record, region=update.region)
             nodes = edits.update(nodes, node, record)
             return nodes if update.draining is None else (edits.drain if update.draining else edits.stop_draining)(nodes, node)
 
@@ -188,9 +191,16 @@ class NodeService:
             await self._reach(node, wanted)
         await self._change(actor, edit)
 
-    async def set_replicas(self, actor: str, replicas: int | None) -> None:
+    async def set_placement(self, actor: str, update: PlacementUpdate) -> None:
+        def edit(nodes: NodeList) -> NodeList:
+            if update.replicas is not None:
+                nodes = edits.set_replicas(nodes, None if update.replicas == "all" else update.replicas)
+            if update.read_replicas is not None:
+                nodes = edits.set_read_replicas(nodes, update.read_replicas)
+            return nodes if update.home is None else edits.set_home(nodes, update.home)
+
         await self._begin()
-        await self._change(actor, partial(edits.set_replicas, replicas=replicas))
+        await self._change(actor, edit)
 
     async def remove(self, actor: str, node: NodeId) -> None:
         await self._begin()

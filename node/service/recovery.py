@@ -102,19 +102,22 @@ class RecoveryService:
         context = self._context
         if len(old.packs) > PACKS_PER_REQUEST_MAX:
             raise RecoveryRefused("it has too many packs: save it with 'gitquorum repo mirror --local', and import that")
-        if dead := sorted(context.peers.heartbeats.unanswering.intersection(self._wanted(old.repository))):
+        if dead := sorted(context.peers.heartbeats.unanswering.intersection(self._catalog.wanted(old.repository))):
             raise RecoveryRefused(f"its copies would go to {', '.join(dead)} again: run 'gitquorum node drain' for each first")
         suffix = sha256(f"{context.config.me} {old.position.digest}".encode()).hexdigest()[:12]
         owner, _, name = old.repository.partition("/")
         return RepoId(f"{owner}/{name[: SEGMENT_MAX - len(suffix) - 1]}-{suffix}")
 
-    def _wanted(self, repository: RepoId) -> tuple[NodeId, ...]:
-        return self._context.nodes.place(self._catalog.placement_id(repository))
-
     async def _copied(self, actor: str, old: Register, new_id: RepoId, missing: set[LargeFile]) -> bool:
         """Steps 1 and 2. Whether the new id has all its voters."""
         catalog = self._catalog
-        hidden = Listing((self._context.config.me,), new_id, "abandoned", catalog.placement_id(old.repository))
+        hidden = Listing(
+            (self._context.config.me,),
+            new_id,
+            "abandoned",
+            catalog.placement_id(old.repository),
+            catalog.home_of(old.repository),
+        )
         growing = replace(hidden, state="recovering")
         await self._writer.change(actor, lambda now: {} if new_id in now.lists.entries else listed(now.lists, new_id, hidden))
         if catalog.get(new_id) == hidden:
@@ -124,7 +127,7 @@ class RecoveryService:
             )
         if catalog.get(new_id) != growing:
             raise RecoveryRefused(f"the id {new_id} is in use")
-        return len((await self._context.locator.find(new_id)).voters.nodes) >= len(self._wanted(new_id))
+        return len((await self._context.locator.find(new_id)).voters.nodes) >= len(catalog.wanted(new_id))
 
     async def _fill(self, actor: str, old: Register, new_id: RepoId, missing: set[LargeFile]) -> None:
         context = self._context

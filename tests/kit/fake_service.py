@@ -90,7 +90,7 @@ class FakeNodes:
     async def _refuse(self, *_: object) -> None:
         raise NodeChangeRefused("the members are fixed")
 
-    add = invite = join = update = remove = set_replicas = _refuse
+    add = invite = join = update = remove = set_placement = _refuse
 
 
 class FakeUpgrades:
@@ -169,7 +169,9 @@ class FakeService:
         outcome = await self.edit_access(by, {wish.holder: {"tokens": {wish.name: asdict(token)}}})
         return NewToken("gqt_secret", f"{wish.holder}/{wish.name}", token, outcome or self._outcome(self.fate))
 
-    async def create(self, name: RepositoryName, *, by: Credential, head: RefName | None, key: str | None) -> Outcome:
+    async def create(
+        self, name: RepositoryName, *, by: Credential, head: RefName | None, key: str | None, home: str = ""
+    ) -> Outcome:
         register = self._register(name.key)
         if register.exists:
             if again := self._original(name.key, key):

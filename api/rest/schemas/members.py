@@ -13,6 +13,7 @@ _NODE = {
     "url": "https://git1.example.org",
     "public_keys": ["11qYAYKxCrfVS/7TyWQHOg7hcvPapiMlrwIaaPcHURo="],
     "state": "active",
+    "region": "us",
     "zone": "a",
     "weight": 1.0,
     "reachable": True,
@@ -32,6 +33,7 @@ class ListedNode(BaseModel):
     url: str
     public_keys: list[str]
     state: NodeStanding = Field(description="Repositories are placed on active nodes only.")
+    region: str
     zone: str
     weight: float
     reachable: bool
@@ -46,10 +48,21 @@ class ListedNodes(BaseModel):
     """The members, and the progress of moves."""
 
     model_config = example(
-        {"version": 4, "replicas": 3, "nodes": [_NODE], "invited": [], "under_replicated": 0, "settled": True}
+        {
+            "version": 4,
+            "replicas": 3,
+            "read_replicas": 1,
+            "home": "us",
+            "nodes": [_NODE],
+            "invited": [],
+            "under_replicated": 0,
+            "settled": True,
+        }
     )
     version: int = Field(description="Counts the changes of the list. 0: the members setting still applies.")
     replicas: int | Literal["all"]
+    read_replicas: int = Field(description="Copies of a repository in each region other than its home.")
+    home: str = Field(description="The region that votes on repositories that name no other.")
     nodes: list[ListedNode]
     invited: list[str] = Field(description="Names with an unused invitation.")
     under_replicated: int = Field(description="Repositories with too few copies.")

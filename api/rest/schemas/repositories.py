@@ -142,6 +142,7 @@ class CreateRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     repo_id: str
     head: str | None = None
     parent: str | None = msgspec.field(default=None, name="from")
+    home: str | None = None
 
 
 class EditRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):

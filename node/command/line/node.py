@@ -14,6 +14,7 @@ app = commands("Add, drain and remove nodes. Changes need a node's private key, 
 
 URL = "The address at which the other nodes reach it."
 ZONE = "Its failure domain, such as a rack. The copies of a repository are spread over zones."
+REGION = "Its site, such as eu. Outside the home region, nodes keep read replicas."
 WEIGHT = "Its share of the repositories, relative to other nodes."
 Watch = Annotated[bool, typer.Option("--watch", help="Show progress until the repositories have moved.")]
 
@@ -32,6 +33,7 @@ def add(
     context: typer.Context,
     name: Annotated[str, typer.Argument(help="Id of the new node, such as node-4.")],
     url: Annotated[str, typer.Option(help=URL)],
+    region: Annotated[str, typer.Option(help=REGION)] = "",
     zone: Annotated[str, typer.Option(help=ZONE)] = "",
     weight: Annotated[float, typer.Option(help=WEIGHT)] = 1.0,
     key: Annotated[str | None, typer.Option(help="Public key of a node that is already running. Needs no invitation.")] = None,
@@ -42,7 +44,7 @@ def add(
     from node.command import nodes
 
     at, output = url_of(context, node), Output(as_json)
-    body = {"node_id": name, "url": url, "zone": zone, "weight": weight}
+    body = {"node_id": name, "url": url, "region": region, "zone": zone, "weight": weight}
     if key is None:
         nodes.invite(at, body, output)
     else:
@@ -104,18 +106,19 @@ def update(
     context: typer.Context,
     name: NodeName,
     url: Annotated[str | None, typer.Option(help=f"{URL} It must already answer there.")] = None,
+    region: Annotated[str | None, typer.Option(help=REGION)] = None,
     zone: Annotated[str | None, typer.Option(help=ZONE)] = None,
     weight: Annotated[float | None, typer.Option(help=WEIGHT)] = None,
     key: Annotated[str | None, typer.Option(help="The public key that it now runs with. Retires its other keys.")] = None,
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Change a node's address, zone, weight or key. The other nodes need no restart."""
+    """Change a node's address, region, zone, weight or key. The other nodes need no restart."""
     from node.command import nodes
 
-    body = {"url": url, "zone": zone, "weight": weight, "public_key": key}
+    body = {"url": url, "region": region, "zone": zone, "weight": weight, "public_key": key}
     if all(value is None for value in body.values()):
-        raise CommandError("nothing to change: give --url, --zone, --weight or --key", Exit.USAGE)
+        raise CommandError("nothing to change: give --url, --region, --zone, --weight or --key", Exit.USAGE)
     at = _url_besides(context, node, name)
     nodes.show(nodes.update(at, nodes.resolve(at, name), body), Output(as_json))
 
@@ -132,6 +135,33 @@ def replicas(
     from node.command import nodes
 
     nodes.set_replicas(url_of(context, node), number, Output(as_json), lambda question: confirm_on_terminal(question, yes=yes))
+
+
+@app.command()
+def read_replicas(
+    context: typer.Context,
+    number: Annotated[int, typer.Argument(metavar="N", min=0, help="With 0, all reads go to the home region.")],
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Set how many nodes of each other region keep a copy of a repository."""
+    from node.command import nodes
+
+    nodes.show(nodes.set_placement(url_of(context, node), {"read_replicas": number}), Output(as_json))
+
+
+@app.command()
+def home(
+    context: typer.Context,
+    region: Annotated[str, typer.Argument(help="A new name for the home region, or another region that becomes the home.")],
+    yes: Yes = False,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
+    """Name the home region, or move the voters to another region."""
+    from node.command import nodes
+
+    nodes.set_home(url_of(context, node), region, Output(as_json), lambda question: confirm_on_terminal(question, yes=yes))
 
 
 def _url_besides(context: typer.Context, node: str | None, name: str) -> str:

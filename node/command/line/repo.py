@@ -17,11 +17,19 @@ Role = Annotated[Literal["read", "write", "admin", "none"], typer.Argument(help=
 
 
 @app.command()
-def create(context: typer.Context, name: RepoName, node: At = None, as_json: Json = False) -> None:
+def create(
+    context: typer.Context,
+    name: RepoName,
+    home: Annotated[
+        str | None, typer.Option(metavar="REGION", help="The region whose nodes vote on it. Default: the cluster's.")
+    ] = None,
+    node: At = None,
+    as_json: Json = False,
+) -> None:
     """Create an empty repository on a quorum of nodes."""
     from node.command import repos
 
-    repos.create(url_of(context, node), name, Output(as_json))
+    repos.create(url_of(context, node), name, Output(as_json), home)
 
 
 @app.command()

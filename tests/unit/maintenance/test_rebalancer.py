@@ -6,6 +6,7 @@ import pytest
 
 from node.access.records import REGISTER
 from node.maintenance.move_plan import next_step
+from node.ports.nodes import PlacementUpdate
 from node.protocol.messages import Claim
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
@@ -73,12 +74,12 @@ async def test_the_copies_of_a_dead_node_are_made_again_without_a_command():
 async def test_a_change_of_replicas_adds_and_removes_copies_but_every_node_keeps_the_access_records():
     async with Placed() as cluster:
         for replicas in (1, 4):
-            await cluster[A].service.nodes.set_replicas("operator", replicas)
+            await cluster[A].service.nodes.set_placement("operator", PlacementUpdate(replicas or "all"))
             await cluster.rebalanced()
             assert cluster.holders() == set(cluster.voters().nodes)
             assert len(cluster.holders()) == replicas
         assert cluster.voters().number == 4, "one voter became three in one step"
-        await cluster[A].service.nodes.set_replicas("operator", 3)
+        await cluster[A].service.nodes.set_placement("operator", PlacementUpdate(3))
         await cluster.begin_move()
         await cluster.rebalanced()
         assert cluster.leaver in cluster.holders(REGISTER) - set(cluster.voters(REGISTER).nodes)

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from node.access.node_edits import NodeChangeRefused
 from node.access.records import RecordRefused
 from node.crypto.keys import KeyRefused
-from node.ports.nodes import NodeUpdate
+from node.ports.nodes import NodeUpdate, PlacementUpdate
 from node.protocol.levels import UNAWARE
 from node.protocol.names import RepositoryName
 from tests.kit.levels import at_level_1
@@ -79,7 +79,7 @@ async def test_bad_input_changes_nothing():
         await refused("too few", nodes.update, B, NodeUpdate(draining=True))
         await refused("not a member", nodes.update, E, NodeUpdate(zone="a"))
         await refused("is active", nodes.remove, B)
-        await refused("between 1", nodes.set_replicas, 0)
+        await refused("between 1", nodes.set_placement, PlacementUpdate(replicas=0))
         await refused("use --key", nodes.invite, D, record)
         cluster[D].clock.ahead_ms = 3_600_000
         await refused("clock", nodes.add, D, record)
@@ -97,7 +97,7 @@ async def test_bad_input_changes_nothing():
 async def test_some_clusters_keep_their_members(start, reason):
     async with start() as cluster:
         with pytest.raises(NodeChangeRefused, match=reason):
-            await cluster[A].service.nodes.set_replicas(BY, 3)
+            await cluster[A].service.nodes.set_placement(BY, PlacementUpdate(replicas=3))
 
 
 @simulated
