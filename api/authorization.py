@@ -127,6 +127,8 @@ GIT = {"git-upload-pack": Right.FETCH, "git-receive-pack": Right.WRITE}
 
 NOT_FORWARDED = frozenset({f"{_ONE}/voters"})
 """Routes of a repository that need no copy of it."""
+ON_VOTERS = frozenset({f"{_ONE}/replicas", f"{_ONE}/sweep"})
+"""Reads that a read replica cannot answer."""
 
 PROBES = frozenset({"/livez", "/readyz", "/health", "/whoami"})
 """Asked all the time, by every command too, and about no repository."""
@@ -171,9 +173,17 @@ class Authorizer:
 
 
 async def admitted(
-    access: AccessControl, by: Credential, right: Right, on: Target, scope: Scope, rate_limiter: RateLimiter
+    access: AccessControl,
+    by: Credential,
+    right: Right,
+    on: Target,
+    scope: Scope,
+    rate_limiter: RateLimiter,
+    *,
+    read: bool = False,
 ) -> Who:
-    """Identifies the caller. A refused request is counted by address, because a wrong token has no name.
+    """Identifies the caller. A refused request is counted by address, because a wrong token has no name. ``read``: the request
+    changes nothing, although it needs more than the right to read.
 
     Raises:
         AccessRefused, Problem.
@@ -189,8 +199,10 @@ async def admitted(
         rate_limiter.count(client_of(access, ANONYMOUS, scope))
         raise
     log_entry.account = who.name
-    if log_entry.repository and getattr(scope.get("route"), "path", "") not in NOT_FORWARDED:
-        await require_local(RepoId(log_entry.repository))
+    if log_entry.repository and (path := getattr(scope.get("route"), "path", "")) not in NOT_FORWARDED:
+        posts = bool(path) and scope["method"] not in ("GET", "HEAD")
+        read = read or (right <= Right.READ and not posts and path not in ON_VOTERS)
+        await require_local(RepoId(log_entry.repository), read=read)
     return who
 
 

@@ -1,24 +1,26 @@
 """How fresh a read must be: the two request headers, for REST and for git alike, and the headers of the answer.
 
-    X-Gitquorum-Consistency: linearizable | local     without it the node's setting applies
-    X-Gitquorum-Min-Version: 42                       "I have seen version 42 already": serve nothing older
+    X-Gitquorum-Consistency: linearizable | bounded=10 | local     without it the node's setting applies
+    X-Gitquorum-Min-Version: 42                                    "I have seen version 42 already": serve nothing older
 
 An invalid value is refused (400) and never replaced by the default: the client would rely on something that was not
 promised.
 """
 
+import math
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
 from api.problems import problem
-from node.config import Config
-from node.ports.service import Consistency
+from node.config import CONSISTENCIES, Config, check_consistency
+from node.ports.service import Bounded, Consistency, ReadConsistency
 from node.protocol.ids import Position
 
 CONSISTENCY_HEADER = "X-Gitquorum-Consistency"
 MIN_VERSION_HEADER = "X-Gitquorum-Min-Version"
 VERSION_HEADER = "X-Gitquorum-Version"
+AGE_HEADER = "X-Gitquorum-Age"
 DIGEST_HEADER = "X-Gitquorum-Digest"
 
 VERSION_MAX = 2**53 - 1
@@ -31,7 +33,7 @@ _VERSION = re.compile(r"[0-9]{1,16}")
 class Freshness:
     """The consistency that one read requires."""
 
-    consistency: Consistency
+    consistency: ReadConsistency
     at_least: int = 0
 
 
@@ -40,15 +42,13 @@ def freshness_of(consistency: Sequence[str], min_version: Sequence[str], config:
     return Freshness(_consistency(consistency, config), _version(min_version))
 
 
-def _consistency(given: Sequence[str], config: Config) -> Consistency:
-    if not given:
-        return Consistency(config.consistency)
+def _consistency(given: Sequence[str], config: Config) -> ReadConsistency:
     try:
-        (value,) = given
-        return Consistency(value.strip().lower())
+        (value,) = [check_consistency(each.strip().lower()) for each in given] or [config.consistency]
     except ValueError:  # several values, or an unknown one
-        allowed = " or ".join(each.value for each in Consistency)
-        raise problem("bad-header", f"{CONSISTENCY_HEADER} must be {allowed}, given once.") from None
+        raise problem("bad-header", f"{CONSISTENCY_HEADER} must be {CONSISTENCIES}, given once.") from None
+    kind, _, seconds = value.partition("=")
+    return Bounded(float(seconds)) if seconds else Consistency(kind)
 
 
 def _version(given: Sequence[str]) -> int:
@@ -62,6 +62,13 @@ def _version(given: Sequence[str]) -> int:
             f"{VERSION_HEADER} or a push showed.",
         )
     return int(value)
+
+
+def consistency_headers(consistency: ReadConsistency) -> dict[str, str]:
+    """How fresh an answer is. The age is rounded up."""
+    if isinstance(consistency, Bounded):
+        return {CONSISTENCY_HEADER: consistency.value, AGE_HEADER: f"{math.ceil(1000 * consistency.age_s) / 1000:.3f}"}
+    return {CONSISTENCY_HEADER: consistency.value}
 
 
 def position_headers(position: Position | None) -> dict[str, str]:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Annotated, Literal, Self
 from urllib.parse import urlsplit
 
-from pydantic import BaseModel, ConfigDict, Field, field_validator, model_validator
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field, field_validator, model_validator
 from pydantic_settings import BaseSettings, PydanticBaseSettingsSource, SettingsConfigDict, TomlConfigSettingsSource
 
 from node.access.hooks import split_url
@@ -46,6 +46,16 @@ def _http_url(value: str) -> str:
     except ValueError as error:
         raise ValueError(f"{value!r} cannot be connected to: {error}") from error
     return value.rstrip("/")
+
+
+CONSISTENCY_PATTERN = r"^(linearizable|local|bounded=[0-9]{1,6}(\.[0-9]{1,3})?)$"
+CONSISTENCIES = "linearizable or local, or bounded=SECONDS, such as bounded=10"
+
+
+def check_consistency(text: str) -> str:
+    if not re.fullmatch(CONSISTENCY_PATTERN, text):
+        raise ValueError(f"must be {CONSISTENCIES}")
+    return text
 
 
 class Member(BaseModel):
@@ -272,8 +282,9 @@ class Config(BaseSettings):
         " set. The same on all nodes.",
     )
 
-    consistency: Literal["linearizable", "local"] = Field(
-        default="linearizable", description="Consistency of reads that do not ask for one: linearizable or local."
+    consistency: Annotated[str, AfterValidator(check_consistency)] = Field(
+        default="linearizable",
+        description="Consistency of reads that do not ask for one: linearizable, bounded=SECONDS or local.",
     )
 
     prepare_timeout_s: Positive = Field(

@@ -17,11 +17,13 @@ from node.hooks.sender import Sender
 from node.maintenance.anti_entropy import AntiEntropy
 from node.maintenance.backfill import Backfill
 from node.maintenance.history_compaction import HistoryCompaction
+from node.maintenance.incoming_copies import IncomingCopies
 from node.maintenance.lag_detector import LagDetector
 from node.maintenance.lfs_reconciler import LfsReconciler
 from node.maintenance.pack_replacement import PackReplacement
 from node.maintenance.pack_scheduler import PackScheduler
 from node.maintenance.read_repair import ReadRepair
+from node.maintenance.read_replicas import ReadReplicas
 from node.maintenance.rebalancer import Rebalancer
 from node.maintenance.repair import Repair
 from node.maintenance.replica_check import ReplicaChecker
@@ -42,7 +44,7 @@ from node.ports.journal import Journal
 from node.ports.large_files import Bucket
 from node.ports.nodes import Probe
 from node.ports.objects import ObjectStore
-from node.ports.system import Clock, Entropy, Signer
+from node.ports.system import Clock, Entropy, Signer, StampFile
 from node.ports.transport import Direct, Transport
 from node.protocol.epochs import MemberState
 from node.protocol.ids import NodeId
@@ -100,6 +102,7 @@ class Runtime:
         bucket: Bucket | None = None,
         nodes: Nodes | None = None,
         probe: Probe | None = None,
+        access_stamp: StampFile | None = None,
     ) -> None:
         """``epochs`` says who speaks, and adapters read it for every envelope. ``budget`` is given if an adapter retries
         requests by itself, and must share it. ``certificate`` is only watched here, and ``host_keys`` compared."""
@@ -149,7 +152,7 @@ class Runtime:
         self._lag_detector = LagDetector(peers, registry, journal.followed, clock, self._tasks)
         self._backfill = backfill = Backfill(context, registry)
         self._old_history = HistoryCompaction(context, registry)
-        self._access = access = Access(context, registry, self.read_repair)
+        self._access = access = Access(context, registry, self.read_repair, access_stamp)
         self.hooks = sender = Sender(context, registry, access, access.changed, hooks)
         hook_key = sender.delivery.key_fingerprint
         self.status = status = NodeStatus(
@@ -165,6 +168,7 @@ class Runtime:
             reconciler,
             bucket,
             backfill,
+            self._lag_detector,
         )
         records, distributor, relays = Records(context), Distributor(context), Relays(context)
         usage = Usage(context, self._tasks)
@@ -189,7 +193,11 @@ class Runtime:
         )
         replacing = PackReplacement(context, registry, distributor)
         self._packing = packing = PackScheduler(context, registry, replacing, self.service.writes.limiter, self._tasks)
-        self.rebalancer = Rebalancer(context, registry)
+        copies = IncomingCopies(context, registry, sender.copy_marks, self._tasks)
+        read_replicas = ReadReplicas(context, registry, copies)
+        self._lag_detector.defers = read_replicas.defers
+        self.rebalancer = Rebalancer(context, registry, read_replicas)
+        transfers.behind_s = lambda: status.behind_s
         transfers.clients_wait = lambda: context.transactions.clients_wait
         self.serving = PeerService(
             context,
@@ -202,6 +210,7 @@ class Runtime:
             self.membership,
             self.anti_entropy,
             sender,
+            copies,
             self._tasks,
             host_keys,
         )
@@ -213,7 +222,6 @@ class Runtime:
             status,
             self.membership,
             registry,
-            self._lag_detector,
             access,
             self.service,
             disk,

@@ -58,6 +58,7 @@ from node.ports.transport import Direct, DirectEndpoint, Transport
 from node.protocol.ids import NodeId
 from node.protocol.messages import Ping, Pong
 from node.runtime import Runtime
+from node.storage.access_stamp import AccessStampFile
 from node.storage.environment import check_environment
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
@@ -191,6 +192,7 @@ async def _live(
         epochs=epochs,
         hooks=HookEdges(hook_key, HttpReceivers(), SqliteMarks(config.data_dir)),
         budget=budget,
+        access_stamp=AccessStampFile(config.data_dir),
         certificate=certificate,
         host_keys=host_keys,
         bucket=_bucket(config),

@@ -72,8 +72,8 @@ class HttpForwarding:
                     raise problem("not-a-voter") from None
                 if body.lost:
                     raise problem("body-too-large", f"This request may have at most {KEPT_BYTES_MAX} bytes.") from None
-                repository = elsewhere.repository
-            if failure := await _Relay(self._upstream, self._config, scope, body, send).run(repository):
+                repository, read = elsewhere.repository, elsewhere.read
+            if failure := await _Relay(self._upstream, self._config, scope, body, send).run(repository, read=read):
                 with RoutedRequest(request.routing, failure=failure):
                     await app(scope, body.replay, send)
 
@@ -150,9 +150,9 @@ class _Relay:
         self._sent = asyncio.Event()
         """Set when the client's body has been read to its end, or the client has gone."""
 
-    async def run(self, repository: RepoId) -> Problem | ReadUnavailable | None:
+    async def run(self, repository: RepoId, *, read: bool) -> Problem | ReadUnavailable | None:
         """Returns the error to report, unless the client has been answered."""
-        relaying = asyncio.create_task(self._relay(self._outgoing(repository)))
+        relaying = asyncio.create_task(self._relay(self._outgoing(repository, read)))
         watching = asyncio.create_task(self._client_gone())
         try:
             await asyncio.wait((relaying, watching), return_when=asyncio.FIRST_COMPLETED)
@@ -174,7 +174,7 @@ class _Relay:
             await self._finish()
         return None
 
-    def _outgoing(self, repository: RepoId) -> Outgoing:
+    def _outgoing(self, repository: RepoId, read: bool) -> Outgoing:
         scope, given = self._scope, dict(self._scope["headers"])
         method, host = scope["method"], given.get(b"host")
         safe = method in ("GET", "HEAD")
@@ -192,7 +192,7 @@ class _Relay:
             method if safe else "POST",
             f"http{quote(scope['path'])}?{query}",
             json.dumps(msgspec.to_builtins(context)),
-            write="git-receive-pack" in query or not (safe or self._log_entry.route == "clone"),
+            write=not read,
             headers=[*headers, ("x-request-id", self._log_entry.request_id)],
             body=self._pieces if has_body else None,
             buffered=self._body.ended,

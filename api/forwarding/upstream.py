@@ -57,6 +57,7 @@ class Outgoing:
     context: str
     """What this node vouches for, in ASCII. It is signed together with the target."""
     write: bool
+    """Whether it needs a voter."""
     headers: Sequence[tuple[str, str]] = ()
     body: Callable[[], AsyncIterator[bytes]] | None = None
     buffered: bool = False

@@ -18,7 +18,7 @@ from http import HTTPStatus
 
 from starlette.types import Message, Receive, Scope, Send
 
-from api.freshness import CONSISTENCY_HEADER, position_headers
+from api.freshness import consistency_headers, position_headers
 from api.git.body import RequestBody
 from api.git.pkt import pkt
 from api.problems import CONTENT_TYPE as PROBLEM_JSON
@@ -26,7 +26,7 @@ from api.problems import Problem
 from api.request_log import log_entry_of
 from node.config import Config
 from node.ports.objects import Stored
-from node.ports.service import Consistency
+from node.ports.service import ReadConsistency
 from node.protocol.ids import Position
 from node.text.printable import printable_lines
 
@@ -62,7 +62,7 @@ class GitExchange:
         self.body = RequestBody(receive, self.headers, config)
         self.position: Position | None = None
         """Of the repository, once it was read: every answer carries it."""
-        self.consistency: Consistency | None = None
+        self.consistency: ReadConsistency | None = None
         """How it was read, likewise."""
         self.client = ""
         """Who gets the turn when many wait."""
@@ -89,9 +89,8 @@ class GitExchange:
     async def start(self, status: HTTPStatus, content_type: bytes, headers: Sequence[Header] = NO_CACHE) -> None:
         """Status and headers; without ``content-length`` the body is chunked."""
         sent = [(b"content-type", content_type), *headers]
-        sent += [(name.lower().encode(), value.encode()) for name, value in position_headers(self.position).items()]
-        if self.consistency is not None:
-            sent.append((CONSISTENCY_HEADER.lower().encode(), self.consistency.value.encode()))
+        told = position_headers(self.position) | (consistency_headers(self.consistency) if self.consistency else {})
+        sent += [(name.lower().encode(), value.encode()) for name, value in told.items()]
         if not self.body.ended:
             sent.append((b"connection", b"close"))
         self.started = True

@@ -15,7 +15,7 @@ from starlette.responses import Response, StreamingResponse
 
 from api.authorization import by, client_of, named
 from api.etags import ASK_AGAIN, etag_of, is_kept
-from api.freshness import Freshness, position_headers
+from api.freshness import Freshness, consistency_headers, position_headers
 from api.git.budget import Budget, Share
 from api.problems import problem
 from api.rest.bodies import read_body
@@ -116,7 +116,7 @@ class ApiRequest(PageRequest):
         name = await self.target()
         self.found = await self.service.read(name, fresh.consistency, fresh.at_least, client=self.client)
         await self.service.access.require(self.by, Right.FETCH, name)
-        self.headers |= position_headers(self.found.position)
+        self.headers |= position_headers(self.found.position) | consistency_headers(fresh.consistency)
 
     @property
     def reads(self) -> bool:

@@ -35,7 +35,7 @@ class _Batch(msgspec.Struct, frozen=True):
 async def batch(call: Call) -> None:
     await call.admit(Right.FETCH)
     asked = await call.json(_Batch)
-    await call.admit(RIGHTS[asked.operation], asked.operation)
+    await call.admit(RIGHTS[asked.operation], asked.operation, read=True)
     if asked.transfers and "basic" not in asked.transfers:
         raise problem("invalid-request", "the only transfer here is basic")
     register, files = await call.register(), [LargeFile(Digest(each.oid), each.size) for each in asked.objects]

@@ -37,10 +37,10 @@ class Call:
     name: RepositoryName
     by: Credential
 
-    async def admit(self, right: Right, what: str = "") -> Who:
+    async def admit(self, right: Right, what: str = "", *, read: bool = False) -> Who:
         """Before a body is read, or the repository is looked up. ``what`` is for the log of reads."""
         access = self.service.access
-        who = await admitted(access, self.by, right, self.name, self.scope, self.rate_limiter)
+        who = await admitted(access, self.by, right, self.name, self.scope, self.rate_limiter, read=read)
         self.exchange.client = client_of(access, who, self.scope)
         self.rate_limiter.count(self.exchange.client)
         if what:

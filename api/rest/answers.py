@@ -6,8 +6,8 @@ from urllib.parse import urlencode
 from fastapi import Request, Response
 from pydantic import BaseModel
 
-from api.freshness import CONSISTENCY_HEADER, position_headers
-from node.ports.service import Consistency
+from api.freshness import consistency_headers, position_headers
+from node.ports.service import ReadConsistency
 from node.protocol.register import Register
 
 
@@ -23,9 +23,9 @@ def answer(
     )
 
 
-def read_headers(register: Register | None, consistency: Consistency) -> dict[str, str]:
+def read_headers(register: Register | None, consistency: ReadConsistency) -> dict[str, str]:
     """Headers of every read answer. ``None``: an answer about many repositories, each with its own version."""
-    headers = {CONSISTENCY_HEADER: consistency.value}
+    headers = consistency_headers(consistency)
     if register is not None:
         headers |= position_headers(register.position)
     return headers

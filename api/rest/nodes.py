@@ -208,6 +208,8 @@ def _node(report: NodeReport, home: str) -> ListedNode:
         reachable=report.reachable,
         free_bytes=report.free_bytes,
         repositories=report.repositories,
+        read_replicas=report.read_replicas,
+        behind_s=report.behind_s,
         incoming=report.incoming,
         outgoing=report.outgoing,
         problem=report.problem,

@@ -31,7 +31,7 @@ HEADERS: Mapping[str, tuple[str, str]] = {
     "X-Request-Id": ("The request's own id if it sent a sane one, else a new one.", "4f1d2a9c0b7e6d53"),
     "X-Gitquorum-Version": ("Number of committed changes of the repository.", "42"),
     "X-Gitquorum-Digest": ("Hash chained over those changes.", DIGEST),
-    "X-Gitquorum-Consistency": ("How fresh this answer is: linearizable or local.", "linearizable"),
+    "X-Gitquorum-Consistency": ("How fresh this answer is: linearizable, bounded=SECONDS or local.", "linearizable"),
     "Link": ("The next page, rel=next; absent on the last one.", '</repos?cursor=YWxpY2U&limit=100>; rel="next"'),
     "Location": ("Where the outcome will be.", f"/transactions/{TXN}?repo=alice/project&base=41"),
     "Retry-After": ("Seconds after which to try again.", "2"),

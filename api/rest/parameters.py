@@ -13,7 +13,7 @@ from fastapi import Depends, Header, Path, Query, Request
 from api.authorization import named
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, VERSION_MAX, Freshness, freshness_of
 from api.problems import problem
-from node.ports.service import Consistency
+from node.config import CONSISTENCY_PATTERN
 from node.protocol.names import RepositoryName
 
 NAME_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"
@@ -48,7 +48,7 @@ ConsistencyHeader = Annotated[
     Header(
         alias=CONSISTENCY_HEADER,
         description="How fresh a read must be; the node's setting decides where it is not given.",
-        json_schema_extra={"enum": [each.value for each in Consistency]},
+        json_schema_extra={"pattern": CONSISTENCY_PATTERN, "example": "bounded=10"},
     ),
 ]
 

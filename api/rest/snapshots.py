@@ -2,25 +2,38 @@
 
 Not part of the public API, so not in its document: the answers are the protocol's own values. Only a cluster admin may ask.
 Repositories are given by id. ``/-/copies`` maps ids to names, and shows this node's own copies to ``gitquorum dataloss``.
+With ``X-Gitquorum-Consistency: local``, a repository's routes also answer from this node's own copy, for ``repo recover``.
 """
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable
+from typing import Annotated
 
 import msgspec
-from fastapi import APIRouter, Depends, Response
+from fastapi import APIRouter, Depends, Request, Response
 
+from api.freshness import CONSISTENCY_HEADER
 from api.problems import problem
 from api.rest.parameters import HistoryLimit, Name, Since, only
 from api.streams import ByteStream
 from node.ports.large_files import as_far_as_it_goes
 from node.ports.routing import require_local
-from node.ports.service import Service
+from node.ports.service import Consistency, Service
 from node.protocol.ids import Digest, NodeId
 from node.protocol.snapshot import Snapshot
 
 NO_STORE = {"Cache-Control": "no-store"}
 LINES = "application/x-ndjson"
+
+
+async def _route(request: Request, name: Name) -> bool:
+    """Whether the request is for this node's own copy. If not, it goes to a voter."""
+    if not (local := request.headers.get(CONSISTENCY_HEADER) == Consistency.LOCAL.value):
+        await require_local(name.key)
+    return local
+
+
+Local = Annotated[bool, Depends(_route)]
 
 
 class SnapshotRoutes:
@@ -63,33 +76,29 @@ class SnapshotRoutes:
             raise problem("no-such-path")
         return _json(await self._service.snapshots.known(NodeId(member), since))
 
-    async def snapshot(self, name: Name, unless: str = "") -> Response:
+    async def snapshot(self, name: Name, local: Local, unless: str = "") -> Response:
         """The present value, one page a line; 204 if ``unless`` is the digest of its position. Capitals do not count."""
-        await require_local(name.key)
         snapshots = self._service.snapshots
-        register = await snapshots.present(name.key)
+        register = await snapshots.present(name.key, local=local)
         if register.position.digest == unless:
             return Response(status_code=204, headers=NO_STORE)
         return _stream(_pages(await snapshots.proof(register)), LINES)
 
-    async def changes(self, name: Name, since: Since = 0, limit: HistoryLimit = 16) -> Response:
+    async def changes(self, name: Name, local: Local, since: Since = 0, limit: HistoryLimit = 16) -> Response:
         """Whole changes in this node's history, one a line."""
-        await require_local(name.key)
         entries = await self._service.history(name, since, limit, earlier=True)
         return _stream(_lines(entry.change for entry in entries), LINES)
 
-    async def pack(self, name: Name, pack: str) -> Response:
+    async def pack(self, name: Name, local: Local, pack: str) -> Response:
         """A pack, and then its index."""
-        await require_local(name.key)
         chunks = await self._service.snapshots.pack(name.key, pack)
         if chunks is None:
             raise problem("no-such-path", "The repository has no such pack any more: take a newer snapshot.")
         return _stream(chunks, "application/octet-stream")
 
-    async def file(self, name: Name, sha256: str) -> Response:
+    async def file(self, name: Name, local: Local, sha256: str) -> Response:
         """A large file. It ends early if it cannot be had: the reader knows the size."""
-        await require_local(name.key)
-        listed = (await self._service.snapshots.present(name.key)).files.get(Digest(sha256))
+        listed = (await self._service.snapshots.present(name.key, local=local)).files.get(Digest(sha256))
         if listed is None:
             raise problem("no-such-path", "The repository has no such file any more: take a newer snapshot.")
         return _stream(as_far_as_it_goes(self._service.files.download(listed.file, 0)), "application/octet-stream")

@@ -20,6 +20,7 @@ class Voters(BaseModel):
             "id": "alice/project",
             "voters": ["node-1", "node-2", "node-3"],
             "target": ["node-1", "node-3", "node-4"],
+            "read_replicas": [],
             "unreachable": [],
             "handovers": 0,
             "version": 42,
@@ -29,6 +30,7 @@ class Voters(BaseModel):
     id: str = Field(description="Its permanent ID, as in logs and certificates.")
     voters: list[str]
     target: list[str] = Field(description="The voters that placement wants. They differ while the repository is moving.")
+    read_replicas: list[str] = Field(description="The nodes of other regions that should keep a copy without a vote.")
     unreachable: list[str] = Field(description="The voters that this node suspects.")
     handovers: int = Field(description="How often its voters have changed.")
     version: int
@@ -51,13 +53,14 @@ class VoterRoutes:
 
     async def show(self, name: Name) -> Response:
         """The nodes that store the repository and vote on it, and those that it is moving to."""
-        location, target = await self._service.where(name)
+        location, target, read_replicas = await self._service.where(name)
         voters = location.voters.nodes
         shown = Voters(
             repo_id=location.name,
             id=location.repository,
             voters=list(voters),
             target=list(target),
+            read_replicas=list(read_replicas),
             unreachable=[peer.node for peer in self._service.state().peers if peer.node in voters and peer.state != "alive"],
             handovers=location.voters.number,
             version=location.position.version,

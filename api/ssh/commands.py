@@ -32,7 +32,7 @@ async def run(ssh_context: SshContext, command: Command, by: Credential, channel
             with RoutedRequest(ssh_context.upstream.routing) if ssh_context.upstream else nullcontext():
                 await execute(ssh_context, command, by, channel)
         except Elsewhere as elsewhere:
-            await forward(ssh_context, elsewhere.repository, command, by, channel)
+            await forward(ssh_context, elsewhere, command, by, channel)
     except Failed as failed:
         channel.exit(1, f"ERROR: {failed}")
     await channel.delivered()

@@ -44,10 +44,11 @@ class _Context(msgspec.Struct, frozen=True):
     key: str
     address: str
     client_url: str
+    read: bool
 
 
-async def forward(ssh_context: SshContext, repository: RepoId, command: ipc.Command, by: Credential, channel: Channel) -> None:
-    """Runs the command on a voter, and passes on its exit status. Raises ``Failed``."""
+async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, by: Credential, channel: Channel) -> None:
+    """Runs the command on a node that has a copy, and passes on its exit status. Raises ``Failed``."""
     assert ssh_context.upstream is not None
     pushes, spoke = command.line[4:].startswith("receive-pack"), False
 
@@ -59,11 +60,12 @@ async def forward(ssh_context: SshContext, repository: RepoId, command: ipc.Comm
             yield _frame(packet)
 
     context = json.dumps(
-        msgspec.to_builtins(_Context(repository, command, by.key, channel.address, ssh_context.config.client_url))
+        msgspec.to_builtins(_Context(to.repository, command, by.key, channel.address, ssh_context.config.client_url, to.read))
     )
     ssh_context.requests += 1
     try:
-        async with ssh_context.upstream.exchange(Outgoing(repository, "POST", "ssh?", context, pushes, body=body)) as response:
+        request = Outgoing(to.repository, "POST", "ssh?", context, write=not to.read, body=body)
+        async with ssh_context.upstream.exchange(request) as response:
             async for kind, data in _packets(response.content.iter_any()):
                 if kind == END:
                     status = msgspec.json.decode(data, type=ipc.Exit)
@@ -115,7 +117,7 @@ class ForwardedCommands:
         context = msgspec.json.decode(signed, type=_Context)
         with request:
             try:
-                await require_local(context.repository)
+                await require_local(context.repository, read=context.read)
             except Elsewhere:
                 raise problem("not-a-voter") from None
             pieces = Request(scope, receive).stream()

@@ -9,6 +9,7 @@ from time import monotonic
 from urllib.parse import urlsplit
 
 from api.authorization import EVERYBODY, On, authorizations, client_of, note, secret_of
+from api.freshness import freshness_of
 from api.problems import problem
 from api.rate_limiter import RateLimiter
 from api.request_log import log_entry_of
@@ -92,10 +93,13 @@ async def _open(req: PageRequest, right: Right) -> None:
         raise NotFound from None
     log_entry_of(req.request.scope).repository = name.key
     await may_still_see(req, name)
-    await require_local(name.key)
+    await require_local(name.key, read=right <= Right.READ and req.request.method != "POST")
+    wanted = freshness_of((), (), req.config).consistency
     try:
         async with asyncio.timeout(MAJORITY_S):
-            register = await req.service.read(name, Consistency.LINEARIZABLE, client=req.client)
+            register = await req.service.read(
+                name, Consistency.LINEARIZABLE if wanted is Consistency.LOCAL else wanted, client=req.client
+            )
     except (ReadUnavailable, TimeoutError):
         register, req.old = await req.service.read(name, Consistency.LOCAL), True
     await may_still_see(req, name)

@@ -123,7 +123,7 @@ def show(listed: Listed, output: Output) -> None:
             *(each[field] for field in ("node_id", "url", *places)),
             f"{each['weight']:g}",
             each["state"],
-            each["repositories"],
+            _stored(each),
             each["free_bytes"] and decimal(each["free_bytes"]),
             _moving(each),
         ]
@@ -140,6 +140,15 @@ def show(listed: Listed, output: Output) -> None:
     notes += [f"{name}: invited" for name in listed["invited"]]
     columns = ("node", "url", *places, "weight", "state", "repositories", "free", "moving")
     output.result(listed, Group(table(columns, rows), "", *notes))
+
+
+def _stored(node: Mapping[str, Any]) -> object:
+    if not node["read_replicas"]:
+        return node["repositories"]
+    behind = f"{node['behind_s']:,.0f} s behind" if node["behind_s"] else ""
+    return _joined(
+        f"{node['repositories']:,}" * bool(node["repositories"]), counted(node["read_replicas"], "read replica"), behind
+    )
 
 
 def _moving(node: Mapping[str, Any]) -> str:

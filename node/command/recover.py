@@ -16,26 +16,33 @@ COPY_S = 3600.0
 
 def recover(url: str, name: str, source: str, output: Output, *, accept_loss: bool) -> None:
     """A dry run unless ``accept_loss``."""
-    body = {"repo_id": str(repository_name(name)), "accept_loss": accept_loss}
+    repository_name(name)
     urls = {each["node_id"]: each["url"] for each in nodes.survey(url)["nodes"]}
     if (source := nodes.resolve(url, source)) not in urls:
         raise CommandError(f"there is no node {source}; the nodes are {', '.join(urls)}", Exit.USAGE)
+    report = recovered(urls[source], name, output, accept_loss=accept_loss)
+    output.result(report, _text(name, source, report))
+
+
+def recovered(url: str, name: str, output: Output, *, accept_loss: bool) -> dict[str, Any]:
+    """Returns the last report of the node at ``url``, whose copy continues."""
+    body = {"repo_id": str(repository_name(name)), "accept_loss": accept_loss}
 
     def step() -> dict[str, Any]:
-        answer = request(urls[source], "POST", "/-/recover", body=body, timeout_s=REQUEST_S)
+        answer = request(url, "POST", "/-/recover", body=body, timeout_s=REQUEST_S)
         if not answer.ok:
             raise refuse(answer, f"cannot recover {name}")
         return dict(answer.body)
 
     report, give_up_at = step(), time.monotonic() + COPY_S
     if report["state"] == "copying":
-        output.progress(f"copying {name} from {source} to other nodes")
+        output.progress(f"copying {name} to other nodes")
     while report["state"] == "copying":
         if time.monotonic() > give_up_at:
             raise CommandError("still copying; check 'gitquorum node list', and run this command again", Exit.UNAVAILABLE)
         time.sleep(POLL_S)
         report = step()
-    output.result(report, _text(name, source, report))
+    return report
 
 
 def _text(name: str, source: str, report: Mapping[str, Any]) -> str:

@@ -16,7 +16,7 @@ from node.command.local import brokers, processes
 from node.command.local.home import Cluster, Home, NodePlace
 from node.command.output import Output, table
 from node.command.remote.cluster import RemoteHome
-from node.command.repos import list_repos
+from node.command.repos import counted, list_repos
 from node.command.upgrade import summarize
 
 ASK_TIMEOUT_S = 3.0
@@ -134,6 +134,8 @@ def _human(state: dict[str, Any]) -> Group:
     parts: list[Any] = [table(("node", "url", "pid", "state", "reason"), nodes), ""]
     if lacking := [node["id"] for node in state["nodes"] if node["ready"] and _lacks_history(node)]:
         parts += [f"not all past changes are downloaded yet on {', '.join(lacking)}: do not remove another disk until then", ""]
+    if regions := _regions(state["nodes"]):
+        parts += [*regions, ""]
     repairs = [f"{node['id']}: {said}" for node in state["nodes"] if (said := (node["health"] or {}).get("last_repair"))]
     if repairs:
         parts += ["damage found on disk and repaired:", *repairs, ""]
@@ -156,6 +158,21 @@ def _human(state: dict[str, Any]) -> Group:
     if state["more_repositories"]:
         parts.append("… and more: gitquorum repo list")
     return Group(*parts)
+
+
+def _regions(nodes: list[dict[str, Any]]) -> list[str]:
+    """One line for each region, if there are several."""
+    regions: dict[str, list[dict[str, Any]]] = {}
+    for health in (node["health"] for node in nodes if (node["health"] or {}).get("region")):
+        regions.setdefault(health["region"], []).append(health)
+    lines = []
+    for region, members in regions.items():
+        line = f"region {region}: {', '.join(each['node_id'] for each in members)}"
+        if count := sum(each["read_replicas"] for each in members):
+            behind_s = max(each["behind_s"] for each in members)
+            line += f"; {counted(count, 'read replica')}, " + (f"{behind_s:,.0f} s behind" if behind_s else "current")
+        lines.append(line)
+    return lines
 
 
 def _lacks_history(node: dict[str, Any]) -> bool:

@@ -12,4 +12,5 @@ def where(url: str, name: str, output: Output) -> None:
     body = found.body
     voters = (f"{node} (unreachable)" if node in body["unreachable"] else node for node in body["voters"])
     moving = "" if body["target"] == body["voters"] else f"; moving to {', '.join(body['target'])}"
+    moving += f"; read replicas on {', '.join(body['read_replicas'])}" if body["read_replicas"] else ""
     output.result(body, f"{body['repo_id']}: {', '.join(voters)} at version {body['version']}{moving}")

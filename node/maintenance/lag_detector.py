@@ -9,7 +9,7 @@ A rejoin (R4) drops rows of the peer's journal and gives their numbers to others
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 
 import structlog
@@ -22,6 +22,7 @@ from node.ports.errors import NodeError, NotAMember
 from node.ports.system import Clock
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.messages import Pong, Summaries, Summary
+from node.replica.host import ReplicaHost
 from node.replica.registry import Registry
 
 GRACE_S = 0.3
@@ -58,6 +59,8 @@ class LagDetector:
     """Follows every peer's journal from the last position that was read."""
 
     def __init__(self, peers: Peers, registry: Registry, followed: Followed, clock: Clock, tasks: Tasks) -> None:
+        self.defers: Callable[[ReplicaHost], bool] = lambda replica: False
+        """Whether another part makes the first copy of that repository."""
         self._followed = followed
         self._clock = clock
         self._peers = peers
@@ -74,6 +77,17 @@ class LagDetector:
         self._forget_caught_up()
         unread = [seen.ahead for peer, seen in self._seen.items() if seen.ahead and peer not in silent]
         return now - min((since for _, since in (*unread, *self._late.values())), default=now)
+
+    def stale_s(self, regions: Collection[str]) -> float:
+        """How old this node's copies may be. One that is cut off knows of nothing that it lacks, so the time counts too for
+        which it has heard no majority of the home region, or no node of another of these regions."""
+        nodes, heartbeats = self._peers.nodes, self._peers.heartbeats
+        ages = [self.behind_s]
+        for region in {nodes.home, *regions}:
+            members = [node for node in nodes.members if nodes.region_of(node) == region]
+            needed = len(members) // 2 + (nodes.region != region) if region == nodes.home else 1
+            ages.append(heartbeats.unheard_s(needed, members))
+        return max(ages)
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
         """Handles an answered heartbeat: asks for summaries if the peer's journal has grown or was replaced."""
@@ -144,7 +158,7 @@ class LagDetector:
         repository, since = summary.repository, seen.ahead[1] if seen.ahead else self._clock.now()
         try:
             replica = await self._registry.get(repository)
-            if replica.departed_after(summary.position.version):
+            if self.defers(replica) or replica.departed_after(summary.position.version):
                 seen.missed.pop(repository, None)
                 return
             if replica.in_doubt and summary.position.version == replica.register.position.version + 1:

@@ -1,4 +1,4 @@
-"""Moves repositories to the voters that the list of nodes wants, and counts what is left to do.
+"""Moves repositories to the voters that the list of nodes wants, adds and drops read replicas, and counts what is left to do.
 
 A pass over the journal finds the work. It runs when the list, the live nodes or any voters have changed. The first live voter
 moves a repository, and the others step in if that takes long. Two nodes that try the same move do no harm: a handover names the
@@ -21,6 +21,7 @@ from node.common.bounded_dict import BoundedDict
 from node.common.logs import Throttle
 from node.maintenance.handovers import Handovers
 from node.maintenance.move_plan import Step, Urgency, next_step
+from node.maintenance.read_replicas import ReadReplicas
 from node.ports.errors import NodeError
 from node.ports.journal import Held
 from node.protocol.ids import ORIGIN, NodeId, RepoId
@@ -91,6 +92,9 @@ class _Tally:
     counts: Counter[str] = field(default_factory=Counter)
     incoming: Counter[NodeId] = field(default_factory=Counter)
     jobs: list[_Job] = field(default_factory=list)
+    read_replicas: list[Held] = field(default_factory=list)
+    """Of the present page."""
+    followed_regions: set[str] = field(default_factory=set)
     again_at: float = math.inf
     problem: str = ""
 
@@ -98,8 +102,11 @@ class _Tally:
 class Rebalancer:
     """Of one node."""
 
-    def __init__(self, context: Context, registry: Registry) -> None:
+    def __init__(self, context: Context, registry: Registry, read_replicas: ReadReplicas) -> None:
         self.handovers = Handovers(context, registry)
+        self._read_replicas = read_replicas
+        self._compare_at = 0.0
+        """When read replicas are next compared with their voters."""
         self._context = context
         self._registry = registry
         self._queue: list[_Job] = []
@@ -123,6 +130,7 @@ class Rebalancer:
     def _nodes_changed(self) -> None:
         self._listed_at = self._context.clock.now()
         self._failures.clear()
+        self._compare_at = 0.0
         self.enter()
 
     async def run(self) -> None:
@@ -148,7 +156,9 @@ class Rebalancer:
     async def _pass(self) -> float:
         """Returns, after its pause, when the next pass is due even if nothing changes."""
         context, view, tally, busy_s = self._context, _View(self._context), _Tally(), 0.0
-        restoring = context.fence.restoring
+        restoring, comparing, compared = context.fence.restoring, context.clock.now() >= self._compare_at, True
+        if comparing:
+            self._compare_at = context.clock.now() + RETRY_S_MAX
         async for page in self._pages():
             began_at = context.clock.now()
             for held in page:
@@ -159,7 +169,15 @@ class Rebalancer:
             if len(tally.jobs) > 2 * QUEUE_MAX:
                 tally.jobs = heapq.nsmallest(QUEUE_MAX, tally.jobs)
             busy_s += context.clock.now() - began_at
+            if comparing and tally.read_replicas:
+                compared &= await self._read_replicas.compare(tally.read_replicas)
+            tally.read_replicas.clear()
         self._registry.check()
+        if comparing and compared and self._compare_at:
+            self._compare_at = context.clock.now() + IDLE_PASS_S
+        context.transfers.followed_regions = frozenset(tally.followed_regions)
+        if tally.followed_regions:
+            tally.again_at = min(tally.again_at, self._compare_at)
         tally.counts.update(copies=restoring, under_replicated=restoring)
         context.transfers.progress = Progress(
             view.version, incoming=dict(tally.incoming), problem=tally.problem, **tally.counts
@@ -170,8 +188,8 @@ class Rebalancer:
         return 0.0 if restoring else tally.again_at
 
     async def _pages(self) -> AsyncIterator[list[Held]]:
-        """This node's copies, and the listed repositories that it is a first voter of but has no version of: their creation may
-        still come, so they must not stay on a node that leaves."""
+        """This node's copies, its missing read replicas, and the listed repositories that it is a first voter of but has no
+        version of: their creation may still come, so they must not stay on a node that leaves."""
         journal, catalog, me = self._context.journal, self._context.catalog, self._context.config.me
         after = ""
         while True:
@@ -181,9 +199,11 @@ class Rebalancer:
             page = [each for each in rows.values() if each.position.version]
             for repository in listed:
                 row = rows.get(repository)
-                listing = None if row and (row.voters or row.position.version) else catalog.get(repository)
-                if listing and me in listing.voters.nodes:
-                    page.append(Held(repository, ORIGIN, listing.voters, False))
+                if (row and row.position.version) or (listing := catalog.get(repository)) is None:
+                    continue
+                voters = row.voters if row else None
+                if (not voters and me in listing.voters.nodes) or me in catalog.read_replicas(repository):
+                    page.append(Held(repository, ORIGIN, voters or listing.voters, False))
             yield [each for each in page if last is None or each.repository <= last]
             if last is None:
                 return
@@ -195,6 +215,9 @@ class Rebalancer:
         wanted = context.catalog.wanted(repository)
         job = _Job(Urgency.DRAIN, 0, family, family != repository, repository)
         if repository == REGISTER.key and voters == self._access_released:
+            return
+        if me not in voters.nodes and context.keeps_read_replica(repository):
+            self._inspect_read_replica(held, job._replace(urgency=Urgency.BALANCE), tally)
             return
         counts["copies"] += 1
         counts["outgoing"] += me not in wanted
@@ -214,6 +237,16 @@ class Rebalancer:
             self._plan(job._replace(urgency=step.urgency, rank=rank), self._listed_at + rank * STEP_IN_S, tally)
         elif len(live) < voters.majority and set(wanted) != set(voters.nodes):  # this node may have missed handovers
             self._plan(job._replace(urgency=Urgency.BALANCE), 0.0, tally)
+
+    def _inspect_read_replica(self, held: Held, job: _Job, tally: _Tally) -> None:
+        if held.position.version:
+            tally.counts["copies"] += 1
+            tally.counts["read_replicas"] += held.exists
+            tally.read_replicas.append(held)
+            tally.followed_regions.add(self._context.catalog.home_of(held.repository))
+        elif held.repository not in self._read_replicas.uncreated:
+            tally.incoming[self._context.config.me] += 1
+            self._plan(job, 0.0, tally)
 
     def _in_use(self, repository: RepoId) -> bool:
         return repository != REGISTER.key and self.handovers.in_use(repository)
@@ -264,6 +297,9 @@ class Rebalancer:
             ):
                 new = voters.successor(step.nodes, view.version)
                 await self.handovers.hand_over(repository, voters, new, urgent=step.urgency is not Urgency.BALANCE)
+        elif context.keeps_read_replica(repository):
+            if not replica.has_copy:
+                await self._read_replicas.copy(repository)
         elif replica.has_copy and context.config.me not in context.catalog.wanted(repository):
             voters = replica.voters
             if await self.handovers.release(repository) and repository == REGISTER.key:

@@ -7,8 +7,10 @@ A cluster that is well and idle has a slow pulse. A change, a failed request or 
 """
 
 import asyncio
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+import math
+from collections import deque
+from collections.abc import Callable, Container, Iterable
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 import structlog
@@ -30,6 +32,9 @@ IDLE_BEATS = 20
 """After so many heartbeats in which nothing happened, the node is idle."""
 IDLE_SLOWER = 10
 """Then heartbeats are so many times rarer."""
+
+ROUND_TRIPS = 8
+"""The shortest of so many heartbeats is the distance to a peer: load only adds to it."""
 
 OVERDUE_S = 0.2
 """If a time limit is noticed this much too late, this process was suspended."""
@@ -55,6 +60,7 @@ class _Peer:
     reason: str = "not reached yet"
     booted_ms: float | None = None
     """Time by its clock when this machine's monotonic clock was 0: a jump of this machine's own clock does not change it."""
+    round_trips_s: deque[float] = field(default_factory=lambda: deque(maxlen=ROUND_TRIPS))
 
 
 class Heartbeats:
@@ -130,10 +136,13 @@ class Heartbeats:
         """Peers that answer heartbeats, also if they are rejoining or have no broker."""
         return tuple(node for node, peer in self._table.items() if peer.heard)
 
-    def unheard_s(self, count: int) -> float:
+    def round_trip_s(self, node: NodeId) -> float:
+        return min(self._table[node].round_trips_s, default=math.inf)
+
+    def unheard_s(self, count: int, among: Container[NodeId] | None = None) -> float:
         """For how long fewer than ``count`` peers have been worth asking."""
-        now = self._clock.now()
-        ages = sorted(0.0 if peer.answers else now - (peer.answered_at or self._started_at) for peer in self._table.values())
+        now, peers = self._clock.now(), (peer for node, peer in self._table.items() if among is None or node in among)
+        ages = sorted(0.0 if peer.answers else now - (peer.answered_at or self._started_at) for peer in peers)
         return max(ages[:count], default=0.0)
 
     def wall_ms(self) -> int:
@@ -246,6 +255,7 @@ class Heartbeats:
             return
         peer.last_seen_at = self._clock.now()
         peer.answers = peer.heard = True
+        peer.round_trips_s.append(peer.last_seen_at - began_at)
         peer.booted_ms = pong.at_ms - 1000 * peer.last_seen_at
         if pong.member_record is not None and pong.member_record.state is not MemberState.MEMBER:
             peer.answers = False

@@ -98,6 +98,7 @@ class Peers:
         self.others = frozenset(nodes.others)
         self.transport = transport
         self.router = Router(clock, sorted(self.others), transport, fallback)
+        self.router.far = self._far()
         self.epochs = epochs
         self.on_change: Callable[[], None] = lambda: None
         """Called when ``suspected`` has changed."""
@@ -132,12 +133,17 @@ class Peers:
     def _follow_nodes(self) -> None:
         before, self.others = self.others, frozenset(self.nodes.others)
         self.router.set_peers(self.nodes.others)
+        self.router.far = self._far()
         self._breakers.set_peers(self.nodes.others, needed=self._needed())
         self.heartbeats.set_peers(self._urls())
         for node in self.nodes.others:
             self.doubt(node)  # the next heartbeat carries the list
         if self.others != before:
             self._changed()
+
+    def _far(self) -> frozenset[NodeId]:
+        nodes = self.nodes
+        return frozenset(peer for peer in self.others if not nodes.region == nodes.region_of(peer) == nodes.home)
 
     def _urls(self) -> list[tuple[NodeId, str]]:
         return [(node, self.nodes.urls[node]) for node in self.nodes.others]

@@ -4,6 +4,7 @@
     both ends are connected to the broker                  through the broker
     ... but no reply has come through it for ``HEDGE_S``   over HTTP, with copies through the broker
     one end is not connected, or is blocked                over HTTP
+    one end is outside the home region, the broker's       over HTTP
 
 When a peer leaves the first state, its unanswered requests are repeated over HTTP. A reply takes every path on which its
 request arrived. So the first reply through the broker proves that it works in both directions, and ends the second state. A
@@ -58,6 +59,8 @@ class Router:
         self.has_fallback = fallback is not None
         self.fallback_messages = 0
         """How many messages were sent over the fallback."""
+        self.far: frozenset[NodeId] = frozenset()
+        """Peers whose messages bypass the broker, because it is in another region than they or this node."""
         self._clock = clock
         self._transport = transport
         self._fallback = fallback
@@ -90,7 +93,7 @@ class Router:
     @property
     def without_broker(self) -> frozenset[NodeId]:
         """Peers with which this node does not share the broker, because one of the two has lost it."""
-        return frozenset(peer for peer, route in self._routes.items() if not self._connected(route))
+        return frozenset(peer for peer, route in self._routes.items() if not (self._connected(route) or peer in self.far))
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
         route = self._routes[peer]
@@ -117,6 +120,10 @@ class Router:
     def _post_requests(self, to: NodeId, route: _Route, messages: Sequence[TaggedMessage]) -> None:
         if not route.accepts_http:
             self._transport.post(to, messages)
+            return
+        if to in self.far:
+            assert self._fallback is not None
+            self._fallback.post(to, messages)
             return
         now = self._clock.now()
         requests = {tagged.id: (now, tagged) for tagged in messages if type(tagged.message) is not Commit}

@@ -6,6 +6,7 @@ from random import SystemRandom
 
 from node import __version__
 from node.protocol.ids import TxnId
+from node.protocol.staleness import Instant
 
 VERSION = __version__
 """Of this program."""
@@ -22,6 +23,9 @@ class SystemClock:
 
     def wall_ms(self) -> int:
         return time.time_ns() // 1_000_000
+
+    def instant(self) -> Instant:
+        return Instant(time.clock_gettime(time.CLOCK_BOOTTIME), time.time())
 
 
 class SystemEntropy:

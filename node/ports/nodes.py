@@ -25,6 +25,8 @@ class NodeReport:
     incoming: int
     outgoing: int | None
     problem: str
+    read_replicas: int | None = None
+    behind_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,22 +12,26 @@ class Elsewhere(Exception):
     """This node does not serve the repository. The front end catches this and forwards the whole request, so whatever the
     handler has done so far must be safe to repeat. It is not a ``NodeError``, which handlers turn into refusals."""
 
-    def __init__(self, repository: RepoId) -> None:
+    def __init__(self, repository: RepoId, *, read: bool = False) -> None:
+        """``read``: a read replica can serve the request."""
         super().__init__(f"this node has no copy of {repository}")
+        self.read = read
         self.repository = repository
 
 
 class Routing(Protocol):
     """What the front end needs to find voters, and to trust the nodes that forward to it."""
 
-    async def pin(self, repository: RepoId) -> bool:
-        """Whether this node serves the repository. If so, it keeps its copy until ``unpin``, even if it is replaced."""
+    async def pin(self, repository: RepoId, *, read: bool = False) -> bool:
+        """Whether this node serves the repository: as a voter, or for a ``read`` as a read replica. If so, it keeps its copy
+        until ``unpin``, even if it is replaced."""
         ...
 
     def unpin(self, repository: RepoId) -> None: ...
 
     def voters(self, repository: RepoId, *, write: bool) -> AsyncGenerator[NodeId, None]:
-        """The voters to try, best first. Taking the next one means that the last one failed. Raises ``ReadUnavailable``."""
+        """The nodes to try, best first: voters, and for a read also read replicas. Taking the next one means that the last one
+        failed. Raises ``ReadUnavailable``."""
         ...
 
     async def silence(self, node: NodeId, seconds: float) -> None:
@@ -56,7 +60,8 @@ class RoutedRequest:
     """The ID that that node chose for a push, so that it can name it if this node falls silent."""
     failure: Exception | None = None
     """Why forwarding failed. The handler is run again and gets this error, which it reports in its own format."""
-    pinned: set[RepoId] = field(default_factory=set)
+    pinned: set[tuple[RepoId, bool]] = field(default_factory=set)
+    """With whether it was for a read only."""
     ended: bool = False
     """Tasks and connections inherit context variables, and may outlive the request."""
 
@@ -66,7 +71,7 @@ class RoutedRequest:
 
     def __exit__(self, *_: object) -> None:
         self.ended = True
-        for repository in self.pinned:
+        for repository, _ in self.pinned:
             self.routing.unpin(repository)
 
 
@@ -78,14 +83,14 @@ def current() -> RoutedRequest | None:
     return None if request is None or request.ended else request
 
 
-async def require_local(repository: RepoId) -> None:
+async def require_local(repository: RepoId, *, read: bool = False) -> None:
     """Raises ``Elsewhere`` unless this node serves the repository. Call it only after checking the client's rights:
     forwarding reveals that the repository exists. Does nothing outside a client request."""
     request = current()
-    if request is None or repository in request.pinned:
+    if request is None or (repository, False) in request.pinned or (repository, read) in request.pinned:
         return
     if request.failure is not None:
         raise request.failure
-    if not await request.routing.pin(repository):
-        raise Elsewhere(repository)
-    request.pinned.add(repository)
+    if not await request.routing.pin(repository, read=read):
+        raise Elsewhere(repository, read=read)
+    request.pinned.add((repository, read))

@@ -40,6 +40,22 @@ class Consistency(Enum):
     """What this node has applied. Never waits, may be out of date, and says so."""
 
 
+@dataclass(slots=True)
+class Bounded:
+    """The consistency of one request: it sees every change that was acknowledged ``max_age_s`` before it arrived."""
+
+    max_age_s: float
+    age_s: float = 0.0
+    """Set by the read: how old its answer is, at most."""
+
+    @property
+    def value(self) -> str:
+        return f"bounded={self.max_age_s:g}"
+
+
+ReadConsistency = Consistency | Bounded
+
+
 @dataclass(frozen=True, slots=True)
 class ReplicaView:
     """One node's copy of a repository."""
@@ -120,6 +136,10 @@ class NodeState:
     on_fallback: tuple[NodeId, ...] = ()
     """Peers that get messages over HTTP, because they or this node have lost the broker."""
     levels: Levels = FINAL
+    region: str = ""
+    """Empty if the cluster has only one."""
+    read_replicas: int = 0
+    behind_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -316,7 +336,7 @@ class Service(Protocol):
         """Raises as ``edit_access``, and ``TokenExists``."""
         ...
 
-    async def access_log(self, since: int, limit: int, consistency: Consistency, at_least: int = 0) -> AccessLogPage:
+    async def access_log(self, since: int, limit: int, consistency: ReadConsistency, at_least: int = 0) -> AccessLogPage:
         """What was changed by ``edit_access`` and ``create_token`` after version ``since`` of their register, in ``limit``
         versions at most. It has everything: the caller knows who may see what.
 
@@ -388,7 +408,9 @@ class Service(Protocol):
         cannot tell."""
         ...
 
-    async def read(self, name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = "") -> Register:
+    async def read(
+        self, name: RepositoryName, consistency: ReadConsistency, at_least: int = 0, *, client: str = ""
+    ) -> Register:
         """The committed value. Its refs may be served at once; its objects are on this disk. ``at_least`` is a version that the
         reader has already seen: with any consistency, the read waits for it, or is refused. ``client``, here and below, is for
         fair turns when many wait: ``client_of(who.name)``, or an anonymous client's address.
@@ -398,7 +420,7 @@ class Service(Protocol):
         """
         ...
 
-    async def look(self, name: RepositoryName, consistency: Consistency, *, client: str = "") -> Register:
+    async def look(self, name: RepositoryName, consistency: ReadConsistency, *, client: str = "") -> Register:
         """What this node has applied, for an answer that shows only that the repository exists. Peers are asked only if it does
         not exist on this node and ``consistency`` needs certainty.
 
@@ -429,8 +451,8 @@ class Service(Protocol):
         ``wanted`` may be skipped."""
         ...
 
-    async def where(self, name: RepositoryName) -> tuple[Location, Sequence[NodeId]]:
-        """The voters in force, and those that placement wants. Raises ``ReadRefused``."""
+    async def where(self, name: RepositoryName) -> tuple[Location, Sequence[NodeId], Sequence[NodeId]]:
+        """The voters in force, those that placement wants, and the read replicas. Raises ``ReadRefused``."""
         ...
 
     async def transaction(self, txn: TxnId, *, by: Credential, earlier: bool = False) -> TransactionRecord | None:

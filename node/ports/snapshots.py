@@ -62,8 +62,8 @@ class Snapshots(Protocol):
         ones are included. Raises ``ReadUnavailable``."""
         ...
 
-    async def present(self, repository: RepoId) -> Register:
-        """A linearizable read. Raises ``ReadRefused``."""
+    async def present(self, repository: RepoId, *, local: bool = False) -> Register:
+        """A linearizable read, or with ``local`` this node's copy. Raises ``ReadRefused``."""
         ...
 
     async def proof(self, register: Register) -> Snapshot:

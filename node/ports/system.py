@@ -1,8 +1,9 @@
 """What a node gets from outside: time, randomness, and signatures."""
 
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from node.protocol.ids import NodeId, TxnId
+from node.protocol.staleness import Instant
 
 
 class Clock(Protocol):
@@ -15,6 +16,25 @@ class Clock(Protocol):
     def wall_ms(self) -> int:
         """Milliseconds since 1970. For people; no safety rule uses it."""
         ...
+
+    def instant(self) -> Instant:
+        """For ages that must stay right while the machine is suspended (B2)."""
+        ...
+
+
+class Stamp(NamedTuple):
+    """A majority confirmed this version at this time."""
+
+    version: int
+    wall_s: float
+
+
+class StampFile(Protocol):
+    """Keeps one stamp across restarts. It may lose it, and never fails."""
+
+    async def load(self) -> Stamp | None: ...
+
+    async def save(self, stamp: Stamp) -> None: ...
 
 
 class Entropy(Protocol):

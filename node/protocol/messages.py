@@ -363,6 +363,8 @@ class Pong:
     """Of the answering node's program. Empty: it is older than webhooks."""
     free_bytes: int | None = None
     """On the answering node's disk, at its last check. For people."""
+    behind_s: float | Unset = UNSET
+    """How old the answering node's copies may be. Only in a cluster with several regions; for people."""
     host_keys: tuple[str, ...] = ()
     """The fingerprints of its SSH host keys (S8)."""
     http_fallback: bool = False

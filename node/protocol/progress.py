@@ -24,5 +24,7 @@ class Progress:
     """Repositories with too few live voters, counted by the first of them, and those that this node has yet to restore."""
     without_quorum: int = 0
     """Repositories that it votes on, and whose quorum it cannot reach."""
+    read_replicas: int = 0
+    """Existing repositories that it keeps without a vote."""
     problem: str = ""
     """Why a move has failed, until it succeeds or is no longer wanted."""

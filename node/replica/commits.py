@@ -15,6 +15,7 @@ from node.protocol.effects import (
 from node.protocol.ids import NodeId, Position, RepoId
 from node.protocol.messages import Commit, HistoryEntry
 from node.protocol.outcome import OutcomeKind
+from node.protocol.quorum import VoterSet
 from node.replica.applier import Applier
 from node.replica.context import Context
 from node.replica.waiting_clients import WaitingClients
@@ -52,7 +53,9 @@ class Commits:
             if certificate.ballot.node == me:
                 context.faults.hit(FaultPoint.BEFORE_COMMIT_SENT)
                 if change.repository == REGISTER.key:
-                    self._tell_followers(certificate, effect.register.voters.nodes)
+                    self._tell(context.peers.others, certificate, effect.register.voters)
+                elif read_replicas := context.catalog.read_replicas(change.repository):
+                    self._tell(context.peers.others.intersection(read_replicas), certificate, effect.register.voters)
         if effect.snapshot or change.kind is not ChangeKind.UPDATE:
             self._tell_files(effect)
             if effect.snapshot or change.kind in (ChangeKind.CREATE, ChangeKind.DELETE, ChangeKind.HANDOVER):
@@ -93,11 +96,11 @@ class Commits:
                 if handover and not certificate.flaw(handover.old, self._context.signer.verify_history):
                     await self.check_history(certificate)
 
-    def _tell_followers(self, certificate: Certificate, voters: tuple[NodeId, ...]) -> None:
-        """Every node enforces access rights, so a lockout must not wait for the next heartbeat."""
+    def _tell(self, followers: frozenset[NodeId], certificate: Certificate, voters: VoterSet) -> None:
+        """Nodes without a vote need not wait for the next heartbeat. Every node follows the access rights."""
         peers = self._context.peers
-        for node in sorted(peers.others.difference(voters, peers.silent)):
-            peers.outbox.tell(node, Commit(REGISTER.key, certificate.voters, certificate.position, certificate))
+        for node in sorted(followers.difference(voters.nodes, peers.silent)):
+            peers.outbox.tell(node, Commit(self._host.repository, certificate.voters, certificate.position, certificate))
 
     def _tell_files(self, effect: Apply) -> None:
         before, after = self._applier.register.files, effect.register.files

@@ -53,6 +53,10 @@ class Context:
     skipped: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when a snapshot has skipped history, for ``maintenance/backfill.py``."""
 
+    def keeps_read_replica(self, repository: RepoId) -> bool:
+        """Whether this node should have a copy without a vote."""
+        return self.config.me in self.catalog.read_replicas(repository)
+
     def quorum_rule(self, repository: RepoId) -> str:
         """Access rights need only a majority, so that one dead node keeps no token alive."""
         return "majority" if repository == REGISTER.key else self.config.quorum

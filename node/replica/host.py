@@ -65,6 +65,7 @@ from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.protocol.replica import Replica, machines
 from node.protocol.set_aside import Cause, SetAside
+from node.protocol.staleness import Confirmation
 from node.replica.applier import Applier
 from node.replica.catch_up import CatchingUp
 from node.replica.commits import Commits
@@ -95,6 +96,8 @@ class ReplicaHost:
         self.repository = repository
         self.readers = 0
         """Reads under way, which wait for this object."""
+        self.confirmation = Confirmation()
+        """For bounded reads."""
         self._context = context
         config = context.config
         self.voter, self.coordinator = machines(

@@ -4,6 +4,8 @@ The question is sent after the read's request arrived (``peers/majority.py`` ask
 the highest accepted record has a change, the read waits for its commit. Meanwhile it asks again, because the change may end as
 "no change"; a later question is as good. The voters settle a lasting doubt themselves (R1).
 
+Bounded: what this node has applied, if a linearizable read has confirmed its copy recently enough (``protocol/staleness.py``).
+
 Local: what this node has applied, at once. If the reader names a version that it has already seen, either kind of read waits
 for it, for a limited time. It does not wait for a version that a majority does not know: every majority knows all acknowledged
 ones.
@@ -32,11 +34,15 @@ is an eighth of that time. So one read asks about 13 times in 5 seconds, and 35 
 BUDGET_PAUSE_S = 2.0
 """The pause while the retry budget is spent."""
 
+CATCH_UP_S = 60.0
+"""How long a read replica may download what a read needs. Forwarding the read would send the same bytes over the same link."""
+
 
 class Reader:
     """Answers reads for one node."""
 
     def __init__(self, context: Context) -> None:
+        self._keeps_read_replica = context.keeps_read_replica
         self._majority = context.majority
         self._peers = context.peers
         self._nodes = context.nodes
@@ -57,6 +63,17 @@ class Reader:
             return await _Linearizable(self, replica, at_least).read()
         finally:
             replica.readers -= 1
+
+    async def confirm(self, replica: ReplicaHost, at_least: int = 0) -> Register:
+        """``linearizable``, for a bounded read: later ones may rely on its answer."""
+        asked_at = self._clock.instant()
+        register = await self.linearizable(replica, at_least)
+        replica.confirmation.renew(asked_at)
+        return register
+
+    def age_s(self, replica: ReplicaHost, max_age_s: float) -> float | None:
+        """How old the applied value is at most; ``None`` if it may be older than ``max_age_s``."""
+        return replica.confirmation.within(max_age_s, self._clock.instant())
 
     async def local(self, replica: ReplicaHost, at_least: int = 0) -> Register:
         """The applied value. Peers are asked only if it is older than ``at_least``.
@@ -91,6 +108,7 @@ class _Read:
         self._at_least = at_least
         self._began_at = reader._clock.now()
         self._pause_s = PAUSE_S
+        self._timeout_s = reader._timeout_s
 
     @property
     def _waited_s(self) -> float:
@@ -98,7 +116,7 @@ class _Read:
 
     @property
     def _left_s(self) -> float:
-        return max(0.0, self._reader._timeout_s - self._waited_s)
+        return max(0.0, self._timeout_s - self._waited_s)
 
     async def _applied(self, version: int, *, ask_again: bool) -> bool:
         """Wait for ``version`` until the read's time is over, or until another question is due."""
@@ -158,6 +176,9 @@ class _Linearizable(_Read):
             if replica.applied >= max(wall.applied, self._at_least) and wall.holds(asked, replica.applied_register.voters):
                 return replica.applied_register
             self._prefetch(wall, answers)
+            if not replica.votes and reader._keeps_read_replica(replica.repository):
+                behind = replica.applied < wall.applied - wall.doubtful
+                self._timeout_s = max(reader._timeout_s, CATCH_UP_S * behind)
             if wall.doubtful and self._waited_s > reader._doubt_s:
                 replica.settle(wall.applied - 1)
             if await self._applied(wall.applied, ask_again=wall.doubtful):

@@ -19,7 +19,7 @@ PAUSE_S_MIN = 0.01
 
 @dataclass(slots=True)
 class Incoming:
-    """A repository that this node is copying in order to vote on it."""
+    """A repository that this node is copying in order to vote on it, or as a read replica."""
 
     register: Callable[[], Register]
     holders: tuple[NodeId, ...]
@@ -36,9 +36,12 @@ class Transfers:
         self.unfilled = BoundedDict[RepoId, None](REMEMBERED_MAX)
         """Repositories whose skipped history no node gave at the last try."""
         self.progress = Progress()
+        self.followed_regions: frozenset[str] = frozenset()
+        """The homes of this node's read replicas."""
         self.changed = asyncio.Event()
         """Set when ``progress`` may be outdated."""
         self.clients_wait: Callable[[], bool] = lambda: False
+        self.behind_s: Callable[[], float] = lambda: 0.0
         self.handovers = self.received_bytes = 0
         """Since the start."""
         self._bytes_per_s = bytes_per_s

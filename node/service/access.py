@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from itertools import islice
+from math import isinf
 
 import structlog
 
@@ -29,6 +30,7 @@ from node.common.tasks import Tasks
 from node.maintenance.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, NodeError, ReadUnavailable
 from node.ports.routing import current
+from node.ports.system import StampFile
 from node.protocol.ids import Oid, RefName, RepoId
 from node.protocol.names import RepositoryName
 from node.protocol.quorum import VoterSet
@@ -37,6 +39,7 @@ from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.reads import Reader, refuse_if_set_aside
 from node.replica.registry import Registry
+from node.service.access_age import LONG_S, AccessAge
 from node.service.issuers import Issuers
 
 ASK_S = 1.0
@@ -63,7 +66,7 @@ log = structlog.get_logger()
 class Access:
     """The decisions of one node. With ``access = "open"`` every request is allowed."""
 
-    def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair) -> None:
+    def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair, stamp: StampFile | None = None) -> None:
         self.snapshot = Snapshot()
         self.stored = self.snapshot
         """Also has the rights that an open cluster ignores: they move with a repository's name."""
@@ -83,7 +86,7 @@ class Access:
         """The incarnation in which the records were read, and their version."""
         self._unread: frozenset[RefName] = frozenset()
         self._started_at = context.clock.now()
-        self._known_at = float("-inf")
+        self._age = AccessAge(context, stamp)
         self._asked_at = float("-inf")
         self._asking, self._taking = asyncio.Lock(), asyncio.Lock()
         self._next: asyncio.Task[bool] | None = None
@@ -180,7 +183,7 @@ class Access:
     @property
     def known(self) -> bool:
         """Whether the records are new enough to decide by."""
-        return self.open or self._context.clock.now() - self._known_at <= self._context.config.access_max_age_s
+        return self.open or self._age.acceptable
 
     @property
     def voters(self) -> VoterSet | None:
@@ -191,7 +194,7 @@ class Access:
     @property
     def age_s(self) -> float:
         """The time since a majority confirmed the records; since the start, if none has."""
-        return self._context.clock.now() - max(self._known_at, self._started_at)
+        return self._context.clock.now() - (self._started_at if isinf(self._age.confirmed_at) else self._age.confirmed_at)
 
     @property
     def problem(self) -> str:
@@ -224,10 +227,12 @@ class Access:
     async def run(self) -> None:
         """Follow the register until cancelled."""
         clock = self._context.clock
+        await self._resume()
         while True:
-            pause_s = FOLLOW_SHARE * self._context.config.access_max_age_s / (1 if await self.ask() else 4)
+            confirmed = await self.ask()
+            pause_s = FOLLOW_SHARE * min(self._context.config.access_max_age_s, LONG_S) / (1 if confirmed else 4)
             tried_at = clock.now()
-            while (left_s := max(tried_at, self._known_at) + pause_s - clock.now()) > 0:
+            while (left_s := max(tried_at, self._age.confirmed_at) + pause_s - clock.now()) > 0:
                 try:
                     replica = await self._registry.get(REGISTER.key)
                     refuse_if_set_aside(replica)  # one that is does not wait
@@ -237,6 +242,16 @@ class Access:
                     if not self.open and self._is_new("followed"):
                         log.info("access rights not followed", reason=str(error))
                     await asyncio.sleep(min(left_s, 10 * PAUSE_S))
+
+    async def _resume(self) -> None:
+        """A node that restarts while it is cut off continues with the records that it has."""
+        with suppress(NodeError):
+            if stamp := await self._age.stored():
+                while self._context.fence.refusal:  # noqa: ASYNC110 - once in a process
+                    await asyncio.sleep(PAUSE_S)
+                await self._take(await self._reader.local(await self._registry.get(REGISTER.key)))
+                if self._version >= stamp.version:
+                    self._age.resume(stamp)
 
     async def ask(self) -> bool:
         """Have the records of now, or of later. False if that fails."""
@@ -274,15 +289,15 @@ class Access:
             try:
                 await self._read_repair.back(REGISTER.key)
                 replica = await self._registry.get(REGISTER.key)
-                asked_at = clock.now()
+                asked_at = clock.instant()
                 await self._take(await self._reader.linearizable(replica))
             except NodeError as error:
                 self._failure = str(error)
                 if self._is_new("known"):
                     log.info("access rights not known", reason=str(error))
                 return False
-            self._known_at = asked_at
             self._told.clear()
+            await self._age.renew(asked_at, self._version)
             return True
 
     def _is_new(self, trouble: str) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from node.access.log import RecordChange, blobs_of, changes_of, updates_of
 from node.access.records import REGISTER
 from node.ports.errors import RepositoryAbsent
-from node.ports.service import AccessLogPage, Consistency
+from node.ports.service import AccessLogPage, ReadConsistency
 from node.protocol.change import Change
 from node.protocol.ids import Oid
 from node.replica.context import Context
@@ -25,7 +25,7 @@ class AccessLogReader:
         self._registry = registry
         self._reads = reads
 
-    async def page(self, since: int, limit: int, consistency: Consistency, at_least: int = 0) -> AccessLogPage:
+    async def page(self, since: int, limit: int, consistency: ReadConsistency, at_least: int = 0) -> AccessLogPage:
         """See ``ports.Service``."""
         try:
             register = await self._reads.read(REGISTER, consistency, at_least)

@@ -66,7 +66,7 @@ class Directory:
         own = [(REGISTER.key, REGISTER.key)] if after < REGISTER.key else []
         return sorted(self._catalog.names(after, limit) + own)[:limit]
 
-    async def where(self, name: RepositoryName) -> tuple[Location, Sequence[NodeId]]:
+    async def where(self, name: RepositoryName) -> tuple[Location, Sequence[NodeId], Sequence[NodeId]]:
         """See ``ports.Service``. Without a majority, one voter's word will do: that is when operators ask."""
         catalog, locator = self._catalog, self._context.locator
         await catalog.confirm(name)
@@ -78,7 +78,7 @@ class Directory:
         if not found.exists:
             raise RepositoryAbsent("the repository does not exist")
         target = catalog.wanted(name.key) if catalog.complete else found.voters.nodes
-        return replace(found, name=catalog.lists.name_of(name.key, found.name)), sorted(target)
+        return replace(found, name=catalog.lists.name_of(name.key, found.name)), sorted(target), catalog.read_replicas(name.key)
 
     async def latest(self) -> AsyncGenerator[Changed, None]:
         """See ``ports.Contents``. Merges the journals of all live nodes."""

@@ -54,6 +54,7 @@ class NodeService:
         nodes, me = self._nodes, self._config.me
         free = {node: pong.free_bytes for node, pong in pongs.items()} | {me: self._disk.free_bytes}
         told = {node: pong.progress for node, pong in pongs.items()} | {me: self._context.transfers.progress}
+        behind = {node: pong.behind_s or 0.0 for node, pong in pongs.items()} | {me: self._context.transfers.behind_s()}
         progress = {node: each for node, each in told.items() if each and each.version}
         reports = tuple(
             NodeReport(
@@ -66,6 +67,8 @@ class NodeService:
                 progress[node].outgoing if node in progress else None,
                 (self._context.fence.refusal if node == me else self._keeper.obstacle(node, pongs))
                 or (progress[node].problem if node in progress else ""),
+                progress[node].read_replicas if node in progress else None,
+                behind.get(node),
             )
             for node in nodes.members
         )

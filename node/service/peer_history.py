@@ -9,6 +9,7 @@ import structlog
 from node.access.records import REGISTER
 from node.common.bounded_dict import BoundedDict
 from node.ports.errors import HistorySkipped, NodeError
+from node.ports.journal import Held
 from node.protocol.change import PackRef
 from node.protocol.ids import ORIGIN, NodeId, RepoId
 from node.protocol.messages import (
@@ -56,14 +57,20 @@ class PeerHistory:
         return replica.status()
 
     async def summaries(self, sender: NodeId, since: int) -> SummaryPage:
-        """Of the repositories that the sender votes on, and of ``gitquorum/access``, which every node follows."""
+        """Of the repositories that the sender should have. Every node follows ``gitquorum/access``."""
         self._registry.check()
         journal = self._context.journal
         sequence, page = await journal.changed(since, SUMMARY_PAGE)
         if self._context.nodes.listed:
-            page = [each for each in page if each.repository == REGISTER.key or (each.voters and sender in each.voters.nodes)]
+            page = [each for each in page if self._follows(sender, each)]
         summaries = tuple(Summary(each.repository, each.position) for each in page if each.position.version)
         return SummaryPage(journal.identity.journal, sequence, summaries)
+
+    def _follows(self, node: NodeId, held: Held) -> bool:
+        if held.repository == REGISTER.key or (held.voters and node in held.voters.nodes):
+            return True
+        voting = held.voters is not None and self._context.config.me in held.voters.nodes
+        return voting and node in self._context.catalog.read_replicas(held.repository)
 
     async def history(self, question: History) -> HistoryPage:
         repository = question.repository

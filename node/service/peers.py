@@ -51,6 +51,7 @@ from node.protocol.messages import (
 )
 from node.protocol.register import Register
 from node.protocol.repack import size_of
+from node.protocol.unset import UNSET
 from node.replica.context import Context
 from node.replica.distribute import Distributor
 from node.replica.records import Records
@@ -80,6 +81,7 @@ class PeerService:
         membership: Membership,
         anti_entropy: AntiEntropy,
         hooks: Sender,
+        copies: IncomingCopies,
         tasks: Tasks,
         host_keys: HostKeys | None,
     ) -> None:
@@ -95,7 +97,7 @@ class PeerService:
         self._records = records
         self._directory = Directory(context, registry)
         self._history = PeerHistory(context, registry)
-        self._copies = IncomingCopies(context, registry, hooks.copy_marks, tasks)
+        self._copies = copies
         self._delegated = DelegatedWrites(context, registry, disk, tasks)
         self._distributor = distributor
         self._relays = relays
@@ -223,6 +225,7 @@ class PeerService:
             version=VERSION,
             http_fallback=self._peers.router.has_fallback,
             free_bytes=self._disk.free_bytes,
+            behind_s=self._context.transfers.behind_s() if len(self._context.nodes.regions) > 1 else UNSET,
             host_keys=self._host_keys.fingerprints if self._host_keys else (),
         )
 

@@ -8,11 +8,12 @@ from dataclasses import replace
 from node.access.lists import Resolved
 from node.maintenance.read_repair import ReadRepair
 from node.ports.errors import NodeError, ReadRefused, ReadUnavailable, RepositoryAbsent
-from node.ports.service import Consistency
+from node.ports.service import Bounded, Consistency, ReadConsistency
 from node.protocol.ids import ORIGIN
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
 from node.replica.context import Context
+from node.replica.host import ReplicaHost
 from node.replica.reads import Reader
 from node.replica.registry import Registry
 from node.service.concurrency_limiter import ConcurrencyLimiter
@@ -22,6 +23,7 @@ class Reads:
     """Serves one node's reads."""
 
     def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair) -> None:
+        self._context = context
         self._registry = registry
         self._catalog = context.catalog
         self._locator = context.locator
@@ -36,16 +38,18 @@ class Reads:
             wait_s=config.turn_wait_s,
         )
 
-    async def read(self, name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = "") -> Register:
+    async def read(
+        self, name: RepositoryName, consistency: ReadConsistency, at_least: int = 0, *, client: str = ""
+    ) -> Register:
         """See ``ports.Service``."""
         return await self._confirmed(name, consistency, lambda: self._read(name, consistency, at_least, client), at_least)
 
-    async def look(self, name: RepositoryName, consistency: Consistency, *, client: str = "") -> Register:
+    async def look(self, name: RepositoryName, consistency: ReadConsistency, *, client: str = "") -> Register:
         """See ``ports.Service``."""
         return await self._confirmed(name, consistency, lambda: self._look(name, consistency, client))
 
     async def _confirmed(
-        self, name: RepositoryName, consistency: Consistency, read: Callable[[], Awaitable[Register]], at_least: int = 0
+        self, name: RepositoryName, consistency: ReadConsistency, read: Callable[[], Awaitable[Register]], at_least: int = 0
     ) -> Register:
         """N5: a client's name must still lead to this repository. A read by id also reaches the trash."""
         if not isinstance(name, Resolved):
@@ -57,7 +61,7 @@ class Reads:
         try:
             register = await self._patiently(name, read)
         except RepositoryAbsent:
-            if consistency is Consistency.LINEARIZABLE:  # a later repository may have its name
+            if consistency is not Consistency.LOCAL:  # a later repository may have its name
                 await self._catalog.refresh()
                 await self._confirm(name)
             raise
@@ -88,12 +92,14 @@ class Reads:
                 raise
         return await read()
 
-    async def _read(self, name: RepositoryName, consistency: Consistency, at_least: int, client: str) -> Register:
+    async def _read(self, name: RepositoryName, consistency: ReadConsistency, at_least: int, client: str) -> Register:
         replica = await self._registry.get(name.key)
         try:
-            if consistency is Consistency.LOCAL and replica.applied >= at_least:
+            if replica.applied >= at_least and self._needs_no_question(replica, consistency):
                 return _existing(name, await self._reader.local(replica))
             read = self._reader.linearizable if consistency is Consistency.LINEARIZABLE else self._reader.local
+            if isinstance(consistency, Bounded):
+                read, consistency.age_s = self._reader.confirm, 0.0
             async with self.limiter.turn(name.key, client):
                 replica = await self._registry.get(name.key)  # again: it may have been closed meanwhile
                 return _existing(name, await read(replica, at_least))
@@ -101,10 +107,16 @@ class Reads:
             error.position = replica.applied_register.position
             raise
 
-    async def _look(self, name: RepositoryName, consistency: Consistency, client: str) -> Register:
+    def _needs_no_question(self, replica: ReplicaHost, consistency: ReadConsistency) -> bool:
+        if isinstance(consistency, Bounded) and (age_s := self._reader.age_s(replica, consistency.max_age_s)) is not None:
+            consistency.age_s = age_s
+            return True
+        return consistency is Consistency.LOCAL
+
+    async def _look(self, name: RepositoryName, consistency: ReadConsistency, client: str) -> Register:
         replica = await self._registry.get(name.key)
-        linearizable = consistency is Consistency.LINEARIZABLE
-        if not replica.votes:
+        linearizable = not self._needs_no_question(replica, consistency)
+        if not (replica.votes or (replica.has_copy and self._context.keeps_read_replica(name.key))):
             at = await self._locator.find(name.key, fresh=linearizable)
             return _existing(name, Register(name.key, at.voters, at.position, at.exists, at.name, at.head))
         try:

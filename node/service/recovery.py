@@ -57,7 +57,10 @@ class RecoveryService:
         context, catalog = self._context, self._catalog
         if not catalog.complete or name.key == REGISTER.key:
             raise RecoveryRefused(f"every node stores {name}: start the lost nodes with empty disks, and use gitquorum rejoin")
-        await catalog.refresh()
+        try:
+            await catalog.refresh()
+        except ReadUnavailable as error:
+            raise ReadUnavailable(f"{REGISTER}: {error}; if the home region is lost, use --all") from error
         listing = catalog.get(old_id := catalog.id_of(name.key))
         if listing is None or listing.state in ("abandoned", "recovering"):
             raise RepositoryAbsent(f"repository {name} does not exist")

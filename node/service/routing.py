@@ -1,6 +1,7 @@
-"""``ports.Routing``: decides whether this node serves a request, and otherwise which voters to forward it to."""
+"""``ports.Routing``: decides whether this node serves a request, and otherwise which nodes to forward it to."""
 
 import asyncio
+import math
 from collections.abc import AsyncGenerator
 from hashlib import sha256
 
@@ -36,8 +37,8 @@ class NodeRouting:
         self._disk = disk
         self._used = BoundedDict[str, None](USED_MAX)
 
-    async def pin(self, repository: RepoId) -> bool:
-        serves = not self._context.catalog.enabled or await self._serves(repository)
+    async def pin(self, repository: RepoId, *, read: bool = False) -> bool:
+        serves = not self._context.catalog.enabled or await self._serves(repository, read)
         if serves:
             self._locator.pins[repository] += 1
         return serves
@@ -48,7 +49,7 @@ class NodeRouting:
         if not pins[repository]:
             del pins[repository]
 
-    async def _serves(self, repository: RepoId) -> bool:
+    async def _serves(self, repository: RepoId, read: bool) -> bool:
         """Also true where no other node would know better: the handler then refuses the request."""
         context, request = self._context, current()
         forwarded, listing = request is not None and request.via is not None, context.catalog.get(repository)
@@ -65,6 +66,8 @@ class NodeRouting:
             replica = await self._registry.get(repository)
         except NodeError:
             return not forwarded
+        if read and not replica.votes and context.keeps_read_replica(repository):
+            return replica.has_copy and not replica.aside and repository not in context.transfers.incoming
         return replica.votes and not (forwarded and (replica.aside or self._overloaded(repository)))
 
     def _overloaded(self, repository: RepoId) -> bool:
@@ -77,7 +80,10 @@ class NodeRouting:
     async def voters(self, repository: RepoId, *, write: bool) -> AsyncGenerator[NodeId, None]:
         """All nodes send a repository's writes to the same voter, which then need not compete for ownership."""
         locator, tried = self._locator, set[NodeId]()
-        if repository in locator.known and (first := self._in_order(repository, write)[:1]):
+        for node in () if write else self._nearby_read_replicas(repository)[:TRIES]:
+            tried.add(node)
+            yield node
+        if repository in locator.known and (first := self._in_order(repository, write)[:1]) and first[0] not in tried:
             tried.update(first)
             yield first[0]
         for _ in range(2):  # the second round follows a handover that came between
@@ -89,8 +95,25 @@ class NodeRouting:
     def _in_order(self, repository: RepoId, write: bool) -> list[NodeId]:
         context, voters = self._context, self._locator.known.get(repository)
         live = (context.peers.others - context.peers.silent).intersection(voters.nodes if voters else ())
-        ranked, records = self._locator.ranked(repository, live), context.nodes.records
-        return ranked if write else sorted(ranked, key=lambda node: records[node].zone != records[context.config.me].zone)
+        ranked = self._locator.ranked(repository, live)
+        return ranked if write else sorted(ranked, key=self._distance)
+
+    def _nearby_read_replicas(self, repository: RepoId) -> list[NodeId]:
+        """Those that are nearer than the repository's home, the nearest first."""
+        catalog, peers = self._context.catalog, self._context.peers
+        live = peers.others - peers.silent
+        if not (replicas := live.intersection(catalog.read_replicas(repository))):
+            return []
+        home = min(map(self._distance, live.intersection(catalog.wanted(repository))), default=(math.inf, True))
+        ranked = self._locator.ranked(repository, replicas)
+        return sorted((node for node in ranked if self._distance(node) < home), key=self._distance)
+
+    def _distance(self, node: NodeId) -> tuple[float, bool]:
+        """Within a region only the zone counts: round trips there differ by chance, and one node's caches should be used."""
+        nodes = self._context.nodes
+        if nodes.region_of(node) != nodes.region:
+            return self._context.peers.heartbeats.round_trip_s(node), True
+        return 0.0, nodes.records[node].zone != nodes.records[self._context.config.me].zone
 
     async def silence(self, node: NodeId, seconds: float) -> None:
         peers, clock = self._context.peers, self._context.clock

@@ -89,14 +89,16 @@ class NodeSnapshots:
         except TransportError as error:
             raise ReadUnavailable(f"{node} does not list its repositories: {error}") from error
 
-    async def present(self, repository: RepoId) -> Register:
-        return await self._reads.read(RepositoryName.parse(repository), Consistency.LINEARIZABLE)
+    async def present(self, repository: RepoId, *, local: bool = False) -> Register:
+        return await self._reads.read(
+            RepositoryName.parse(repository), Consistency.LOCAL if local else Consistency.LINEARIZABLE
+        )
 
     async def proof(self, register: Register) -> Snapshot:
         """This node may have learned the change without its certificate (V2). The node that decided it has one."""
         register = await self._with_value(register)
         repository, version = register.repository, register.position.version
-        for node in sorted(register.voters.nodes, key=lambda node: node != self._context.config.me):
+        for node in (self._context.config.me, *register.voters.others(self._context.config.me)):
             with suppress(TransportError):
                 for entry in await self._entries(node, repository, version):
                     if entry.certificate is not None and entry.change.position == register.position:

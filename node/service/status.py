@@ -5,6 +5,7 @@ from node.common.tasks import Supervisor
 from node.crypto.host_keys import HostKeys
 from node.crypto.tls import ServerCertificate
 from node.maintenance.backfill import Backfill
+from node.maintenance.lag_detector import LagDetector
 from node.maintenance.lfs_reconciler import LfsReconciler
 from node.maintenance.scrub import Scrub
 from node.membership.membership import Membership
@@ -34,6 +35,7 @@ class NodeStatus:
         reconciler: LfsReconciler,
         bucket: Bucket | None,
         backfill: Backfill,
+        lag_detector: LagDetector,
     ) -> None:
         """``hook_key`` is a fingerprint."""
         self.started = False
@@ -44,6 +46,7 @@ class NodeStatus:
         self._reconciler = reconciler
         self._bucket = bucket
         self._backfill = backfill
+        self._lag_detector = lag_detector
         self._context = context
         self._membership = membership
         self._disk = disk
@@ -64,6 +67,12 @@ class NodeStatus:
     def passes_probe(self, role: str) -> bool:
         """For /readyz. Whoever replaces disks in turn waits for it, so it also needs every repository to be restored."""
         return self.takes(role) and not self._context.fence.restoring
+
+    @property
+    def behind_s(self) -> float:
+        """How old what this node shows may be; 0 while it keeps up with its peers."""
+        behind_s = self._lag_detector.stale_s(self._context.transfers.followed_regions) if self.ready("read") else 0
+        return round(behind_s, 3) if behind_s >= self._context.config.suspect_after_s else 0
 
     @property
     def _in_reach(self) -> int:
@@ -125,6 +134,9 @@ class NodeStatus:
             lfs_store=config.lfs_store or "",
             lfs_store_problem=self._bucket.problem if self._bucket else "",
             on_fallback=peers.on_fallback,
+            region=context.nodes.region if len(context.nodes.regions) > 1 else "",
+            read_replicas=progress.read_replicas,
+            behind_s=self.behind_s,
         )
 
     def _problem(self, write_ready: bool) -> str:

@@ -151,6 +151,7 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
     ),
     "Placement": (
         gauge("under_replicated", "Repositories with too few live copies. Each is counted by one node, so add them up."),
+        gauge("read_replicas", "Repositories that this node keeps without a vote. `behind_seconds` has their lag."),
         gauge("moves_pending", "Copies that are still to be made. Each is counted by one node, so add them up."),
         counter("handovers_total", "Changes of a repository's voters that this node has made."),
         counter("moved_bytes_total", "Large packs and files that this node has received for repositories that move to it."),

@@ -13,7 +13,6 @@ from node.common.counts import Histogram, Load
 from node.crypto.tls import ServerCertificate
 from node.hooks.sender import Sender
 from node.maintenance.backfill import Backfill
-from node.maintenance.lag_detector import LagDetector
 from node.maintenance.lfs_reconciler import LfsReconciler
 from node.maintenance.scrub import Scrub
 from node.maintenance.usage import Usage
@@ -39,7 +38,6 @@ class Readings:
     status: NodeStatus
     membership: Membership
     registry: Registry
-    lag_detector: LagDetector
     access: Access
     service: ClientService
     disk: Disk
@@ -80,7 +78,7 @@ class Readings:
         )
         levels = self.context.journal.levels.current
         yield from each("level", {"supported": levels.supported, "prepared": levels.prepared, "active": levels.active})
-        yield Reading("behind_seconds", self._behind_s() if ready else 0)
+        yield Reading("behind_seconds", self.status.behind_s)
         yield Reading("doubt_seconds", self.registry.doubt_s)
         yield Reading("clock_seconds", time.time())
         yield Reading("clock_skew_seconds", clock_skew_s(self.context.peers, self.context.clock))
@@ -88,14 +86,6 @@ class Readings:
             yield Reading("access_age_seconds", self.access.age_s)
         if self.certificate is not None:
             yield Reading("certificate_end_timestamp_seconds", self.certificate.ends_at.timestamp())
-
-    def _behind_s(self) -> float:
-        """A node that is cut off knows of nothing that it lacks. So the time without a majority counts too."""
-        config = self.context.config
-        behind_s = max(
-            self.lag_detector.behind_s, self.context.peers.heartbeats.unheard_s(len(self.context.nodes.members) // 2)
-        )
-        return behind_s if behind_s >= config.suspect_after_s else 0
 
     def _peers(self) -> Iterator[Reading]:
         counts, peers = self.context.report, self.context.peers
@@ -137,6 +127,7 @@ class Readings:
     def _moves(self) -> Iterator[Reading]:
         transfers = self.context.transfers
         yield Reading("under_replicated", transfers.progress.under_replicated)
+        yield Reading("read_replicas", transfers.progress.read_replicas)
         yield Reading("moves_pending", sum(transfers.progress.incoming.values()))
         yield Reading("handovers_total", transfers.handovers)
         yield Reading("moved_bytes_total", transfers.received_bytes)

@@ -42,6 +42,7 @@ from node.protocol.names import RepositoryName
 from node.protocol.pointers import file_named_by
 from node.protocol.refs import RefTable
 from node.protocol.register import Register
+from node.protocol.staleness import Instant
 from tests.fakes.files import MemoryFiles
 
 LATENCY_S = 0.001
@@ -71,6 +72,9 @@ class LoopClock:
 
     def wall_ms(self) -> int:
         return 1_700_000_000_000 + int(self.now() * 1000) + self.ahead_ms
+
+    def instant(self) -> Instant:
+        return Instant(self.now(), self.wall_ms() / 1000)
 
 
 class SeededEntropy:

@@ -239,7 +239,7 @@ class FakeService:
 
     async def where(self, name):
         of = await self.read(name, Consistency.LINEARIZABLE)
-        return Location(of.repository, of.voters, of.position, True, of.name, of.head, 0), of.voters.nodes
+        return Location(of.repository, of.voters, of.position, True, of.name, of.head, 0), of.voters.nodes, ()
 
     async def repositories(self, after: str, limit: int, wanted=bool) -> Sequence[Register]:
         self._called("repositories")

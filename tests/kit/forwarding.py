@@ -60,7 +60,7 @@ class ForwardingSite(Site):
 
     async def places(self, name):
         """(the node without a copy, the voters in the order in which it tries them)"""
-        location, _ = await self.service.where(await self.service.access.resolve(RepositoryName.parse(name), OPERATOR))
+        location, *_ = await self.service.where(await self.service.access.resolve(RepositoryName.parse(name), OPERATOR))
         (outsider,) = set(NODES) - set(location.voters.nodes)
         return outsider, self.service.routing._locator.ranked(location.repository, location.voters.nodes)
 

@@ -69,6 +69,7 @@ from node.protocol.outcome import OutcomeKind
 from node.protocol.register import Register
 from node.protocol.replica import Replica, machines
 from tests.scenarios.backfill import Backfill
+from tests.scenarios.bounded import BoundedReader
 from tests.scenarios.conditions import Fault, Occasion
 from tests.scenarios.disk import SNAPSHOT, Disk, Pending, new_epoch
 from tests.scenarios.envelope import Envelope, Message
@@ -159,7 +160,7 @@ class Node:
         self.deleted_at_version = 0
         """The version of a later deletion in the history that is being learned. Packs of earlier versions are not needed."""
         self.learner, self.reader = Learner(self), Reader(self)
-        self.backfill, self.mover = Backfill(self), Mover(self)
+        self.backfill, self.mover, self.bounded = Backfill(self), Mover(self), BoundedReader(self)
         self.backfill.wake()
         self.feed(Tick())
 

@@ -54,6 +54,7 @@ class Occasion(Enum):
     HISTORY_MISSING = "peer asked for skipped history"
     FILLED = "skipped version filled in"
     FALSE_HISTORY = "false skipped history refused"
+    BOUNDED = "bounded read served without a question"
     HANDED_OVER = "handover committed"
     HANDOVER_FOUND = "handover finished by another node"
     HANDOVER_SKIPPED = "snapshot brings other voters"

@@ -21,6 +21,7 @@
 * Labels only rise, and no request is committed that was judged by an older list than the label before it (N5).
 * Reads: a served version is committed, and at least every version that was acknowledged or read before the read began.
   Versions are totally ordered and every change is one version, so this is linearizability of the whole history.
+* A bounded read is no older than it says, and says no more than its bound (B1 to B5).
 
 A disk that a fault destroyed counts as holding its former content: the guarantees say "a minority may be in amnesia".
 """
@@ -45,6 +46,10 @@ if TYPE_CHECKING:
     from tests.scenarios.world import World
 
 
+SLOWEST_CLOCK = 0.8
+"""A clock that drifts understates an age by its rate."""
+
+
 class Broken(AssertionError):
     """A law that must always hold is broken."""
 
@@ -66,6 +71,7 @@ class Laws:
         self._destroyed: dict[NodeId, tuple[int, set[Digest]]] = {}
         """The content of disks that a fault destroyed: the committed version, and accepted changes."""
         self.acknowledged: dict[int, Position] = {}
+        self._acknowledged_at: dict[int, float] = {}
         self.told: dict[TxnId, list[Outcome]] = {}
         self.told_at: dict[TxnId, float] = {}
         """The time of the first answer to each request."""
@@ -242,6 +248,7 @@ class Laws:
         if holders < outcome.quorum or outcome.quorum < self.truth.in_force[position.version - 1].majority:
             raise Broken(f"{submitted} is answered committed, and on {holders} disks")
         self.acknowledged[position.version] = position
+        self._acknowledged_at.setdefault(position.version, self._world.now)
         self.seen = max(self.seen, position.version)
 
     def kept(self, node: NodeId, disk: Disk) -> None:
@@ -266,6 +273,15 @@ class Laws:
             raise Broken(f"{node} serves {position}, which is not committed")
         self.seen = max(self.seen, version)
         self.reads += 1
+
+    def served_within(self, node: NodeId, position: Position, age_s: float, max_age_s: float) -> None:
+        if age_s > max_age_s:
+            raise Broken(f"{node} serves a copy that is {age_s:.3f} s old to a read that allows {max_age_s} s")
+        known_at = self._world.now - age_s / SLOWEST_CLOCK - 1e-6
+        for version, at in self._acknowledged_at.items():
+            if version > position.version and at < known_at:
+                ago_s = self._world.now - at
+                raise Broken(f"{node} serves version {position.version} as {age_s:.3f} s old; {version} is {ago_s:.3f} s old")
 
     def alarm(self, node: NodeId, reason: str) -> None:
         if not self.spoilt:

@@ -9,7 +9,7 @@ import sys
 import time
 
 from tests.simulation.fleet import Report, replay_command, run
-from tests.simulation.schedule import HANDOVER_SEEDS
+from tests.simulation.schedule import HANDOVER_SEEDS, REGION_SEEDS
 
 
 def main() -> int:
@@ -20,8 +20,9 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=None, help="stop after this long")
     parser.add_argument("--json", action="store_true", help="print the report as JSON, and no progress")
     parser.add_argument("--handovers", action="store_true", help=f"only schedules with handovers: seeds from {HANDOVER_SEEDS}")
+    parser.add_argument("--regions", action="store_true", help=f"only schedules with read replicas: seeds from {REGION_SEEDS}")
     options = parser.parse_args()
-    options.first += HANDOVER_SEEDS * options.handovers
+    options.first += max(HANDOVER_SEEDS * options.handovers, REGION_SEEDS * options.regions)
     progress = None if options.json else Progress(options.schedules)
     report = run(
         options.schedules, first=options.first, workers=options.workers, seconds_max=options.seconds, progress=progress

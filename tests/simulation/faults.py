@@ -82,6 +82,7 @@ class Fault(Enum):
     NEWCOMER_LAGS = "new voter gets no objects"
     REPLACED_CUT_OFF = "replaced voter is cut off"
     SWITCHED_OFF = "node stays off after it has left"
+    SUSPENDED = "machine sleeps, and its boot clock stands still"
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +141,8 @@ class Profile:
     """How many of the nodes vote at first. If empty, all do, for good."""
     handovers: tuple[int, ...] = ()
     labels: tuple[int, ...] = ()
+    bounded: int = 0
+    """How often a node, mostly one without a vote, gets a series of bounded reads while one of its two clocks may fail."""
 
 
 PROFILES = (
@@ -255,4 +258,19 @@ PROFILES = (
         aimed=(0, 1),
         cuts=(0, 1),
     ),
+    Profile(
+        "regions",
+        0,
+        faults_s=4.0,
+        sizes=(5, 6),
+        voters=(3,),
+        handovers=(0, 1, 3),
+        labels=(0,),
+        pushes=(4, 8),
+        bounded=3,
+        cuts=(0, 1, 2),
+        clocks=(0, 1),
+        network_s=(0.02, 0.08, 0.2),
+    ),
 )
+"""One with weight 0 is drawn only if it is the only one."""

@@ -24,6 +24,7 @@ ENOUGH = 5_000
 """After this many schedules every kind of fault must have fired."""
 COUNTED = tuple(kind.value for kinds in (Fault, Occasion) for kind in kinds)
 OF_FILES = {kind.value for kind in (Occasion.UPLOADED, Occasion.DROPPED, Occasion.LOCKED)}
+OF_REGIONS = {Occasion.BOUNDED.value, Fault.SUSPENDED.value}
 
 
 @dataclass(slots=True)
@@ -52,7 +53,10 @@ class Report:
     @property
     def silent(self) -> list[str]:
         """Kinds of fault that never fired, if the run was long enough to expect them."""
-        expected = (kind for kind in COUNTED if self.profiles["files"] or kind not in OF_FILES)
+        if self.profiles["regions"]:
+            expected = sorted(OF_REGIONS | {Fault.WALL.value, Fault.DRIFT.value, Fault.CUT.value, Occasion.HANDED_OVER.value})
+        else:
+            expected = [kind for kind in COUNTED if kind not in OF_REGIONS and (self.profiles["files"] or kind not in OF_FILES)]
         return [kind for kind in expected if not self.fired[kind]] if self.schedules >= ENOUGH else []
 
     @property

@@ -38,6 +38,9 @@ PEACE_S = 20.0
 HANDOVER_SEEDS = 10**9
 """Seeds from here on draw only from the profiles with handovers."""
 
+REGION_SEEDS = 2 * 10**9
+"""From here on, only the profile with read replicas."""
+
 Say = Callable[[float, NodeId, str], None]
 
 
@@ -47,9 +50,11 @@ class Schedule:
     def __init__(self, seed: int, say: Say | None = None, profiles: tuple[Profile, ...] = PROFILES) -> None:
         self.seed = seed
         self._rng = rng = Random(seed)
-        if seed >= HANDOVER_SEEDS:
+        if seed >= REGION_SEEDS:
+            profiles = tuple(profile for profile in PROFILES if profile.bounded)
+        elif seed >= HANDOVER_SEEDS:
             profiles = tuple(profile for profile in PROFILES if profile.handovers)
-        self.profile = profile = rng.choices(profiles, tuple(profile.weight for profile in profiles))[0]
+        self.profile = profile = rng.choices(profiles, tuple(profile.weight or len(profiles) == 1 for profile in profiles))[0]
         self.weather = Weather(rng, profile)
         size = rng.choice(profile.sizes)
         quorum = "all" if rng.random() < 0.08 else "majority"
@@ -68,6 +73,9 @@ class Schedule:
         self._asked: dict[TxnId, tuple[NodeId, int, float]] = {}
         self._strained: set[NodeId] = set()
         """Nodes whose clients may wait longer: they are paused, or their clock is off."""
+        self._slept: set[NodeId] = set()
+        self._stepped: set[NodeId] = set()
+        """Nodes whose boot clock has stood still, and those whose wall clock was set."""
         self.served = 0
         troubles = {
             Fault.HANDOVER_PUSH: self._push,
@@ -140,6 +148,8 @@ class Schedule:
             for counts, move in ((profile.handovers, self._moves.hand_over), (profile.labels, self._moves.label)):
                 for _ in range(rng.choice(counts)):
                     self._at(move)
+        for _ in range(profile.bounded):
+            self._at(self._read_nearby)
         for _ in range(profile.files):
             self._at(self._two_with_files)
         for _ in range(self._losses):
@@ -275,8 +285,12 @@ class Schedule:
         node.rate = rate
         self.weather.fired[Fault.DRIFT] += 1
 
-    def _wall(self) -> None:
-        self.world.nodes[self._any()].wall_skew_s = self._rng.uniform(-1e6, 1e6)
+    def _wall(self, name: NodeId | None = None) -> None:
+        node = self.world.nodes[name or self._any()]
+        if node.name in self._slept:  # B2 needs one clock that works
+            return
+        self._stepped.add(node.name)
+        node.wall_skew_s = self._rng.uniform(-1e6, 1e6)
         self.weather.fired[Fault.WALL] += 1
 
     def _cut(self) -> None:
@@ -409,6 +423,29 @@ class Schedule:
         node = self.world.nodes[name or self._any()]
         if node.awake:
             node.read(4.0, self._count_read)
+
+    def _read_nearby(self) -> None:
+        rng, world = self._rng, self.world
+        others = [name for name in self._names if name not in world.laws.truth.voters.nodes]
+        name, max_age_s = rng.choice(others if others and rng.random() < 0.8 else self._names), rng.choice((0.3, 1.0, 3.0))
+        for number in range(12):
+            world.after(0.15 * (number + rng.random()), self._read_bounded, name, max_age_s)
+        if trouble := rng.choice((None, self._wall, self._sleep)):
+            world.after(rng.uniform(0.2, 1.0), trouble, name)
+
+    def _read_bounded(self, name: NodeId, max_age_s: float) -> None:
+        if (node := self.world.nodes[name]).awake:
+            node.bounded.read(max_age_s, 4.0)
+
+    def _sleep(self, name: NodeId) -> None:
+        node, seconds = self.world.nodes[name], self._rng.uniform(0.2, 1.5)
+        if node.awake and name not in self._stepped:
+            self._slept.add(name)
+            self._strained.add(name)
+            node.paused_until = self.world.now + seconds
+            node.bounded.stood_still_s += seconds * node.rate
+            self.weather.fired[Fault.SUSPENDED] += 1
+            self.world.tell(name, "SUSPENDED")
 
     def _count_read(self, value: Register) -> None:
         self.served += 1

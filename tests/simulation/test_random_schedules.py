@@ -11,8 +11,9 @@ import sys
 
 import pytest
 
-from tests.simulation.fleet import replay_command, run, run_block
+from tests.simulation.fleet import OF_REGIONS, replay_command, run, run_block
 from tests.simulation.replay import replay
+from tests.simulation.schedule import REGION_SEEDS
 
 SECONDS_MAX = 40.0
 """A busy machine runs fewer schedules, but the same ones in the same order."""
@@ -28,6 +29,12 @@ def test_random_schedules_keep_the_laws(schedules: int) -> None:
     assert set(report.outcomes) == {"committed", "aborted", "rejected", "unknown"} or report.schedules < 2000
     assert report.outcomes["committed"] > report.schedules
     assert report.reads > report.schedules / 3
+
+
+def test_a_bounded_read_is_no_older_than_it_says() -> None:
+    report = run_block(range(REGION_SEEDS, REGION_SEEDS + 40))
+    assert not report.failures, report.failures
+    assert all(report.fired[kind] for kind in OF_REGIONS)
 
 
 def test_the_same_seed_is_the_same_schedule_whatever_the_hash_seed() -> None:

@@ -19,6 +19,8 @@ _NODE = {
     "reachable": True,
     "free_bytes": 412316860416,
     "repositories": 7512,
+    "read_replicas": 0,
+    "behind_s": 0,
     "incoming": 0,
     "outgoing": 0,
     "problem": "",
@@ -39,6 +41,8 @@ class ListedNode(BaseModel):
     reachable: bool
     free_bytes: int | None
     repositories: int | None = Field(description="How many it votes on.")
+    read_replicas: int | None = Field(description="How many it keeps without a vote.")
+    behind_s: float | None = Field(description="How old its copies may be; 0 while it keeps up.")
     incoming: int = Field(description="Repositories that have yet to move to it.")
     outgoing: int | None = Field(description="Repositories that have yet to leave it.")
     problem: str = Field(description="Why it cannot take repositories; empty if it can.")

@@ -74,6 +74,9 @@ class Health(BaseModel):
             "clock_skew_s": 0.0,
             "repositories": 7512,
             "without_quorum": 0,
+            "region": "",
+            "read_replicas": 0,
+            "behind_s": 0,
             "lfs_missing": 0,
             "lfs_store_problem": "",
             "lfs_store": "",
@@ -120,6 +123,9 @@ class Health(BaseModel):
     clock_skew_s: float = Field(default=0.0, description="Seconds that this clock is ahead of the median of all members.")
     repositories: int | None = Field(default=None, description="Those that this node votes on. null: not counted.")
     without_quorum: int = Field(default=0, description="How many of them have no reachable quorum.")
+    region: str = Field(default="", description="Empty if the cluster has only one.")
+    read_replicas: int = Field(default=0, description="Repositories that this node keeps without a vote.")
+    behind_s: float = Field(default=0, description="How old this node's copies may be; 0 while it keeps up.")
     lfs_missing: int | None = Field(default=0, description="Large files that are not on this disk yet. null: not counted yet.")
     lfs_store_problem: str | None = Field(default=None, description="Why the bucket does not work; empty if it does.")
     lfs_store: str = Field(default="", description="The bucket for new large files; empty without one.")

@@ -14,7 +14,7 @@ import msgspec
 
 from node.command.backup.folder import Folder
 from node.command.backup.proof import value_in
-from node.command.client import NodeSilent, answer_of, authorization, connection_to, refuse, silence
+from node.command.client import LOCAL, NodeSilent, answer_of, authorization, connection_to, refuse, silence
 from node.command.copies import copies
 from node.command.output import CommandError, Exit
 from node.ports.snapshots import LISTED, Signers
@@ -37,8 +37,10 @@ Got = TypeVar("Got")
 class Source:
     """Methods raise ``CommandError`` if the node refuses, and ``NodeSilent``."""
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, *, local: bool = False) -> None:
+        """``local``: the node's own copies, however old they are."""
         self.url = url
+        self._headers = LOCAL if local else {}
         self._connection = connection_to(url, SILENCE_S)
         self.signers = self._signers()
         self._listed = False
@@ -164,7 +166,7 @@ class Source:
         connection, answer = self._connection, None
         target = f"{urlsplit(self.url).path.rstrip('/')}/snapshots{path}"
         try:
-            self._heard(partial(connection.request, "GET", target, headers=authorization(self.url)))
+            self._heard(partial(connection.request, "GET", target, headers=authorization(self.url) | self._headers))
             answer = self._heard(connection.getresponse)
             if answer.status not in (HTTPStatus.OK, HTTPStatus.NO_CONTENT):
                 raise refuse(self._heard(partial(answer_of, answer)), what)

@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 import typer
 
 from node.command.line.options import At, Json, RepoName, Yes, commands, confirm, confirm_on_terminal, url_of
-from node.command.output import Output
+from node.command.output import CommandError, Exit, Output
 
 app = commands("Manage repositories and their permissions.")
 
@@ -114,16 +114,28 @@ def where(context: typer.Context, name: RepoName, node: At = None, as_json: Json
 @app.command()
 def recover(
     context: typer.Context,
-    name: RepoName,
-    source: Annotated[str, typer.Option("--from", help="The node whose copy continues.", metavar="NODE")],
+    source: Annotated[
+        str, typer.Option("--from", help="The node whose copy continues; with --all, its region.", metavar="NODE")
+    ],
+    name: Annotated[str | None, typer.Argument(help="The repository.", metavar="OWNER/NAME")] = None,
+    everything: Annotated[bool, typer.Option("--all", help="Every repository that has lost its majority.")] = False,
+    into: Annotated[
+        Path | None, typer.Option(help="With --all, if the home region is lost: where to write the backup.", metavar="FOLDER")
+    ] = None,
     accept_loss: Annotated[bool, typer.Option("--accept-loss", help="Do it. Otherwise only show what may be lost.")] = False,
     node: At = None,
     as_json: Json = False,
 ) -> None:
     """Continue a repository from one copy, after most of its nodes are lost for good."""
     from node.command import recover as recovering
+    from node.command.recover_all import recover_all
 
-    recovering.recover(url_of(context, node), name, source, Output(as_json), accept_loss=accept_loss)
+    if everything == (name is not None) or (into and not everything):
+        raise CommandError("name one repository, or give --all; --into needs --all", Exit.USAGE)
+    if name is None:
+        recover_all(url_of(context, node), source, into, Output(as_json), accept_loss=accept_loss)
+    else:
+        recovering.recover(url_of(context, node), name, source, Output(as_json), accept_loss=accept_loss)
 
 
 @app.command()

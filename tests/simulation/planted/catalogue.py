@@ -30,6 +30,7 @@ from tests.scenarios.reader import Reader
 from tests.simulation.planted.handovers import HANDOVERS
 from tests.simulation.planted.packs import PACKS
 from tests.simulation.planted.planting import Mutation, Patch, replaced, rewritten
+from tests.simulation.planted.regions import REGIONS
 from tests.simulation.weather import Weather
 
 _REFUSES = "if self.ballot < record.promised or self.ballot < record.accepted_ballot:"
@@ -1064,4 +1065,5 @@ CATALOGUE: tuple[Mutation, ...] = (
     *LIVENESS,
     *PACKS,
     *HANDOVERS,
+    *REGIONS,
 )

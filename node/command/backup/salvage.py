@@ -1,0 +1,43 @@
+"""A backup of what the surviving nodes have, for a cluster that has lost its home region. No majority is asked."""
+
+from collections.abc import Iterator, Mapping
+
+from node.access.records import REGISTER
+from node.command.backup.folder import Folder
+from node.command.backup.source import Source
+from node.protocol.change import Change, PackRef
+from node.protocol.ids import RepoId
+from node.protocol.lfs import LargeFile
+from node.protocol.register import Register
+
+
+class Survivors(Source):
+    """Reads each repository from the node at its URL. Every snapshot is verified as in any other backup."""
+
+    def __init__(self, urls: Mapping[RepoId, str]) -> None:
+        super().__init__(urls[REGISTER.key], local=True)
+        self._urls = urls
+        self._sources = {url: Source(url, local=True) for url in set(urls.values())}
+
+    def close(self) -> None:
+        super().close()
+        for source in self._sources.values():
+            source.close()
+
+    def _of(self, repository: RepoId) -> Source:
+        return self._sources[self._urls[repository]]
+
+    def repositories(self) -> set[RepoId]:
+        return set(self._urls)
+
+    def snapshot(self, repository: RepoId, unless: Register | None = None) -> tuple[Register, bytes] | None:
+        return self._of(repository).snapshot(repository, unless) if repository in self._urls else None
+
+    def changes(self, repository: RepoId, since: int, until: int) -> Iterator[Change]:
+        return self._of(repository).changes(repository, since, until)
+
+    def copy(self, repository: RepoId, pack: PackRef, folder: Folder) -> bool:
+        return self._of(repository).copy(repository, pack, folder)
+
+    def copy_file(self, repository: RepoId, file: LargeFile, folder: Folder) -> bool:
+        return self._of(repository).copy_file(repository, file, folder)

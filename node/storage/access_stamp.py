@@ -1,0 +1,32 @@
+"""``ports.StampFile``: when a majority last confirmed the access rights, for a node that restarts while it is cut off.
+
+Nothing is synced. An older, torn or missing file only makes the node refuse clients sooner.
+"""
+
+import asyncio
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from node.ports.system import Stamp
+from node.storage.files import rewrite_all
+
+FILE = "access-confirmed.json"
+
+
+class AccessStampFile:
+    """In the data directory."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self._path = data_dir / FILE
+
+    async def load(self) -> Stamp | None:
+        try:
+            return msgspec.json.decode(await asyncio.to_thread(self._path.read_bytes), type=Stamp)
+        except (OSError, msgspec.DecodeError, UnicodeError):
+            return None
+
+    async def save(self, stamp: Stamp) -> None:
+        with suppress(OSError):
+            await asyncio.to_thread(rewrite_all, self._path, self._path.with_suffix(".tmp"), msgspec.json.encode(stamp))

@@ -1,0 +1,32 @@
+"""Serves bounded reads for a test node, like ``Reader.bounded`` in ``node/replica/reads.py``."""
+
+from typing import TYPE_CHECKING
+
+from node.protocol.staleness import Confirmation, Instant
+from tests.scenarios.conditions import Occasion
+
+if TYPE_CHECKING:
+    from tests.scenarios.cluster_node import Node
+
+
+class BoundedReader:
+    """Of a node until it dies."""
+
+    def __init__(self, node: "Node") -> None:
+        self._node = node
+        self.confirmation = Confirmation()
+        self.stood_still_s = 0.0
+        """How long the boot clock has missed while the machine was suspended."""
+
+    def instant(self) -> Instant:
+        node = self._node
+        return Instant(node.clock() - self.stood_still_s, node.world.now + node.wall_skew_s)
+
+    def read(self, max_age_s: float, timeout_s: float) -> None:
+        node, asked_at = self._node, self.instant()
+        age_s = self.confirmation.within(max_age_s, asked_at)
+        if age_s is None or node.disk.aside:
+            node.read(timeout_s, lambda _: self.confirmation.renew(asked_at))
+        else:
+            node.world.occasions[Occasion.BOUNDED] += 1
+            node.world.laws.served_within(node.name, node.applied.position, age_s, max_age_s)

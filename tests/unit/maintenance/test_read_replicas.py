@@ -1,0 +1,180 @@
+"""Copies without a vote in other regions: where they are, how they follow, and what they serve."""
+
+import asyncio
+
+import pytest
+
+from node.access.node_edits import NodeChangeRefused
+from node.access.records import REGISTER, RecordRefused
+from node.access.rules import Credential
+from node.ports.errors import ReadUnavailable
+from node.ports.nodes import NodeUpdate
+from node.ports.service import Bounded, Consistency
+from node.protocol.messages import Commit
+from node.protocol.names import RepositoryName
+from tests.kit.figures import Figures
+from tests.kit.insides import context
+from tests.kit.regions import Regions
+from tests.kit.runtime import NAME, A, simulated
+
+HOME = {"node-1", "node-2", "node-3"}
+OTHER = RepositoryName("alice", "other")
+
+
+@simulated
+async def test_one_node_of_the_other_region_follows_each_repository_and_never_votes():
+    async with Regions() as cluster:
+        assert cluster.holders() == {*HOME, cluster.replica}
+        assert set(cluster.voters().nodes) == set(cluster.voters(REGISTER).nodes) == HOME
+        await cluster.create(A, OTHER)
+        await cluster.settle(30)  # heartbeats slow down
+        await cluster.advance(1, OTHER)
+        await cluster.advance(2)
+        await cluster.settle(0.5)
+        assert await cluster.main(cluster.replica, Consistency.LOCAL) == 2
+        await cluster.settle(3)
+        assert cluster.holders(OTHER) == {*HOME, *cluster.read_replicas(OTHER)}
+        assert sum(Figures.of(cluster[node].runtime)("read_replicas") for node in cluster.far) == 2
+        assert {sender for sender, kind in cluster.network.sent if kind in ("Promise", "Vote")} <= HOME
+
+
+@simulated
+async def test_heartbeats_announce_what_a_lost_commit_did_not():
+    async with Regions() as cluster:
+        lost = cluster.lose(lambda _, to, message: to in cluster.far and isinstance(message, Commit))
+        await cluster.advance(2)
+        await cluster.create(A, OTHER)
+        await cluster.advance(1, OTHER)
+        await cluster.settle(10)
+        assert lost["Commit"]
+        assert await cluster.main(cluster.replica, Consistency.LOCAL) == 2
+        assert cluster.holders(OTHER) == {*HOME, *cluster.read_replicas(OTHER)}
+
+
+@simulated
+async def test_a_linearizable_read_sees_the_push_that_was_just_acknowledged_at_home():
+    async with Regions() as cluster:
+        for number in range(2, 12):
+            await cluster.advance(number)
+            assert await cluster.main(cluster.replica) == number
+
+
+@simulated
+async def test_a_bounded_read_asks_nobody_within_its_bound_and_is_refused_after_it():
+    async with Regions() as cluster:
+        assert await cluster.main(cluster.replica, first := Bounded(10)) == 1
+        assert first.age_s == 0
+        cluster.linked = False
+        await cluster.advance(2)
+        await cluster.settle(5)
+        assert await cluster.main(cluster.replica, later := Bounded(10)) == 1
+        assert later.age_s > 5 + cluster.round_trip_s, "B1: it counts from the question"
+        for consistency, at_least in ((Bounded(4), 0), (Consistency.LINEARIZABLE, 0)):
+            with pytest.raises(ReadUnavailable):
+                await cluster.main(cluster.replica, consistency, at_least)
+        cluster[cluster.replica].clock.ahead_ms = -3_600_000
+        await cluster.settle(5)
+        with pytest.raises(ReadUnavailable):
+            await cluster.main(cluster.replica, Bounded(10))
+        assert await cluster.main(cluster.replica, Consistency.LOCAL) == 1
+        assert Figures.of(cluster[cluster.replica].runtime)("behind_seconds") > 8
+        cluster.linked = True
+        await cluster.settle(5)
+        assert await cluster.main(cluster.replica, Bounded(10)) == 2
+        assert Figures.of(cluster[cluster.replica].runtime)("behind_seconds") == 0
+
+
+@simulated
+async def test_a_bounded_read_honors_the_version_that_its_client_has_seen():
+    async with Regions() as cluster:
+        await cluster.main(cluster.replica, Bounded(10))
+        await cluster.advance(2)
+        version = (await cluster.read(A)).position.version
+        assert await cluster.main(cluster.replica, Bounded(10), version) == 2
+
+
+@simulated
+async def test_reads_are_routed_to_the_nearest_copy_and_writes_to_the_voters():
+    async with Regions() as cluster:
+
+        async def first_choice(node, *, write):
+            return await anext(cluster[node].service.routing.voters(NAME.key, write=write))
+
+        routing = cluster[cluster.replica].service.routing
+        assert (await routing.pin(NAME.key, read=True), await routing.pin(NAME.key)) == (True, False)
+        assert not await cluster[cluster.neighbor].service.routing.pin(NAME.key, read=True)
+        assert await first_choice(cluster.neighbor, write=False) == cluster.replica
+        assert await first_choice(cluster.neighbor, write=True) == cluster.first
+        await cluster[cluster.replica].crash()
+        await cluster.settle(6)
+        assert await first_choice(cluster.neighbor, write=False) in HOME
+
+
+@simulated
+async def test_read_replicas_come_and_go_with_their_number_their_nodes_and_their_repository():
+    async with Regions() as cluster:
+        for count, holders in ((2, cluster.far), (0, []), (1, [cluster.replica])):
+            await cluster.place(read_replicas=count)
+            await cluster.rebalanced()
+            assert cluster.holders() == {*HOME, *holders}
+        await cluster.drain(cluster.replica)
+        await cluster.rebalanced()
+        assert cluster.holders() == {*HOME, cluster.neighbor}
+        await cluster.delete()
+        await cluster.until(lambda: not cluster.holders())
+        await cluster.create()
+        await cluster.advance(1)
+        await cluster.until(lambda: cluster.holders() == {*HOME, cluster.neighbor})
+
+
+@simulated
+async def test_a_read_replica_that_has_lost_its_disk_is_made_again():
+    async with Regions() as cluster:
+        await cluster[cluster.replica].crash()
+        cluster[cluster.replica].wipe()
+        await cluster.advance(2)
+        await cluster[cluster.replica].start()
+        await cluster.until(lambda: cluster.replica in cluster.holders())
+        assert await cluster.main(cluster.replica) == 2
+
+
+@simulated
+async def test_a_dead_read_replica_is_replaced_but_a_region_that_is_cut_off_loses_no_node():
+    async with Regions(replace_after_s=8) as cluster:
+        cluster.linked = False
+        await cluster.settle(30)
+        assert not cluster[A].runtime.nodes.current.having("gone")
+        cluster.linked = True
+        await cluster[cluster.replica].crash()
+        await cluster.until(lambda: cluster.neighbor in cluster.holders())
+
+
+@simulated
+async def test_a_repository_can_be_at_home_in_another_region_and_the_whole_home_can_move():
+    async with Regions(far=3) as cluster:
+        await cluster[cluster.replica].service.create(OTHER, by=Credential(), head=None, key=None, home="eu")
+        assert set(cluster.voters(OTHER).nodes) == set(cluster.far)
+        await cluster.until(lambda: len(cluster.holders(OTHER) & HOME) == 1)
+        await cluster.place(home="eu")
+        await cluster.rebalanced()
+        assert set(cluster.voters().nodes) == set(cluster.voters(REGISTER).nodes) == set(cluster.far)
+        assert len(cluster.holders() & HOME) == 1
+        assert await cluster.main(cluster.read_replicas()[0]) == 1
+
+
+@simulated
+async def test_a_wrong_region_is_refused_and_changes_nothing():
+    async with Regions() as cluster:
+        service, before = cluster[A].service, context(cluster[A].runtime).catalog.version
+        with pytest.raises(RecordRefused, match="no region 'ue'; this cluster has: us, eu"):
+            await service.create(OTHER, by=Credential(), head=None, key=None, home="ue")
+        with pytest.raises(RecordRefused, match="lower-case"):
+            await service.nodes.update("operator", cluster.replica, NodeUpdate(region="EU West"))
+        with pytest.raises(NodeChangeRefused, match="out of the home region"):
+            await service.nodes.update("operator", A, NodeUpdate(region="eu"))
+        with pytest.raises(NodeChangeRefused, match="eu has too few active nodes"):
+            await cluster.place(home="eu")
+        with pytest.raises(NodeChangeRefused, match="too few active nodes"):
+            await cluster.drain(A)
+        await asyncio.sleep(1)
+        assert context(cluster[A].runtime).catalog.version == before
