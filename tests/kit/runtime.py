@@ -101,6 +101,16 @@ def simulated(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., N
     return run
 
 
+class MemoryStamp:
+    stamp = None
+
+    async def load(self):
+        return self.stamp
+
+    async def save(self, stamp):
+        self.stamp = stamp
+
+
 class Box:
     """One machine: a disk that outlives the processes on it, and the process that runs now."""
 
@@ -110,6 +120,7 @@ class Box:
         self.journal = MemoryJournal(node)
         self.store: Any = DiskObjects(cluster.disks / node, GitLimits(free_bytes_min=0)) if cluster.disks else FakeObjects()
         self.marks = MemoryMarks()
+        self.stamp = MemoryStamp()
         self.node_list: NodeList | None = None
         self._disks = 1
         self._runtime: Runtime | None = None
@@ -156,6 +167,7 @@ class Box:
             direct=FakePeers(cluster.network, self.node, epochs),
             epochs=epochs,
             hooks=HookEdges(KEY, FakeReceivers(cluster.receiver, self.node), self.marks),
+            access_stamp=self.stamp,
             certificate=ServerCertificate.of(config),
             bucket=S3Bucket(config) if config.lfs_store else None,
         )

@@ -1,5 +1,6 @@
 """The part of the catalogue about bounded reads (B1–B5)."""
 
+from node.protocol.barrier import Barrier
 from node.protocol.staleness import Confirmation, Instant
 from tests.scenarios.bounded import BoundedReader
 from tests.scenarios.reader import Reader
@@ -7,8 +8,8 @@ from tests.simulation.planted.planting import Mutation, replaced, rewritten
 from tests.simulation.schedule import Schedule
 
 
-def _bug(name, rule, removes, patch):
-    return Mutation(name, rule, removes, (patch,), profile="regions")
+def _bug(name, rule, removes, *patches):
+    return Mutation(name, rule, removes, patches, profile="regions")
 
 
 REGIONS = (
@@ -35,6 +36,7 @@ REGIONS = (
         "B3",
         "only the voters in force confirm a copy",
         rewritten(Reader, "_answered", ("status.voters == question.voters.digest", "True")),
+        replaced(Barrier, "holds", lambda *_: True),
     ),
     _bug(
         "bound_ignored",

@@ -55,6 +55,11 @@ QUICK = (
     "handover_checked_against_the_new_set",
     "copy_dropped_for_a_majority",
     "label_not_checked",
+    "age_counts_from_the_answer",
+    "age_by_the_boot_clock",
+    "age_by_the_wall_clock",
+    "bound_ignored",
+    "summary_confirms",
 )
 BOUND = 600
 SECONDS_MAX = 15.0

@@ -10,8 +10,9 @@ from node.access.rules import Credential
 from node.ports.errors import ReadUnavailable
 from node.ports.nodes import NodeUpdate
 from node.ports.service import Bounded, Consistency
-from node.protocol.messages import Commit
+from node.protocol.messages import Commit, Prepare
 from node.protocol.names import RepositoryName
+from tests.fakes.fakes import Network
 from tests.kit.figures import Figures
 from tests.kit.insides import context
 from tests.kit.regions import Regions
@@ -178,3 +179,35 @@ async def test_a_wrong_region_is_refused_and_changes_nothing():
             await cluster.drain(A)
         await asyncio.sleep(1)
         assert context(cluster[A].runtime).catalog.version == before
+
+
+@pytest.mark.parametrize(
+    ("down_s", "ahead_ms", "serves"), [(10, 0, True), (130, 0, False), (10, -1_000_000, False), (130, -80_000, False)]
+)
+@simulated
+async def test_a_node_that_restarts_while_cut_off_uses_its_rights_until_they_are_too_old(down_s, ahead_ms, serves):
+    async with Regions(access_max_age_s=120) as cluster:
+        box = cluster[cluster.replica]
+        await cluster.settle(60)
+        cluster.linked = False
+        await box.crash()
+        await cluster.settle(down_s)
+        box.clock.ahead_ms = ahead_ms
+        await box.start()
+        await cluster.settle(2)
+        assert box.service.access._age.acceptable is serves
+        await cluster.settle(120)
+        assert not box.service.access._age.acceptable
+
+
+@simulated
+async def test_messages_outside_the_home_region_bypass_the_broker():
+    cluster = Regions(far=3)
+    cluster.fallback = Network()
+    async with cluster:
+        cluster.network.log.clear()
+        await cluster[cluster.replica].service.create(OTHER, by=Credential(), head=None, key=None, home="eu")
+        await cluster.advance(2)
+        brokered = {node for *ends, message in cluster.network.log if isinstance(message, Prepare | Commit) for node in ends}
+        assert brokered == HOME
+        assert any(isinstance(message, Prepare) and {*ends} <= {*cluster.far} for *ends, message in cluster.fallback.log)

@@ -1,0 +1,142 @@
+"""Clients and operators in a second region, with real HTTP between the nodes."""
+
+import asyncio
+import json
+import os
+from contextlib import asynccontextmanager
+from hashlib import sha256
+
+import pytest
+from structlog.testing import capture_logs
+
+from node.ports.nodes import NodeUpdate, PlacementUpdate
+from tests.cluster.harness import git
+from tests.kit.asgi import ask
+from tests.kit.forwarding import forwarding_site
+from tests.kit.insides import context
+from tests.kit.moves import node_ids
+from tests.kit.runtime import A, until
+from tests.kit.site import site as single_site
+from tests.kit.terminal import Terminal, terminal
+
+WEB = "acme/web"
+*HOME, _, _ = NODES = node_ids(5)
+FAR = NODES[3:]
+
+
+@asynccontextmanager
+async def two_regions(folder, **settings):
+    with capture_logs():
+        async with forwarding_site(folder, NODES, **settings) as site:
+            await site.service.nodes.set_placement("operator", PlacementUpdate(home="us"))
+            for node in FAR:
+                await site.service.nodes.update("operator", node, NodeUpdate(region="eu"))
+            await until(lambda: all(site.cluster[node].service.access.voters.nodes == tuple(HOME) for node in NODES), 60, 0.05)
+            yield site
+
+
+async def copied(site, name):
+    """The nodes with and without a read replica, once it is current."""
+    (replica,) = context(site.cluster[A].runtime).catalog.read_replicas(name)
+    async with asyncio.timeout(30):
+        while not await site.cluster[replica].service.routing.pin(name, read=True):  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+    site.cluster[replica].service.routing.unpin(name)
+    assert (await ask(site.apps[replica], "GET", f"/repos/{name}", headers=site.auth)).status == 200
+    return replica, next((node for node in FAR if node != replica), None)
+
+
+async def switch_off(site, nodes):
+    for node in nodes:
+        site.cuts[node].set()
+        await site.servers[node]
+        site.cluster.network.down.add(node)
+        await site.cluster[node].release().stop()
+    alive = [box for box in site.cluster.boxes.values() if box.up]
+    await until(lambda: all(context(box.runtime).peers.silent >= set(nodes) for box in alive), 30, 0.05)
+
+
+async def test_reads_stay_in_the_region_and_writes_go_home(tmp_path):
+    async with two_regions(tmp_path, access_max_age_s=86_400) as site:
+        site.auth = {"Authorization": f"Bearer {(await site.account('ada', admin=True)).token}"}
+        await site.create(WEB, {"README.md": "hello\n"})
+        replica, neighbor = await copied(site, WEB)
+
+        async def call(method, path, body=b"", node=neighbor, **headers):
+            sent = site.auth | {name.replace("_", "-"): value for name, value in headers.items()}
+            return await ask(site.apps[node], method, path, body, sent, then="silence")
+
+        content = os.urandom(100_000)
+        large = f"/{WEB}.git/info/lfs/objects/{sha256(content).hexdigest()}"
+        offer = {"operation": "upload", "objects": [{"oid": large[-64:], "size": len(content)}]}
+        batch = f"/{WEB}.git/info/lfs/objects/batch", json.dumps(offer).encode()
+        assert "actions" in (await call("POST", *batch, Content_Type="application/vnd.git-lfs+json")).json["objects"][0]
+        assert (await call("PUT", large, content)).status == 200
+        assert (site.forwarded[0], site.forwarded[1] in HOME) == (replica, True)
+
+        site.forwarded.clear()
+        url = f"{site.url(neighbor)}/{WEB}.git".replace("//", f"//ada:{site.auth['Authorization'][7:]}@")
+        await asyncio.to_thread(git, "clone", url, "work", cwd=tmp_path)
+        assert (await call("GET", large)).body == content
+        assert (await call("GET", f"/{WEB}/raw/main/README.md")).body == b"hello\n"
+        assert (await call("GET", f"/api/v3/repos/{WEB}/readme")).json["size"] == 6
+        assert set(site.forwarded) == {replica}
+        await asyncio.to_thread(git, "push", url, "main:topic", cwd=tmp_path / "work")
+        assert site.forwarded[-1] in HOME
+
+        refs = f"/repos/{WEB}/refs"
+        fresh = await call("GET", refs, X_Gitquorum_Consistency="bounded=600")
+        assert (len(fresh.json["refs"]), fresh.headers["x-gitquorum-age"]) == (2, "0.000")
+        await switch_off(site, HOME)
+        for path in (refs, f"/{WEB}.git/info/refs?service=git-upload-pack"):
+            old = await call("GET", path, X_Gitquorum_Consistency="bounded=600")
+            assert (old.status, old.headers["x-gitquorum-consistency"]) == (200, "bounded=600")
+            assert float(old.headers["x-gitquorum-age"]) > 0
+            assert (await call("GET", path, X_Gitquorum_Consistency="bounded=0.001")).status == 503
+            assert (await call("GET", path)).status == 503
+        for wrong in ("bounded", "bounded=", "bounded=-1", "bounded=nan", "bounded=1e3", "bounded=10s"):
+            assert (await call("GET", refs, node=replica, X_Gitquorum_Consistency=wrong)).status == 400
+
+
+@pytest.mark.slow
+async def test_after_the_loss_of_the_home_region_a_new_cluster_continues_from_the_read_replicas(tmp_path, capsys):
+    async with two_regions(tmp_path, access_max_age_s=86_400) as site:
+        shell = Terminal(site.url(FAR[0]), (await site.account("ada", admin=True)).token, tmp_path, capsys)
+        site.auth, folder = {"Authorization": f"Bearer {shell.token}"}, tmp_path / "rescued"
+        tips = {name: await site.create(name, {"name": name}) for name in (WEB, "acme/docs", "acme/shop")}
+        assert len({(await copied(site, name))[0] for name in tips}) == 2, "no node has all of them"
+        assert "nothing needs recovery" in (await shell.run("repo recover --all --from eu", code=1)).err
+        site.cluster.network.cut = {frozenset((near, far)) for near in HOME for far in FAR}
+        await site.commit(WEB, {"lost": "never copied"})
+        await until(lambda: context(site.cluster[FAR[0]].runtime).peers.silent >= set(HOME), 30, 0.05)
+        assert "nothing needs recovery" in (await shell.run("repo recover --all --from eu", code=1)).err, "only a link is cut"
+        await switch_off(site, HOME[1:])
+        assert "switch it off" in (await shell.run("repo recover --all --from eu --accept-loss", code=1)).err
+        await switch_off(site, HOME[:1])
+        assert "nothing was changed" in (await shell.run("repo recover --all --from node-4")).out
+        assert "--into" in (await shell.run("repo recover --all --from eu --accept-loss", code=2)).err
+        done = json.loads((await shell.run(f"repo recover --all --from eu --accept-loss --into {folder} --json")).out)
+        assert {each["repo_id"]: each["version"] for each in done["repositories"]}.items() >= dict.fromkeys(tips, 2).items()
+
+    async with single_site(tmp_path / "new") as new, terminal(new, capsys) as rescue:
+        await rescue.run(f"restore {folder}")
+        for name, tip in tips.items():
+            shown = await asyncio.to_thread(git, "ls-remote", rescue.remote(name, shell.token), "main", cwd=tmp_path)
+            assert shown.out.split()[0] == tip
+
+
+@pytest.mark.slow
+async def test_after_the_loss_of_another_region_its_repositories_are_recovered_in_place(tmp_path, capsys):
+    async with two_regions(tmp_path, access="open") as site:
+        shell, site.auth = Terminal(site.url(A), "none", tmp_path, capsys), {}
+        await shell.run(f"repo create {WEB} --home eu")
+        assert "no region 'asia'" in (await shell.run("repo create acme/other --home asia", code=2)).err
+        tip = await site.commit(WEB, {"README.md": "hello\n"})
+        await copied(site, WEB)
+        assert "node-4, node-5 at version 2; read replicas on node-" in (await shell.run(f"repo where {WEB}")).out
+        await switch_off(site, FAR)
+        for node in FAR:
+            await shell.run(f"node drain {node}")
+        assert WEB in (await shell.run("repo recover --all --from us --accept-loss")).out
+        assert (await shell.rest("GET", f"/repos/{WEB}/voters")).body["voters"] == HOME
+        assert (await shell.rest("GET", f"/repos/{WEB}/refs")).body["refs"][0]["oid"] == tip
