@@ -48,6 +48,9 @@ def _http_url(value: str) -> str:
     return value.rstrip("/")
 
 
+LONG_ACCESS_AGE_S = 60.0
+"""Above this, ``access_max_age_s`` is meant for a region that works while it is cut off."""
+
 CONSISTENCY_PATTERN = r"^(linearizable|local|bounded=[0-9]{1,6}(\.[0-9]{1,3})?)$"
 CONSISTENCIES = "linearizable or local, or bounded=SECONDS, such as bounded=10"
 
@@ -257,7 +260,7 @@ class Config(BaseSettings):
     )
     access_max_age_s: Positive = Field(
         default=10.0,
-        description="How long a node that is cut off keeps using its cached permissions.",
+        description="How long a node that is cut off keeps using its cached permissions. Above 60, also after a restart.",
     )
 
     issuers: tuple[Issuer, ...] = Field(

@@ -71,7 +71,7 @@ class RoutedRequest:
 
     def __exit__(self, *_: object) -> None:
         self.ended = True
-        for repository, _ in self.pinned:
+        for repository, _read in self.pinned:
             self.routing.unpin(repository)
 
 

@@ -27,6 +27,7 @@ from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Targ
 from node.access.snapshot import Snapshot
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
+from node.config import LONG_ACCESS_AGE_S
 from node.maintenance.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, NodeError, ReadUnavailable
 from node.ports.routing import current
@@ -39,7 +40,7 @@ from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.reads import Reader, refuse_if_set_aside
 from node.replica.registry import Registry
-from node.service.access_age import LONG_S, AccessAge
+from node.service.access_age import AccessAge
 from node.service.issuers import Issuers
 
 ASK_S = 1.0
@@ -230,7 +231,7 @@ class Access:
         await self._resume()
         while True:
             confirmed = await self.ask()
-            pause_s = FOLLOW_SHARE * min(self._context.config.access_max_age_s, LONG_S) / (1 if confirmed else 4)
+            pause_s = FOLLOW_SHARE * min(self._context.config.access_max_age_s, LONG_ACCESS_AGE_S) / (1 if confirmed else 4)
             tried_at = clock.now()
             while (left_s := max(tried_at, self._age.confirmed_at) + pause_s - clock.now()) > 0:
                 try:

@@ -4,11 +4,10 @@ A region that must work while it is cut off has a long ``access_max_age_s``. Mac
 long age counts by two clocks (B2), and is kept on disk.
 """
 
+from node.config import LONG_ACCESS_AGE_S
 from node.ports.system import Stamp, StampFile
 from node.protocol.staleness import Confirmation, Instant
 from node.replica.context import Context
-
-LONG_S = 60.0
 
 
 class AccessAge:
@@ -19,7 +18,7 @@ class AccessAge:
         """By the event loop's clock."""
         self._context = context
         self._max_s = context.config.access_max_age_s
-        self._long = self._max_s > LONG_S
+        self._long = self._max_s > LONG_ACCESS_AGE_S
         self._file = file if self._long else None
         self._confirmation = Confirmation()
 

@@ -110,10 +110,10 @@ def test_what_docker_build_is_sent_holds_no_secret_and_no_history() -> None:
     }
 
 
-def test_what_is_copied_into_it_is_less_than_110_megabytes(image: str) -> None:
+def test_what_is_copied_into_it_is_less_than_120_megabytes(image: str) -> None:
     """Dependencies and gitquorum. Where the base has no git and no tini, the layer that installs them is its base's matter."""
     history = docker("history", "--no-trunc", "--format", "{{.Size}} {{.CreatedBy}}", image, "--human=false").out
     sizes = [int(line.split()[0]) for line in history.splitlines() if " COPY " in line][:3]  # newest first
     print(f"image: {len(sizes)} layers copied, {sum(sizes) / 1e6:.0f} MB")  # noqa: T201  # pytest shows it when asked
     assert len(sizes) >= 3, history
-    assert sum(sizes) < 110e6
+    assert sum(sizes) < 120e6

@@ -92,6 +92,7 @@ def doctor(home: Home, output: Output) -> list[Check]:
         findings += [Check("nodes", "note", "no cluster was checked", "gitquorum login URL, or for a local one: gitquorum up")]
         cluster = None
     if cluster is not None:
+        findings += settings.cached_rights(cluster)
         findings += settings.copies_of_messages(cluster) + alerts.alerts_heard(home) + lfs.large_bodies(home, cluster)
         findings += journals.journals_moved_aside(cluster)
         statuses = _statuses(home, cluster)

@@ -4,7 +4,7 @@ from contextlib import suppress
 
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.local.home import Cluster, Home, NodePlace
-from node.config import Config, plain
+from node.config import LONG_ACCESS_AGE_S, Config, plain
 from node.crypto.host_keys import read_host_keys
 from node.crypto.keys import KeyRefused, read_hook_key, read_private
 from node.crypto.tls import ServerCertificate
@@ -48,6 +48,17 @@ def copies_of_messages(cluster: Cluster) -> list[Check]:
             kept = f"the broker keeps copies of the last {config.inspect_length} messages, with code in them"
             return [Check("copies", "note", kept, "for private code: inspect_length = 0 in each node.toml")]
     return []
+
+
+def cached_rights(cluster: Cluster) -> list[Check]:
+    """A region that works while it is cut off also keeps serving whoever was locked out meanwhile."""
+    checks = []
+    for node in cluster.nodes:
+        with suppress(ValueError, OSError):
+            if (age_s := Config.from_file(node.config).access_max_age_s) > LONG_ACCESS_AGE_S:
+                detail = f"while {node.id} is cut off, it honors revoked rights for up to {age_s:,.0f} s"
+                checks.append(Check("access", "note", detail, "unless its region needs that, lower access_max_age_s"))
+    return checks
 
 
 def same_program(statuses: Statuses) -> list[Check]:
