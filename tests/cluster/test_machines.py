@@ -67,7 +67,7 @@ def machines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machin
         made.close()
 
 
-def test_nodes_on_three_machines_vote_and_catch_up_over_tls(machines: Machines, tmp_path: Path) -> None:
+def test_nodes_on_three_machines_vote_catch_up_and_forward_over_tls(machines: Machines, tmp_path: Path) -> None:
     assert request(machines.urls[0], "POST", "/repos", body={"repo_id": "alice/project"}).status == 201
     machines.stop(2)
     work, trusted = tmp_path / "work", {"GIT_SSL_CAINFO": str(tmp_path / "cert.pem")}
@@ -82,6 +82,11 @@ def test_nodes_on_three_machines_vote_and_catch_up_over_tls(machines: Machines, 
     git("clone", "--quiet", f"{machines.urls[2]}/alice/project.git", "clone", cwd=tmp_path, **trusted)
     assert (tmp_path / "clone" / "large").read_bytes() == (work / "large").read_bytes()
     assert request(machines.urls[0], "POST", "/replicate/ping", body={}).status == 403, "a client is no node"
+
+    assert request(machines.urls[0], "PATCH", "/-/nodes", body={"replicas": 1}, timeout_s=60).ok
+    assert request(machines.urls[0], "POST", "/repos", body={"repo_id": "alice/single"}).status == 201
+    for number, url in enumerate(machines.urls):  # two of them forward
+        assert "committed on 1/1" in git("push", f"{url}/alice/single.git", f"HEAD:b{number}", cwd=work, **trusted).err
 
 
 @pytest.mark.slow
