@@ -37,6 +37,7 @@ from api.rest.health import HealthRoutes
 from api.rest.hooks import HookRoutes
 from api.rest.names import NameRoutes
 from api.rest.nodes import NodeRoutes
+from api.rest.outposts import OutpostRoutes
 from api.rest.quotas import QuotaRoutes
 from api.rest.recovery import RecoveryRoutes
 from api.rest.rejoin import RejoinRoutes
@@ -119,6 +120,7 @@ def create_app(
         UndoRoutes(service, config).router,
         RecoveryRoutes(service, config).router,
         VoterRoutes(service).router,
+        OutpostRoutes(service, config).router,
         TransactionRoutes(service).router,
         AccessRoutes(service, config).router,
         QuotaRoutes(service).router,

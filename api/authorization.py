@@ -14,6 +14,7 @@ import structlog
 from fastapi import Request
 from starlette.types import Scope
 
+from api.outposts import has_outpost_route, nearest
 from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
 from api.request_log import log_entry_of
@@ -74,6 +75,11 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", f"{_ONE}/access"): Needs(Right.ADMIN, On.REPOSITORY),
     ("GET", f"{_ONE}/sweep"): Needs(Right.READ, On.REPOSITORY),
     ("POST", f"{_ONE}/sweep"): Needs(Right.ADMIN, On.REPOSITORY),
+    ("GET", f"{_ONE}/conflicts"): Needs(Right.FETCH, On.REPOSITORY),
+    ("GET", f"{_ONE}/outposts"): Needs(Right.READ, On.REPOSITORY),
+    ("PUT", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),
+    ("DELETE", f"{_ONE}/outposts/{{region}}"): Needs(Right.ADMIN, On.REPOSITORY),  # to accept a loss: an operator
+    ("GET", "/-/outposts"): ADMIN,
     ("PATCH", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
     ("DELETE", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
     ("POST", f"{_ONE}/rename"): Needs(Right.ADMIN, On.REPOSITORY),  # and on both owners
@@ -125,7 +131,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
 GIT = {"git-upload-pack": Right.FETCH, "git-receive-pack": Right.WRITE}
 """By service, for the advertisement and for what follows it."""
 
-NOT_FORWARDED = frozenset({f"{_ONE}/voters"})
+NOT_FORWARDED = frozenset({f"{_ONE}/voters", f"{_ONE}/outposts", f"{_ONE}/outposts/{{region}}"})
 """Routes of a repository that need no copy of it."""
 
 PROBES = frozenset({"/livez", "/readyz", "/health", "/whoami"})
@@ -155,7 +161,8 @@ class Authorizer:
         if needs is not EVERYBODY:
             name: Target = CLUSTER if needs.on is On.CLUSTER else SELF
             if needs.on is On.REPOSITORY:
-                name = request.state.name = await access.resolve(named(request), by)
+                found = await access.resolve(named(request), by)
+                name = request.state.name = nearest(access, found, request.scope) if has_outpost_route(path) else found
             elif path.startswith(("/scrub/", "/repair/")) and access.snapshot.lists.enabled:
                 lists, typed = access.snapshot.lists, named(request)
                 is_id = lists.get(typed.key) and not lists.holder(typed.key)  # alarms name ids, but a present name comes first

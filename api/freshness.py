@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 from api.problems import problem
 from node.config import Config
+from node.ports.routing import current
 from node.ports.service import Consistency
 from node.protocol.ids import Position
 
@@ -20,6 +21,8 @@ CONSISTENCY_HEADER = "X-Gitquorum-Consistency"
 MIN_VERSION_HEADER = "X-Gitquorum-Min-Version"
 VERSION_HEADER = "X-Gitquorum-Version"
 DIGEST_HEADER = "X-Gitquorum-Digest"
+OUTPOST_HEADER = "X-Gitquorum-Outpost"
+OUTPOST_VERSION_HEADER = "X-Gitquorum-Outpost-Version"
 
 VERSION_MAX = 2**53 - 1
 """The largest whole number that every JSON reader represents exactly."""
@@ -68,4 +71,6 @@ def position_headers(position: Position | None) -> dict[str, str]:
     """The version that an answer shows. In a refusal, the version that this node has."""
     if position is None:
         return {}
+    if (request := current()) and request.outpost:  # it counts its own versions
+        return {OUTPOST_HEADER: request.outpost, OUTPOST_VERSION_HEADER: str(position.version)}
     return {VERSION_HEADER: str(position.version), DIGEST_HEADER: str(position.digest)}

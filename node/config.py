@@ -245,6 +245,10 @@ class Config(BaseSettings):
         default=False,
         description="Allows open access although other machines can reach the node. For clusters made before accounts existed.",
     )
+    outpost_after_s: Positive = Field(
+        default=10.0,
+        description="How long a repository's home must be unreachable before this node uses the outpost in its region.",
+    )
     access_max_age_s: Positive = Field(
         default=10.0,
         description="How long a node that is cut off keeps using its cached permissions.",

@@ -35,6 +35,7 @@ from node.peers.fencing import Fence
 from node.peers.locator import Locator
 from node.peers.majority import Majority
 from node.peers.nodes import Nodes
+from node.peers.outposts import OutpostView
 from node.peers.peers import Peers
 from node.peers.retry_budget import RetryBudget
 from node.ports.hooks import HookEdges
@@ -137,6 +138,7 @@ class Runtime:
             FileCopies(config, peers, store.files, transfers),
             catalog := Catalog(nodes),
             Locator(config, peers, nodes, catalog),
+            OutpostView(config, peers, nodes, catalog),
         )
         self._registry = registry = Registry(context)
         self.membership = Membership(context, registry, self._tasks)
@@ -255,6 +257,7 @@ class Runtime:
         spawn(supervisor("the download of large files", self._reconciler.fetch))
         spawn(supervisor("the scrub of large files", self._reconciler.scrub))
         spawn(supervisor("the check of the bucket", self.service.files.check_bucket))
+        spawn(supervisor("the outposts", self.service.outposts.run))
         spawn(supervisor("the webhooks", self.hooks.run))
         if self._context.config.otlp_url:
             spawn(supervisor("the traces", self.traces.run))
@@ -321,6 +324,7 @@ class Runtime:
     def _on_pong(self, peer: NodeId, pong: Pong) -> None:
         self.membership.met(peer, pong)
         self._node_list.pongs[peer] = pong
+        self._context.outposts.heard[peer] = pong.outposts or ()
         self.hooks.exchange.versions[peer] = pong.version
         self._overview.free_bytes[peer] = pong.free_bytes
         if self._host_keys is not None:

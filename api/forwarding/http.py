@@ -46,6 +46,7 @@ class _Context(msgspec.Struct, frozen=True):
     scheme: str
     host: str | None
     address: str
+    repository: RepoId | None = None
 
 
 class HttpForwarding:
@@ -83,6 +84,7 @@ class HttpForwarding:
         """The client's request, from one that a peer has forwarded. Raises ``Problem``."""
         request, signed = self._upstream.accept(scope)
         context = msgspec.json.decode(signed, type=_Context)
+        request.repository = context.repository
         headers = [pair for pair in scope["headers"] if pair[0] != b"host"]
         if context.host is not None:
             headers.append((b"host", context.host.encode("latin-1")))
@@ -185,7 +187,7 @@ class _Relay:
         dropped = _HOP_BY_HOP if has_body else _HOP_BY_HOP | {b"content-length"}
         headers = [(name.decode(), value.decode(errors="replace")) for name, value in scope["headers"] if name not in dropped]
         address = scope["client"][0] if scope.get("client") else ""
-        context = _Context(method, scope["scheme"], None if host is None else host.decode("latin-1"), address)
+        context = _Context(method, scope["scheme"], None if host is None else host.decode("latin-1"), address, repository)
         query = quote_from_bytes(scope["query_string"], _PRINTABLE)
         return Outgoing(
             repository,

@@ -14,6 +14,7 @@ from api.git.fetch_request import LsRefs
 from api.git.pkt import FLUSH_PKT, pkt, pkt_lines
 from node import __version__
 from node.protocol.ids import ZERO_OID, RefName
+from node.protocol.outpost_refs import visible
 from node.protocol.refs import Ref
 from node.protocol.register import Register
 
@@ -52,7 +53,7 @@ def upload_pack_v0(register: Register, before: bytes = b"") -> Iterator[bytes]:
     symref = b" symref=HEAD:" + register.head.encode() if head else b""
     offered = UPLOAD_PACK + symref + b" filter object-format=sha1 " + AGENT
     first = [f"{head.oid} HEAD"] if head else []
-    return _pieces(first, register, sorted(register.refs), _peeled_below, before, offered)
+    return _pieces(first, register, visible(register.refs), _peeled_below, before, offered)
 
 
 def upload_pack_v2() -> bytes:
@@ -63,8 +64,9 @@ def upload_pack_v2() -> bytes:
 
 def receive_pack(register: Register, before: bytes = b"") -> Iterator[bytes]:
     """The refs a push is measured against: no HEAD, nothing peeled; an empty repository says so in one line."""
-    first = [] if register.refs else [f"{ZERO_OID} capabilities^{{}}"]
-    return _pieces(first, register, sorted(register.refs), _plain, before, RECEIVE_PACK)
+    names = visible(register.refs)
+    first = [] if names else [f"{ZERO_OID} capabilities^{{}}"]
+    return _pieces(first, register, names, _plain, before, RECEIVE_PACK)
 
 
 def ls_refs(register: Register, asked: LsRefs) -> Iterator[bytes]:
@@ -73,7 +75,7 @@ def ls_refs(register: Register, asked: LsRefs) -> Iterator[bytes]:
     if (head or (asked.unborn and asked.symrefs)) and asked.wanted([RefName("HEAD")]):
         target = f" symref-target:{register.head}" if asked.symrefs else ""
         first.append(f"{head.oid if head else 'unborn'} HEAD{target}")
-    return _pieces(first, register, asked.wanted(sorted(register.refs)), _peeled_beside if asked.peel else _plain)
+    return _pieces(first, register, asked.wanted(visible(register.refs)), _peeled_beside if asked.peel else _plain)
 
 
 def _plain(refs: Mapping[RefName, Ref], names: Sequence[RefName]) -> list[str]:

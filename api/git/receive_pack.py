@@ -15,6 +15,7 @@ from api.git.pkt import FLUSH_PKT, TooManyBytes, pkt
 from api.git.push_parser import BadPushRequest, PushRequest, PushRequestParser
 from api.git.report_status import LimitExceeded, remark, report
 from api.git.side_band import RESULT, SideBand
+from api.outposts import region_of
 from api.problems import Problem
 from api.request_log import RequestLogEntry, Told
 from node.access.rules import Credential, Ruling
@@ -73,7 +74,7 @@ async def answer_push(
         await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
         exchange.linger = (config.pack_bytes_max, LINGER_S)
     said = report(request.commands, outcome, atomic=request.atomic, url=config.client_url)
-    remarks = "\n".join(filter(None, (remark(outcome), exchange.warning)))
+    remarks = "\n".join(filter(None, (remark(outcome, region_of(name)), exchange.warning)))
     await band.finish(said if request.wants_report else b"", remarks)
 
 

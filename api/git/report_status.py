@@ -57,12 +57,13 @@ def _reasons(commands: Sequence[Command], outcome: Outcome, *, atomic: bool, url
     return {command.ref: rejected.get(command.ref, others) for command in commands}
 
 
-def remark(outcome: Outcome | NodeError) -> str:
+def remark(outcome: Outcome | NodeError, outpost: str = "") -> str:
     """The quorum at work, for people: one line, or nothing."""
     if not isinstance(outcome, Outcome) or outcome.kind is not OutcomeKind.COMMITTED or outcome.position is None:
         return ""
+    where = f"taken by the outpost {outpost}, not home yet: " if outpost else ""
     return (
-        f"gitquorum: version {outcome.position.version} committed on {outcome.confirmed}/{outcome.voters} "
+        f"gitquorum: {where}version {outcome.position.version} committed on {outcome.confirmed}/{outcome.voters} "
         f"(quorum {outcome.quorum}) tx {outcome.txn}"
     )
 

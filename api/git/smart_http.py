@@ -27,6 +27,7 @@ from api.git.problems import FAILURES, git_problem, problem_of
 from api.git.receive_pack import receive_pack, refuse_oversized
 from api.git.upload_pack import send_pieces, upload_pack
 from api.hosts import check_host
+from api.outposts import nearest
 from api.problems import problem
 from api.rate_limiter import RateLimiter
 from node.access.rules import Credential, warning
@@ -105,7 +106,7 @@ class SmartHttp:
         """Who asks. Raises ``AccessRefused``. ``shows``: the answer has refs or objects, so the log has a line for it. The
         first question of version 2 shows neither."""
         access, by = self._service.access, await self._credential(scope)
-        name = await access.resolve(name, by)
+        name = nearest(access, await access.resolve(name, by), scope)
         who = await admitted(access, by, GIT[service], name, scope, self.rate_limiter)
         exchange.client = client_of(access, who, scope)
         exchange.warning = warning(who, access.now)

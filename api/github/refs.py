@@ -17,7 +17,8 @@ from node.pages.github.shapes import Json, escaped
 from node.pages.jobs import Made
 from node.pages.revisions import short_name
 from node.protocol.ids import RefName
-from node.protocol.names import check_writable_ref
+from node.protocol.names import check_deletable_ref, check_writable_ref
+from node.protocol.outpost_refs import visible
 
 REFS_PER_PAGE = 1000
 
@@ -106,7 +107,7 @@ async def delete(req: ApiRequest) -> Response:
         _must_exist(old)
         return Made()
 
-    return req.answer(await write_ref(req, check_writable_ref(_named(req)), build), 204)
+    return req.answer(await write_ref(req, check_deletable_ref(_named(req)), build), 204)
 
 
 def _must_exist(oid: str) -> None:
@@ -132,7 +133,7 @@ def _protection(req: ApiRequest) -> Callable[[str], bool]:
 
 async def _page(req: ApiRequest, paging: Paging, wanted: Callable[[str], bool], *, newest_first: bool = False) -> list[RefName]:
     def select() -> list[RefName]:
-        return sorted(filter(wanted, req.register.refs), key=_version if newest_first else None, reverse=newest_first)
+        return sorted(filter(wanted, visible(req.register.refs)), key=_version if newest_first else None, reverse=newest_first)
 
     names = await asyncio.to_thread(select) if len(req.register.refs) > REFS_INLINE_MAX else select()
     req.link(paging, len(names))

@@ -15,6 +15,7 @@ from api.lfs import locks, transfer
 from api.lfs.batch import batch
 from api.lfs.call import MEDIA_TYPE, Call, shown
 from api.lfs.problems import FAILURES, for_batch, problem_of
+from api.outposts import nearest
 from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
 from node.config import Config
@@ -66,6 +67,8 @@ class Lfs:
                     raise problem("method-not-allowed", headers={"Allow": ", ".join(handlers)})
                 by = await self._service.access.credential(secret_of(shown(scope), basic=True), tickets=True)
                 name = await self._service.access.resolve(name, by)
+                if pattern.startswith("objects/"):  # locks are home's
+                    name = nearest(self._service.access, name, scope)
                 call = Call(self._service, self._config, self._rate_limiter, scope, exchange, name, by)
                 return await handlers[exchange.method](call, *found.groups())
         raise problem("no-such-path", "Git LFS has no such path")

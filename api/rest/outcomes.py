@@ -5,6 +5,7 @@ from typing import Any, NoReturn
 from fastapi import Request, Response
 
 from api.addresses import transaction_path
+from api.outposts import region_of
 from api.problems import problem
 from api.request_log import log_entry_of
 from api.rest.answers import answer
@@ -32,6 +33,7 @@ def committed(name: RepositoryName, outcome: Outcome, me: NodeId) -> dict[str, A
         "version": outcome.position.version if outcome.position else 0,
         "transaction_id": outcome.txn,
         "committed_on": nodes,
+        **({"outcome": "outpost", "outpost": region} if (region := region_of(name)) else {}),
     }
 
 

@@ -60,7 +60,7 @@ from node.ports.lfs import Forked
 from node.ports.service import Consistency, Service
 from node.protocol.change import ChangeKind
 from node.protocol.ids import RefName, RepoId
-from node.protocol.names import RESTORE_KEY_PREFIX, RepositoryName, check_repo_id, check_writable_ref
+from node.protocol.names import HIDDEN_PREFIX, RESTORE_KEY_PREFIX, RepositoryName, check_repo_id, check_writable_ref
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
 from node.protocol.repack import size_of
@@ -488,7 +488,7 @@ def _listed(register: Register) -> Listed:
 
 
 def _names_after(register: Register, after: str, count: int) -> list[RefName]:
-    return heapq.nsmallest(count, (ref for ref in register.refs if ref > after))
+    return heapq.nsmallest(count, (ref for ref in register.refs if ref > after and not ref.startswith(HIDDEN_PREFIX)))
 
 
 def _check_cursor_key(after: str) -> None:

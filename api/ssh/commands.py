@@ -7,6 +7,7 @@ import msgspec
 
 from api.git import reads
 from api.lfs.links import RIGHTS, action
+from api.outposts import nearest
 from api.ssh.archive import archive
 from api.ssh.call import Call, Failed, SshContext, not_found
 from api.ssh.channel import Channel
@@ -76,7 +77,8 @@ async def _ticket(call: Call, direction: str) -> None:
 
 async def _name(ssh_context: SshContext, by: Credential, path: str) -> RepositoryName:
     try:
-        return await ssh_context.service.access.resolve(RepositoryName.parse(path), by)
+        access = ssh_context.service.access
+        return nearest(access, await access.resolve(RepositoryName.parse(path), by), {"headers": ()})
     except BadRepositoryName as error:
         raise Failed(not_found(str(error))) from error
 

@@ -113,6 +113,7 @@ class ForwardedCommands:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         request, signed = self._upstream.accept(scope)
         context = msgspec.json.decode(signed, type=_Context)
+        request.repository = context.repository
         with request:
             try:
                 await require_local(context.repository)

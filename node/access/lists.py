@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from node.access.records import KEYS_TAG, REGISTER, RepositoryRecord
 from node.protocol.ids import NodeId, RefName, RepoId
 from node.protocol.names import RepositoryName
+from node.protocol.outposts import Policy
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.protocol.table import Table
@@ -32,7 +33,7 @@ TRASH_DAYS = "trash-days"
 
 ENABLED_TAG, COMPLETE_TAG = RefName(CLUSTER_PREFIX + ENABLED), RefName(CLUSTER_PREFIX + COMPLETE)
 
-State = Literal["live", "trash", "erasing", "erased", "abandoned", "recovering"]
+State = Literal["live", "trash", "outpost", "erasing", "erased", "abandoned", "recovering"]
 """For the last two see ``service/recovery.py``. An abandoned id is neither moved nor restored."""
 Action = Literal["renamed", "trashed", "undeleted", "erased"]
 
@@ -78,6 +79,20 @@ class Event(msgspec.Struct, frozen=True):
         return msgspec.json.decode(text, type=Event)
 
 
+Writes = Literal["cut-off", "always"]
+
+
+class Outpost(_Strict, frozen=True):
+    """A repository without a name that takes a region's pushes for another one, its home."""
+
+    region: str
+    id: RepoId
+    writes: Writes = "cut-off"
+    policy: Policy = "keep-both"
+    state: Literal["starting", "active", "removing"] = "starting"
+    """Clients use it only while it is active: after it has got home's refs, and until its removal begins (H11)."""
+
+
 class Listing(_Strict, frozen=True):
     """One repository. It is never removed from the list (N1)."""
 
@@ -99,6 +114,12 @@ class Listing(_Strict, frozen=True):
     """Kept while it is in the trash."""
     until_ms: int = 0
     """When it is erased, if it is in the trash."""
+    outposts: tuple[Outpost, ...] = ()
+    outpost_of: str = ""
+    """The id of its home, if it is or was an outpost."""
+
+    def outpost_in(self, region: str) -> Outpost | None:
+        return next((each for each in self.outposts if each.region == region), None)
 
     @property
     def voters(self) -> VoterSet:
@@ -129,6 +150,9 @@ class Resolved(RepositoryName):
     """Refusals repeat only this, because the present name may be private."""
     unconfirmed: bool = False
     """The name may lead elsewhere by now, and no majority could be asked."""
+    has_outposts: bool = False
+    outpost: Outpost | None = None
+    """The outpost that serves this request. ``id`` is then its id."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "key", self.id)
@@ -185,7 +209,17 @@ class Lists:
 
     def shown(self, register: Register) -> str:
         """The name for people. ``Register.name`` is the folder's."""
-        return self.name_of(register.repository, register.name)
+        return self.name_of(self.home_id(register.repository), register.name)
+
+    def home_id(self, repository: str) -> RepoId:
+        """The repository that an outpost stands for. Any other id stands for itself."""
+        listing = self.entries.get(repository, NO_ENTRY).listing if self.enabled else None
+        return RepoId((listing and listing.outpost_of) or repository)
+
+    def outpost(self, repository: str) -> Outpost | None:
+        """The settings of the outpost with this id, until it is removed."""
+        home = self.get(self.home_id(repository))
+        return next((each for each in home.outposts if each.id == repository), None) if home else None
 
     def named(self, register: Register) -> RepositoryName:
         """As ``resolve`` would return it for its present name."""
@@ -205,6 +239,8 @@ class Lists:
     def subject(self, repository: str) -> RepoId:
         """N4: the name whose rights apply to an id. A deleted repository has only its owner's: its name may be in use again."""
         listing = self.entries.get(repository, NO_ENTRY).listing
+        if listing and listing.outpost_of:
+            return self.subject(listing.outpost_of)
         name = RepoId((listing and listing.name.lower()) or repository)
         return name if listing is None or listing.state == "live" else RepoId(f"{name.partition('/')[0]}/")
 
@@ -215,7 +251,7 @@ class Lists:
         asked = asked_of(name)
         listing = self.get(repository := self.id_of(asked.key))
         present = RepositoryName.parse(listing.name) if listing and listing.state == "live" else asked
-        return Resolved(present.owner, present.name, repository, asked)
+        return Resolved(present.owner, present.name, repository, asked, has_outposts=bool(listing and listing.outposts))
 
 
 NO_ENTRY = Entry()

@@ -47,6 +47,7 @@ def created(access: Snapshot, name: RepositoryName, listing: Listing, suffix: st
     of its name. Raises ``NameTaken`` and ``Unfinished``."""
     lists, repository = access.lists, name.key
     _check_free(lists, name)
+    reuse &= lists.home_id(name.key) == name.key
     if reuse and (erased := lists.get(lists.id_of(name.key))) and (erased.state, erased.key) == ("erased", name.key):
         repository, listing = lists.id_of(name.key), replace(erased, state="live", last=None, home=listing.home)
     elif name.key in lists.entries:
@@ -77,8 +78,12 @@ def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Tr
 
 
 def deleted(access: Snapshot, repository: RepoId, step: Transition) -> Tags:
-    """Into the trash, or for good (N6). Raises ``Unfinished``."""
+    """Into the trash, which removes its outposts, or for good (N6). Raises ``Unfinished`` and ``RecordRefused``."""
     before = _settled(access.lists, repository)
+    if before.outposts and step.action == "erased":  # H11
+        regions = ", ".join(each.region for each in before.outposts)
+        raise RecordRefused(f"its outposts ({regions}) may have pushes that are not home: remove them first")
+    before = replace(before, outposts=tuple(replace(each, state="removing") for each in before.outposts))
     if step.action == "trashed":
         until_ms = step.at_ms + access.lists.trash_days * DAY_MS
         after = replace(before, state="trash", settings=_settings(access, before), until_ms=until_ms)

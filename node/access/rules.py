@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from node.access.hooks import OPERATOR, PREFIX
 from node.access.lists import asked_of
-from node.access.records import REGISTER, RESERVED, SYSTEM, Name, keys_of
+from node.access.records import REGISTER, RESERVED, SYSTEM, Name, keys_of, tokens_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import sha256_of
 from node.protocol.ids import NodeId, OwnerId, RepoId
@@ -119,6 +119,8 @@ class Credential:
     """Why this node cannot say now whether it is one."""
     maker: str = ""
     """No client can show this: a webhook reads in its maker's name."""
+    actor: str = ""
+    """Nor this: the ``Who.name`` that an outpost has recorded for a push (H6)."""
     key: str = ""
     """The fingerprint of an SSH key whose signature was verified (S1). Over HTTP only a ticket leads to one."""
     only: tuple[RepoId, Right] | None = None
@@ -174,6 +176,8 @@ def identify(access: Snapshot, credential: Credential, now: datetime, on: Name =
         return _signed_in(access, credential.login, on, shown or on)
     if credential.key:
         return _holder_of_key(access, credential.key, now)
+    if credential.actor:
+        return _actor(access, credential.actor)
     if not credential.sha256:
         return _hook_of(access, credential.maker) if credential.maker else ANONYMOUS
     held = access.tokens.get(credential.sha256)
@@ -202,6 +206,25 @@ def _holder_of_key(access: Snapshot, fingerprint: str, now: datetime) -> Who:
     if key.ended(now):
         problem = f"the key {holder}/{name} ended on {key.ends}: remove it, and use another one"
     return Who(f"{holder}/{name}", Right.NONE if problem else RIGHTS[key.may], holder, key.ends, problem, "key", key.refs)
+
+
+def _actor(access: Snapshot, actor: str) -> Who:
+    """The credential must still exist. Its end does not count: the outpost has checked that at the time of the push."""
+    holder, _, name = actor.rpartition("/")
+    if holder == "operator":
+        return Who(actor, Right.OPERATOR, CLUSTER)
+    if "/" in holder:  # a repository, which may have been renamed
+        holder = access.lists.subject(access.lists.id_of(holder))
+    record, user = access.records.get(holder), access.user(holder)
+    if problem := _disabled(access, holder):
+        return Who(actor, Right.NONE, holder, problem=problem)
+    if found := tokens_of(record).get(name) or keys_of(record).get(name):
+        return Who(actor, RIGHTS[found.may], holder, refs=found.refs)
+    if job := access.named(holder).jobs.get(name):
+        return Who(actor, RIGHTS[job.may], holder)
+    if user and name in user.links:
+        return Who(actor, RIGHTS["all"], holder)
+    return Who(actor, Right.NONE, problem=f"{actor} was revoked")
 
 
 def _disabled(access: Snapshot, holder: str) -> str:
@@ -267,7 +290,9 @@ def decide(access: Snapshot, credential: Credential, now: datetime, right: Right
     key, shown = (on, on) if isinstance(on, str) else (on.key, asked_of(on).key)
     on = access.lists.subject(key) if access.lists.enabled else key
     who = identify(access, credential, now, on, shown)
-    if credential.only and who.may > (most := credential.only[1] if credential.only[0] == key else Right.NONE):
+    if credential.only and who.may > (
+        most := credential.only[1] if credential.only[0] == access.lists.home_id(key) else Right.NONE
+    ):
         who = replace(who, may=most, noun="ticket of")
     has, closed = _highest(access, who.holder, on), _closed(access, who.holder, right, on)
     if min(has, who.may) >= right and not closed:

@@ -11,6 +11,7 @@ from node.ports.errors import ReadUnavailable
 from node.ports.journal import Journal
 from node.protocol.change import Change, ChangeKind
 from node.protocol.ids import Oid, RefName, RepoId
+from node.protocol.names import HIDDEN_PREFIX
 
 CHANGES_MAX, UPDATES_MAX = 1000, 100_000
 """How much history is read for one event."""
@@ -53,7 +54,9 @@ class Movement:
         if label := change.requests[0].label:
             self._label(Event.of(label.text))
         for request in change.requests:
-            moves = [update for update in request.updates if update.old != update.new]
+            moves = [
+                update for update in request.updates if update.old != update.new and not update.ref.startswith(HIDDEN_PREFIX)
+            ]
             self.pushes += bool(moves)
             pushed = client_of(request.actor) or request.actor, request.at_ms
             if moves or request.label or change.kind is ChangeKind.DELETE:

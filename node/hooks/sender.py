@@ -181,6 +181,8 @@ class Sender:
             for backlog in self.backlogs.values() if self._voters.pop(repository, None) else ():
                 backlog.forget(repository)
             return
+        if context.catalog.lists.home_id(repository) != repository:  # an outpost's pushes are told when they are home
+            return
         name = context.catalog.name_of(repository).lower()
         for pattern in () if name.startswith(f"{SYSTEM}/") else patterns_of(name):
             for backlog in self._by_pattern.get(pattern, ()):

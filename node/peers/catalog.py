@@ -20,7 +20,7 @@ from node.protocol.quorum import VoterSet
 INSERTS_MAX = 100
 """With more new keys, the index is sorted again."""
 
-_WITHOUT_READ_REPLICAS = ("erased", "abandoned", "recovering")
+_WITHOUT_READ_REPLICAS = ("erased", "abandoned", "recovering", "outpost")
 
 Edit = Callable[[Lists], Mapping[str, bytes | None]]
 """Computes cluster records from the present ones; ``None`` deletes. It may be called several times."""
@@ -91,7 +91,11 @@ class Catalog:
         if len(nodes.regions) == 1 or (listing := self.get(repository)) is None or listing.state in _WITHOUT_READ_REPLICAS:
             return ()
         key, home = self.placement_id(repository), self.home_of(repository)
-        return tuple(node for region in nodes.regions if region != home for node in nodes.place_read_replicas(key, region))
+        found = tuple(node for region in nodes.regions if region != home for node in nodes.place_read_replicas(key, region))
+        if listing.outposts:  # any voter of an outpost may have to reconcile it
+            voters = (node for each in listing.outposts for node in self.wanted(each.id))
+            return tuple(node for node in dict.fromkeys((*found, *voters)) if node not in self.wanted(repository))
+        return found
 
     def get(self, repository: RepoId) -> Listing | None:
         return self.lists.get(repository)
@@ -168,15 +172,17 @@ class Catalog:
         """
         if label > self.version:
             await self.refresh()
-        asked = name
+        asked, repository = name, self.lists.home_id(name.key)
         if isinstance(name, Resolved):
-            asked = name.asked
+            asked, repository = name.asked, repository if name.outpost else name.key
             if name.unconfirmed:
                 raise ReadUnavailable(f"this node cannot ask the others for the name {asked}; try again, or ask another node")
-            if self.lists.id_of(asked.key) != name.key:
+            if self.lists.id_of(asked.key) != repository:
                 raise ReadUnavailable(f"the name {asked} has just passed to another repository; try again")
-        if not self.lists.is_live(name.key):
+        if not self.lists.is_live(repository):
             raise RepositoryAbsent(f"repository {asked} does not exist")
+        if repository != name.key and ((outpost := self.lists.outpost(name.key)) is None or outpost.state != "active"):  # H11
+            raise ReadUnavailable(f"the outpost of {asked} in this region is being removed; try again")
         return max(self.version, label)  # after an accepted loss, the label may name a version that no node has
 
     def advance(self, lists: Lists, version: int, changed: Collection[RefName]) -> None:

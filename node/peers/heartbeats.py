@@ -136,6 +136,12 @@ class Heartbeats:
         ages = sorted(0.0 if peer.answers else now - (peer.answered_at or self._started_at) for peer in self._table.values())
         return max(ages[:count], default=0.0)
 
+    def unheard_for(self, seconds: float) -> frozenset[NodeId]:
+        """The peers that have not been worth asking for so long."""
+        before = self._clock.now() - seconds
+        peers = self._table.items()
+        return frozenset(node for node, peer in peers if not peer.answers and (peer.answered_at or self._started_at) <= before)
+
     def wall_ms(self) -> int:
         """The median of the members' clocks, as far as they have answered; of an even number, the earlier. One clock that
         jumps by a year changes nothing."""

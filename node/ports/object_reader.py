@@ -38,6 +38,16 @@ class ObjectReader(Protocol):
         """Streamed like ``upload_pack``, and raises the same."""
         ...
 
+    def pack_between(
+        self, source: str, target: str, tips: Collection[Oid], known: Collection[Oid]
+    ) -> AsyncGenerator[bytes, None]:
+        """A pack of what ``tips`` reach and ``known`` do not, from the objects of both repositories. Raises as ``export``."""
+        ...
+
+    async def contains(self, first: str, second: str, commit: Oid, ancestor: Oid) -> bool:
+        """Whether ``commit`` has ``ancestor`` in its history, by the objects of both repositories. False if git cannot say."""
+        ...
+
     async def size_bytes(self, name: str) -> int:
         """Disk usage of a repository."""
         ...

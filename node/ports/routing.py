@@ -56,6 +56,10 @@ class RoutedRequest:
     """The ID that that node chose for a push, so that it can name it if this node falls silent."""
     failure: Exception | None = None
     """Why forwarding failed. The handler is run again and gets this error, which it reports in its own format."""
+    repository: RepoId | None = None
+    """The one for which it was forwarded: the first node chooses between home and an outpost."""
+    outpost: str = ""
+    """The region of the outpost that serves it."""
     pinned: set[RepoId] = field(default_factory=set)
     ended: bool = False
     """Tasks and connections inherit context variables, and may outlive the request."""

@@ -18,6 +18,7 @@ from node.ports.lfs import Forked, LargeFiles, Locks
 from node.ports.names import Names
 from node.ports.nodes import NodeAdministration
 from node.ports.objects import Stored
+from node.ports.outposts import Outposts
 from node.ports.overview import Overview
 from node.ports.quotas import Quotas
 from node.ports.recovery import Recovery
@@ -256,6 +257,10 @@ class AccessControl(Protocol):
         the service takes any other name for an id. It refuses nothing; pass the result to ``require``."""
         ...
 
+    def nearest(self, name: RepositoryName) -> RepositoryName:
+        """The outpost that serves this node's clients in place of a resolved name now, or else that name."""
+        ...
+
     async def decide(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Decision: ...
 
     async def require(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Who:
@@ -273,6 +278,9 @@ class Service(Protocol):
 
     @property
     def names(self) -> Names: ...
+
+    @property
+    def outposts(self) -> Outposts: ...
 
     @property
     def recovery(self) -> Recovery: ...

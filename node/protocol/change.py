@@ -18,6 +18,7 @@ from node.protocol.names import (
     check_node_id,
     check_oid,
     check_repo_id,
+    check_stored_ref,
     check_txn_id,
     check_writable_ref,
 )
@@ -76,7 +77,7 @@ class RefUpdate:
     peeled: Oid | None = None
 
     def __post_init__(self) -> None:
-        check_writable_ref(self.ref)
+        check_stored_ref(self.ref)
         check_oid(self.old)
         check_oid(self.new)
         if self.peeled is not None:

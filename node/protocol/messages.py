@@ -23,6 +23,7 @@ from node.protocol.lfs import LargeFile, ListedFile, Lock
 from node.protocol.locations import Latest, LatestPage, Locate, Locations
 from node.protocol.names import check_repo_id, check_txn_id
 from node.protocol.outcome import Outcome
+from node.protocol.outpost_reports import OutpostReport
 from node.protocol.progress import Progress
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Listed
@@ -379,6 +380,7 @@ class Pong:
     """Of its moves, once there is a list of nodes."""
     others: Seen | Unset = UNSET
     """R4: of those peers, and of ``Ping.about``. The sender cannot tell them itself if their disks were rolled back."""
+    outposts: tuple[OutpostReport, ...] | Unset = UNSET
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,7 +27,11 @@ REFUSED_NAMESPACES = {
 }
 """``refs/NAME/``, in any case, with the reason. Stored changes are checked against this list, so it must never grow (U1)."""
 
+HIDDEN_PREFIX, CONFLICTS_PREFIX = NODE_PREFIXES = "refs/home/", "refs/conflicts/"
+"""From level 2, nodes write these for outposts (``outpost_refs.py``)."""
+
 REF_NAME_LENGTH_MAX = 1024
+_HIDDEN_LENGTH_MAX = REF_NAME_LENGTH_MAX + 16
 
 RESTORE_KEY_PREFIX = "restore-"
 """Begins the idempotency key of a creation by ``gitquorum restore``, which may use any name that a release has allowed."""
@@ -156,7 +160,7 @@ def check_repo_id(text: str) -> RepoId:
     return key
 
 
-def check_ref_format(text: str) -> RefName:
+def check_ref_format(text: str, length_max: int = REF_NAME_LENGTH_MAX) -> RefName:
     """git-check-ref-format(1) for a full ref name.
 
     Raises:
@@ -164,8 +168,8 @@ def check_ref_format(text: str) -> RefName:
     """
     if not text.startswith("refs/") or text.count("/") < 2:
         raise BadRefName("a ref is named refs/<kind>/<name>")
-    if len(text.encode("utf-8", "surrogatepass")) > REF_NAME_LENGTH_MAX:
-        raise BadRefName(f"a ref name is at most {REF_NAME_LENGTH_MAX} bytes long")
+    if len(text.encode("utf-8", "surrogatepass")) > length_max:
+        raise BadRefName(f"a ref name is at most {length_max} bytes long")
     if _REF_FORBIDDEN.search(text) or text.endswith(("/", ".")):
         raise BadRefName("git-check-ref-format refuses this ref name")
     if _REF_PART.search(text):
@@ -191,6 +195,16 @@ def check_writable_ref(text: str) -> RefName:
     if f"refs/{folded}/" in STANDARD_NAMESPACES:
         raise BadRefName(f"refs/{namespace}/ cannot be written: on macOS and Windows it is the same as refs/{folded}/")
     return ref
+
+
+def check_stored_ref(text: str) -> RefName:
+    """A ref that a client or a node may write. Raises ``BadRefName``."""
+    return check_ref_format(text, _HIDDEN_LENGTH_MAX) if text.startswith(NODE_PREFIXES) else check_writable_ref(text)
+
+
+def check_deletable_ref(text: str) -> RefName:
+    """A ref that a client may delete. Raises ``BadRefName``."""
+    return check_ref_format(text) if text.startswith(CONFLICTS_PREFIX) else check_writable_ref(text)
 
 
 def level_of_ref(ref: str) -> int:

@@ -13,7 +13,7 @@ from node.protocol.certificate import Certificate
 from node.protocol.ids import Position, RepoId
 from node.protocol.lfs import FileTable
 from node.protocol.messages import HistoryEntry, Outline, SnapshotPage
-from node.protocol.names import check_writable_ref
+from node.protocol.names import check_stored_ref
 from node.protocol.quorum import VoterSet
 from node.protocol.refs import Ref, RefTable
 from node.protocol.register import Register
@@ -92,7 +92,7 @@ def proved(
         if reason := "it is of another change" if foreign else flaw(change.voters_before(outline.voters), certificate):
             raise HistoryRefused(f"the certificate of version {position.version} is worthless: {reason}")
     try:
-        refs = RefTable({check_writable_ref(name): Ref(oid, peeled) for page in pages for name, oid, peeled in page.refs})
+        refs = RefTable({check_stored_ref(name): Ref(oid, peeled) for page in pages for name, oid, peeled in page.refs})
     except ValueError as error:
         raise HistoryRefused(f"a snapshot has a bad ref: {error}") from error
     packs = Table({each.pack.name: each for page in pages for each in page.listed})

@@ -11,6 +11,7 @@ from node.peers.fencing import Fence
 from node.peers.locator import Locator
 from node.peers.majority import Majority
 from node.peers.nodes import Nodes
+from node.peers.outposts import OutpostView
 from node.peers.peers import Peers
 from node.ports.journal import Journal
 from node.ports.objects import ObjectStore
@@ -50,6 +51,7 @@ class Context:
     files: FileCopies
     catalog: Catalog
     locator: Locator
+    outposts: OutpostView
     skipped: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when a snapshot has skipped history, for ``maintenance/backfill.py``."""
 

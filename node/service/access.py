@@ -93,6 +93,7 @@ class Access:
         """With a tag that has pointed to it."""
         self._catalog = context.catalog
         context.catalog.source = self
+        self.nearest = context.outposts.nearest
 
     async def close(self) -> None:
         await self._tasks.end()
@@ -116,6 +117,7 @@ class Access:
 
     def ticket(self, credential: Credential, repository: RepoId, right: Right) -> str:
         config, now_s = self._context.config, self._wall_ms // 1000
+        repository = self._catalog.lists.home_id(repository)
         return lfs_tickets.issue(credential, repository, right, config.cluster, config.me, now_s, self._context.signer.sign)
 
     def signing_in(self, secret: str) -> Credential:

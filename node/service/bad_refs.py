@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from node.ports.service import Command
 from node.protocol.change import UPDATES_PER_REQUEST_MAX, RefUpdate
 from node.protocol.ids import RefName
-from node.protocol.names import NameRefused, check_ref_level
+from node.protocol.names import NODE_PREFIXES, NameRefused, check_deletable_ref, check_ref_level, check_writable_ref
 from node.service.protection import Refusals
 
 
-def select(commands: Sequence[Command], level: int) -> tuple[Sequence[RefUpdate], Refusals]:
+def select(commands: Sequence[Command], level: int, *, client: bool = True) -> tuple[Sequence[RefUpdate], Refusals]:
     """The commands that can become a change at this cluster level, and why the others cannot."""
     times = Counter(command.ref for command in commands)
     updates: list[RefUpdate] = []
@@ -25,6 +25,8 @@ def select(commands: Sequence[Command], level: int) -> tuple[Sequence[RefUpdate]
             refusals[ref] = f"more than {UPDATES_PER_REQUEST_MAX} refs in one push, push it again"
         else:
             try:
+                if client and ref.startswith(NODE_PREFIXES):
+                    (check_deletable_ref if command.deletes else check_writable_ref)(ref)
                 update = RefUpdate(ref, command.old, command.new)
                 check_ref_level(ref, level)
                 updates.append(update)

@@ -36,6 +36,8 @@ from node.service.lfs.locks import LockService
 from node.service.lists import ListWriter
 from node.service.names import NameService
 from node.service.outcomes import Outcomes
+from node.service.outposts.carrier import Carrier
+from node.service.outposts.service import OutpostService
 from node.service.overview import NodeOverview
 from node.service.push import Pushes
 from node.service.quotas import QuotaService
@@ -106,6 +108,8 @@ class ClientService:
         self.files = LargeFileService(context, relays, bucket, disk, writes, access, quotas)
         self.locks = LockService(context, reads, writes, access)
         self.fork = Forks(context, registry, distributor, reads, writes, access, names, quotas).fork
+        carrier = Carrier(context, registry, distributor, relays, writes, pushes)
+        self.outposts = OutpostService(context, registry, access, reads, carrier, pushes.protector, names.transitions)
         self.hooks = HookService(context, access, edits, sender)
         self.access_log = AccessLogReader(context, registry, reads).page
 

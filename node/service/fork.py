@@ -24,7 +24,7 @@ from node.protocol.change import MAINTENANCE, PACKS_PER_REQUEST_MAX, ChangeKind,
 from node.protocol.ids import ZERO_OID, RefName
 from node.protocol.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
-from node.protocol.names import RepositoryName
+from node.protocol.names import NODE_PREFIXES, RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
 from node.protocol.repack import size_of
@@ -160,7 +160,8 @@ class _Filling:
             )
         if any(each.file.upload for each in parent.files.values()):
             await self._check_bucket()
-        refs = sorted((ref for ref in parent.refs if ref not in fork.refs), key=lambda ref: ref == parent.head)
+        wanted = (ref for ref in parent.refs if ref not in fork.refs and not ref.startswith(NODE_PREFIXES))
+        refs = sorted(wanted, key=lambda ref: ref == parent.head)
         packs = parent.needs(0).packs if refs else ()
         if packs:
             await self._stage(packs)

@@ -51,6 +51,7 @@ from node.protocol.messages import (
 )
 from node.protocol.register import Register
 from node.protocol.repack import size_of
+from node.protocol.unset import UNSET
 from node.replica.context import Context
 from node.replica.distribute import Distributor
 from node.replica.records import Records
@@ -219,6 +220,7 @@ class PeerService:
             nodes=mine.nodes,
             progress=self._context.transfers.progress if mine.nodes_version else None,
             unheard=tuple(sorted(self._peers.others.difference(self._peers.heartbeats.heard))),
+            outposts=self._context.outposts.told or UNSET,
             at_ms=self._clock.wall_ms(),
             version=VERSION,
             http_fallback=self._peers.router.has_fallback,

@@ -6,6 +6,7 @@
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from node.access.lists import Outpost, Resolved
 from node.access.protect import refused
 from node.access.rules import CLUSTER, Decision, Ruling, Who, client_of, right_of
 from node.ports.errors import AccessRefused
@@ -13,6 +14,8 @@ from node.ports.objects import Quarantine
 from node.protocol.change import RefUpdate
 from node.protocol.ids import RefName
 from node.protocol.names import RepositoryName
+from node.protocol.outpost_refs import conflict_ref
+from node.protocol.outposts import is_kept
 from node.replica.context import Context
 from node.replica.registry import Registry
 from node.service.access import Access
@@ -84,10 +87,21 @@ class Protector:
                 reason = "this node cannot ask the others what protects these refs: push again"
                 raise AccessRefused(Decision(Ruling.UNKNOWN, who, reason))
             judged = await self._by_rules(name, who, updates, quarantine, revalidation)
+        if isinstance(name, Resolved) and name.outpost and name.outpost.policy == "manual":
+            judged.refusals.update(await self._held(name.outpost, updates))
         left = [update for update in updates if update.ref not in judged.refusals]
         if self._program and left and (reason := await self._by_program(name, who, say, left, quarantine, revalidation)):
             judged.refusals.update(dict.fromkeys((update.ref for update in left), reason))
         return judged
+
+    async def _held(self, outpost: Outpost, updates: Sequence[RefUpdate]) -> Refusals:
+        refs, region = (await self._registry.get(outpost.id)).applied_register.refs, outpost.region
+        held = {
+            each.ref: conflict_ref(region, each.ref, each.old) for each in updates if is_kept(refs, region, each.ref, each.old)
+        }
+        return {
+            ref: f"it conflicts with home: merge or delete {kept}; see gitquorum repo conflicts" for ref, kept in held.items()
+        }
 
     async def _by_rules(
         self, name: RepositoryName, who: Who, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation

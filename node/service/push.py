@@ -120,7 +120,7 @@ class Pushes:
     ) -> None:
         self._quotas = quotas
         self._access = access
-        self._protector = Protector(context, registry, access)
+        self.protector = Protector(context, registry, access)
         self._context = context
         self._registry = registry
         self._reads = reads
@@ -145,7 +145,7 @@ class Pushes:
         stores: Oid | None = None,
     ) -> Outcome:
         """See ``ports.Service``."""
-        pusher = ClientPusher(self._access, self._protector, name, by, say)
+        pusher = ClientPusher(self._access, self.protector, name, by, say)
         await pusher.admit()
         txn = None
         if (routed := current()) is not None:
@@ -155,7 +155,8 @@ class Pushes:
     async def take(self, request: PushRequest, pusher: Pusher, txn: TxnId | None = None) -> Outcome:
         """Runs a push whose ``pusher`` has been admitted once."""
         forwarded, txn = txn is not None, txn or self._context.entropy.txn_id()
-        updates, refusals = select(request.commands, self._context.journal.levels.current.active)
+        client = type(pusher) is ClientPusher
+        updates, refusals = select(request.commands, self._context.journal.levels.current.active, client=client)
         if not (updates or request.stores) or (request.atomic and refusals):
             return _rejected(txn, refusals)
 
@@ -177,7 +178,7 @@ class Pushes:
                 await self._examine(push, quarantine)
             if not (push.updates or request.stores) or (request.atomic and push.refusals):
                 return _rejected(txn, push.refusals)
-            if self._quotas.limits(request.name.key):
+            if client and self._quotas.limits(request.name.key):
                 return await self._decide_within_quotas(push, quarantine)
             return await self._decide(push, quarantine)
 

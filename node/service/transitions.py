@@ -129,4 +129,4 @@ class Transitions:
         listing = access.lists.get(repository)
         if listing is None or listing.state != "trash" or listing.until_ms > self._context.peers.heartbeats.wall_ms():
             return {}
-        return naming.deleted(access, repository, self.step("erased", listing, SYSTEM))
+        return {} if listing.outposts else naming.deleted(access, repository, self.step("erased", listing, SYSTEM))

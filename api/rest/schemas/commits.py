@@ -1,5 +1,9 @@
 """Committing files."""
 
+from typing import Literal
+
+from pydantic import Field
+
 from api.rest.schemas.common import example
 from api.rest.schemas.outcomes import COMMITTED, CommittedChange
 
@@ -29,3 +33,7 @@ class FilesCommitted(CommittedChange):
     commit: str
     tree: str
     parent: str | None
+    outcome: Literal["committed", "outpost"] = Field(
+        default="committed", description="outpost: it is not home yet, and the version is the outpost's."
+    )
+    outpost: str | None = Field(default=None, exclude_if=lambda region: region is None, description="The outpost's region.")

@@ -152,14 +152,54 @@ def edit(
     archived: Annotated[
         bool | None, typer.Option("--archived/--no-archived", help="An archived repository rejects pushes.")
     ] = None,
+    outpost: Annotated[
+        str | None, typer.Option(metavar="REGION", help="Let that region take pushes, or change its outpost's settings.")
+    ] = None,
+    writes: Annotated[
+        Literal["cut-off", "always"] | None, typer.Option(help="When the outpost takes pushes. At first: cut-off.")
+    ] = None,
+    policy: Annotated[
+        Literal["keep-both", "last-writer-wins", "manual"] | None,
+        typer.Option(help="How the outpost's conflicts with home are decided. At first: keep-both."),
+    ] = None,
+    no_outpost: Annotated[
+        str | None, typer.Option("--no-outpost", metavar="REGION", help="Remove that outpost, once its pushes are home.")
+    ] = None,
+    accept_loss: Annotated[
+        bool, typer.Option("--accept-loss", help="With --no-outpost: give up its pushes that are not home.")
+    ] = False,
     node: At = None,
     as_json: Json = False,
 ) -> None:
     """Change a repository's settings. Omitted settings are unchanged."""
+    from node.command import outposts
     from node.command.access import settings
 
     wanted = {"public": public, "about": about, "archived": archived}
-    settings.edit(url_of(context, node), name, Output(as_json), wanted, default_branch)
+    others = any(value is not None for value in (*wanted.values(), default_branch))
+    outposts.check_options(outpost, no_outpost, tuned=bool(writes or policy), accept_loss=accept_loss, others=others)
+    if outpost is not None:
+        outposts.configure(url_of(context, node), name, outpost, Output(as_json), writes=writes, policy=policy)
+    elif no_outpost is not None:
+        outposts.remove(url_of(context, node), name, no_outpost, Output(as_json), accept_loss=accept_loss)
+    else:
+        settings.edit(url_of(context, node), name, Output(as_json), wanted, default_branch)
+
+
+@app.command("outposts")
+def outposts_(context: typer.Context, name: RepoName, node: At = None, as_json: Json = False) -> None:
+    """Show a repository's outposts, and their pushes that are not home."""
+    from node.command import outposts
+
+    outposts.show(url_of(context, node), name, Output(as_json))
+
+
+@app.command()
+def conflicts(context: typer.Context, name: RepoName, node: At = None, as_json: Json = False) -> None:
+    """List the values that lost a conflict between home and an outpost, with the commands that merge them."""
+    from node.command import outposts
+
+    outposts.conflicts(url_of(context, node), name, Output(as_json))
 
 
 @app.command()

@@ -11,12 +11,13 @@ from node.ports.object_reader import Export, Log, RemoteArchive
 from node.protocol.change import PackRef
 from node.protocol.ids import Oid
 from node.protocol.messages import InlinePack
+from node.storage.git.ancestry import descends
 from node.storage.git.blobs import read_blobs
 from node.storage.git.placed import HIDDEN, pack_base
 from node.storage.git.process import Git
 from node.storage.git.repositories import Repositories
 from node.storage.git.stage import DiskStage
-from node.storage.git.upload_pack import export, safe_protocol, upload_pack
+from node.storage.git.upload_pack import export, pack_between, safe_protocol, upload_pack
 from node.storage.threads import Threads
 
 READ_BYTES = 256 * 1024
@@ -61,6 +62,15 @@ class DiskReader:
 
     def export(self, name: str, wanted: Export | RemoteArchive | Log) -> AsyncGenerator[bytes, None]:
         return export(self._git, partial(self._repositories.locations.need, name), wanted)
+
+    def pack_between(
+        self, source: str, target: str, tips: Collection[Oid], known: Collection[Oid]
+    ) -> AsyncGenerator[bytes, None]:
+        return pack_between(self._git, self._repositories.locations.need, source, target, tips, known)
+
+    async def contains(self, first: str, second: str, commit: Oid, ancestor: Oid) -> bool:
+        one, other = await self._threads.run(lambda: [self._repositories.locations.need(name) for name in (first, second)])
+        return bool(await descends(self._git, one, str(other / "objects"), ancestor, commit))
 
     async def size_bytes(self, name: str) -> int:
         return await self._threads.run(self._repositories.locations.size_bytes, name)

@@ -9,13 +9,14 @@ notice. After that every piece is passed on as it comes, including git's keep-al
 
 import asyncio
 import re
-from collections.abc import AsyncGenerator, Callable, Iterator
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Callable, Collection, Iterator
+from contextlib import aclosing, suppress
 from pathlib import Path
 
 from node.ports.errors import FetchBroke, FetchRefused
 from node.ports.object_reader import Export, Log, RemoteArchive
-from node.protocol.ids import ZERO_OID
+from node.protocol.ids import ZERO_OID, Oid
+from node.storage.git.index_pack import objects_of
 from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, git_words
 
 HELD_BYTES = 1024**2
@@ -90,6 +91,25 @@ def export(git: Git, find: Callable[[], Path], wanted: Export | RemoteArchive | 
         return spawned
 
     return _streamed(git, spawn, request, HELD_S)
+
+
+async def pack_between(
+    git: Git, find: Callable[[str], Path], source: str, target: str, tips: Collection[Oid], known: Collection[Oid]
+) -> AsyncGenerator[bytes, None]:
+    """See ``ports.ObjectReader``."""
+
+    def spawn() -> Spawned:
+        folder = find(source)
+        extra = {"GIT_DIR": str(git.home), **objects_of(find(target), str(folder / "objects"))}
+        arguments = ["pack-objects", "--revs", "--stdout", "--delta-base-offset", "--quiet"]
+        spawned = git.spawn(arguments, git.environment({"pack.threads": "1"}, extra), folder, nice=NICE)
+        git.memory.add(spawned)
+        return spawned
+
+    request = await git.threads.run(lambda: "".join((*(f"{oid}\n" for oid in tips), *(f"^{oid}\n" for oid in known))).encode())
+    async with aclosing(_streamed(git, spawn, request, HELD_S)) as pieces:
+        async for piece in pieces:
+            yield piece
 
 
 async def _streamed(git: Git, spawn: Callable[[], Spawned], request: bytes, held_s: float) -> AsyncGenerator[bytes, None]:

@@ -1,0 +1,32 @@
+"""Which requests an outpost may serve. ``node/peers/outposts.py`` decides when it does."""
+
+from starlette.types import Scope
+
+from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER
+from node.access.lists import Resolved
+from node.ports.service import AccessControl
+from node.protocol.names import RepositoryName
+
+_NATIVE = frozenset(f"/repos/{{owner}}/{{repo}}/{part}" for part in ("refs", "commits", "search", "conflicts"))
+_GITHUB = "/api/v3/repos/{owner}/{repo}/"
+_CONSISTENCY, _MIN_VERSION = CONSISTENCY_HEADER.lower().encode(), MIN_VERSION_HEADER.lower().encode()
+
+
+def has_outpost_route(path: str) -> bool:
+    """The REST routes for refs and contents. Settings, history, locks and forks are home's."""
+    return path in _NATIVE or (path.startswith(_GITHUB) and path != f"{_GITHUB}forks")
+
+
+def nearest(access: AccessControl, name: RepositoryName, scope: Scope) -> RepositoryName:
+    """A request that itself asks for a linearizable read, or names a version, means home."""
+    if not (isinstance(name, Resolved) and name.has_outposts):
+        return name
+    for header, value in scope["headers"]:
+        if header == _MIN_VERSION or (header == _CONSISTENCY and value.strip().lower() == b"linearizable"):
+            return name
+    return access.nearest(name)
+
+
+def region_of(name: RepositoryName) -> str:
+    """That of the outpost that serves a request. Empty for home."""
+    return name.outpost.region if isinstance(name, Resolved) and name.outpost else ""

@@ -1,0 +1,171 @@
+"""``/repos/…/outposts``, ``/repos/…/conflicts`` and ``/-/outposts``."""
+
+import asyncio
+import heapq
+from collections.abc import Sequence
+from typing import Annotated, get_args
+
+import msgspec
+from fastapi import APIRouter, Depends, Path, Query, Request, Response
+
+from api.authorization import by, client_of
+from api.freshness import position_headers
+from api.rest.answers import answer, link_next
+from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
+from api.rest.parameters import Cursor, Fresh, Limit, Name, only, read_cursor, write_cursor
+from api.rest.schemas.outposts import Conflict, ConflictPage, OutpostInfo, OutpostPage
+from api.rest.tagged import TaggedRoute
+from node.access.lists import Writes, asked_of
+from node.access.node_edits import REGION_PATTERN
+from node.config import Config
+from node.ports.errors import RepositoryAbsent
+from node.ports.outposts import OutpostState
+from node.ports.service import Service
+from node.protocol.names import CONFLICTS_PREFIX, RepositoryName
+from node.protocol.outpost_refs import conflict_of
+from node.protocol.outpost_reports import OutpostReport
+from node.protocol.outposts import Policy
+
+_ONE = "/repos/{owner}/{repo}"
+
+Region = Annotated[str, Path(description="The outpost's region.", pattern=REGION_PATTERN, examples=["eu"])]
+AcceptLoss = Annotated[bool, Query(description="Remove it at once, with its pushes that are not home. Only for operators.")]
+
+
+class _Settings(msgspec.Struct, forbid_unknown_fields=True):
+    writes: Writes | msgspec.UnsetType = msgspec.UNSET
+    policy: Policy | msgspec.UnsetType = msgspec.UNSET
+
+
+SETTINGS_BODY = body_of(
+    {
+        "title": "EditOutpost",
+        "type": "object",
+        "additionalProperties": False,
+        "properties": {
+            "writes": {"enum": list(get_args(Writes)), "description": "When it takes pushes. At first: cut-off."},
+            "policy": {"enum": list(get_args(Policy)), "description": "How conflicts are decided. At first: keep-both."},
+        },
+        "example": {"writes": "always", "policy": "keep-both"},
+    }
+)
+
+
+class OutpostRoutes:
+    """The application includes ``router``."""
+
+    def __init__(self, service: Service, config: Config) -> None:
+        self._service = service
+        self._config = config
+        self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)
+        reading = ("bad-name", "no-such-path", "repository-absent", *READ_PROBLEMS)
+        writing = ("bad-record", "upgrade-blocked", *reading, *WRITE_PROBLEMS)
+        one, paged, link = f"{_ONE}/outposts/{{region}}", ("cursor", "limit"), {200: ("Link",)}
+        for method, path, endpoint, operation, query, body, responses in (
+            ("GET", f"{_ONE}/outposts", self.index, "listOutposts", (), None, documented({200: OutpostPage}, reading)),
+            (
+                "PUT",
+                one,
+                self.configure,
+                "editOutpost",
+                (),
+                SETTINGS_BODY,
+                documented({200: OutpostPage}, (*writing, *BODY_PROBLEMS)),
+            ),
+            ("DELETE", one, self.remove, "removeOutpost", ("accept_loss",), None, documented({200: OutpostPage}, writing)),
+            (
+                "GET",
+                f"{_ONE}/conflicts",
+                self.conflicts,
+                "listConflicts",
+                paged,
+                None,
+                documented({200: ConflictPage}, reading, headers=link),
+            ),
+            (
+                "GET",
+                "/-/outposts",
+                self.everywhere,
+                "listAllOutposts",
+                paged,
+                None,
+                documented({200: OutpostPage}, READ_PROBLEMS, headers=link),
+            ),
+        ):
+            self.router.add_api_route(
+                path,
+                endpoint,
+                methods=[method],
+                operation_id=operation,
+                dependencies=[Depends(only(*query))],
+                openapi_extra=body,
+                responses=responses,
+            )
+
+    async def index(self, name: Name) -> Response:
+        """A repository's outposts, from what this node knows. It also answers while it is cut off."""
+        return self._of(name)
+
+    async def configure(self, request: Request, name: Name, region: Region) -> Response:
+        """Add an outpost, or change its settings. Clients use a new one as soon as its state is active."""
+        check_media_type(request)
+        body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
+        asked = decode_json(body, _Settings)
+        await self._service.outposts.configure(
+            name, region, by=by(request), writes=asked.writes or None, policy=asked.policy or None
+        )
+        return self._of(name)
+
+    async def remove(self, request: Request, name: Name, region: Region, accept_loss: AcceptLoss = False) -> Response:
+        """Begin to remove an outpost. It takes no more pushes, and leaves the list once all its pushes are home."""
+        await self._service.outposts.remove(name, region, by=by(request), accept_loss=accept_loss)
+        return self._of(name)
+
+    async def everywhere(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
+        """The outposts of all repositories."""
+        found = self._service.outposts.page(read_cursor(cursor), limit + 1)
+        following = write_cursor(found[limit - 1].outpost.id) if len(found) > limit else None
+        headers = link_next(request, cursor=following, limit=limit) if following else None
+        return answer(OutpostPage(outposts=_shown(found[:limit]), next=following), headers=headers)
+
+    async def conflicts(
+        self, request: Request, name: Name, fresh: Fresh, cursor: Cursor = None, limit: Limit = 100
+    ) -> Response:
+        """The values that have lost a conflict between home and an outpost."""
+        service, after = self._service, read_cursor(cursor)
+        client = client_of(service.access, request.state.who, request.scope)
+        register = await service.read(name, fresh.consistency, fresh.at_least, client=client)
+        wanted = (ref for ref in register.refs if ref.startswith(CONFLICTS_PREFIX) and ref > after)
+        names = await asyncio.to_thread(heapq.nsmallest, limit + 1, wanted)
+        states = service.outposts.of(service.access.snapshot.lists.home_id(name.key))
+        manual = {each.outpost.region for each in states if each.outpost.policy == "manual"}
+        shown = [
+            Conflict(name=kept, oid=register.refs[kept].oid, region=region, ref=ref, held=region in manual)
+            for kept, (region, ref) in zip(names[:limit], map(conflict_of, names), strict=False)
+        ]
+        following = write_cursor(names[limit - 1]) if len(names) > limit else None
+        headers = position_headers(register.position) | (link_next(request, cursor=following, limit=limit) if following else {})
+        return answer(ConflictPage(conflicts=shown, next=following), headers=headers)
+
+    def _of(self, name: RepositoryName) -> Response:
+        if not self._service.access.snapshot.lists.is_live(name.key):
+            raise RepositoryAbsent(f"repository {asked_of(name)} does not exist")
+        return answer(OutpostPage(outposts=_shown(self._service.outposts.of(name.key)), next=None))
+
+
+def _shown(states: Sequence[OutpostState]) -> list[OutpostInfo]:
+    return [
+        OutpostInfo(
+            repo_id=each.repository,
+            **msgspec.structs.asdict(each.outpost),
+            reachable=each.report is not None,
+            in_use=each.in_use,
+            unsent_refs=report.unsent,
+            unsent_seconds=round(each.oldest_s, 1),
+            conflicts=report.conflicts,
+            problem=report.problem,
+        )
+        for each in states
+        if (report := each.report or OutpostReport(each.outpost.id))
+    ]

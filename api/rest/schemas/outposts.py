@@ -1,0 +1,70 @@
+"""Outposts and their conflicts."""
+
+from typing import Literal
+
+from pydantic import BaseModel, Field
+
+from api.rest.schemas.common import SHA1, example
+from node.access.lists import Writes
+from node.protocol.outposts import Policy
+
+_OUTPOST = {
+    "repo_id": "alice/project",
+    "region": "eu",
+    "id": "alice/project-eu-3f9a2c1b",
+    "writes": "cut-off",
+    "policy": "keep-both",
+    "state": "active",
+    "reachable": True,
+    "in_use": False,
+    "unsent_refs": 2,
+    "unsent_seconds": 41.5,
+    "conflicts": 0,
+    "problem": "home is not reachable",
+}
+_CONFLICT = {"name": f"refs/conflicts/eu/heads/main/{SHA1[:10]}", "oid": SHA1, "region": "eu", "ref": "refs/heads/main"}
+
+
+class OutpostInfo(BaseModel):
+    """An outpost, as the answering node sees it."""
+
+    model_config = example(_OUTPOST)
+    repo_id: str = Field(description="The name of its repository.")
+    region: str
+    id: str = Field(description="Its own id, as in logs and the data directory.")
+    writes: Writes
+    policy: Policy
+    state: Literal["starting", "active", "removing"]
+    reachable: bool = Field(description="Whether one of its voters answers. If not, the counts are unknown, and 0.")
+    in_use: bool = Field(description="Whether the answering node sends its clients there now.")
+    unsent_refs: int = Field(description="Refs with pushes that are not home yet.")
+    unsent_seconds: float = Field(description="The age of the oldest of those pushes.")
+    conflicts: int = Field(description="Its conflict refs.")
+    problem: str = Field(description="Why the last attempt to reconcile it with home failed, or empty.")
+
+
+class OutpostPage(BaseModel):
+    """Outposts, by region or by id."""
+
+    model_config = example({"outposts": [_OUTPOST], "next": "YWxpY2UvcHJvamVjdA"})
+    outposts: list[OutpostInfo]
+    next: str | None
+
+
+class Conflict(BaseModel):
+    """A value that has lost a conflict, or that home has refused. Deleting its ref resolves it."""
+
+    model_config = example({**_CONFLICT, "held": False})
+    name: str
+    oid: str
+    region: str = Field(description="Of the outpost.")
+    ref: str | None = Field(description="The ref that it was a value of. null: that did not fit into the name.")
+    held: bool = Field(description="Whether the outpost's policy is manual, so that it must be merged at home.")
+
+
+class ConflictPage(BaseModel):
+    """Conflict refs, by name."""
+
+    model_config = example({"conflicts": [{**_CONFLICT, "held": False}], "next": "cmVmcy9jb25mbGljdHM"})
+    conflicts: list[Conflict]
+    next: str | None

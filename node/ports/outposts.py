@@ -1,0 +1,49 @@
+"""What the API asks about outposts."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+from node.access.lists import Outpost, Writes
+from node.access.rules import Credential
+from node.protocol.ids import RepoId
+from node.protocol.names import RepositoryName
+from node.protocol.outpost_reports import OutpostReport
+from node.protocol.outposts import Policy
+
+
+@dataclass(frozen=True, slots=True)
+class OutpostState:
+    """One outpost, as this node sees it."""
+
+    repository: str
+    """The name of its home."""
+    outpost: Outpost
+    report: OutpostReport | None
+    """``None``: none of its voters answers this node."""
+    oldest_s: float
+    """The age of the oldest push that is not home."""
+    in_use: bool
+    """Whether this node sends its clients there now."""
+
+
+class Outposts(Protocol):
+    """``AccessRefused``, ``RepositoryAbsent``, ``RecordRefused``, ``UpgradeRefused`` and ``Busy`` mean that nothing was changed."""
+
+    async def configure(
+        self, name: RepositoryName, region: str, *, by: Credential, writes: Writes | None, policy: Policy | None
+    ) -> None:
+        """Adds an outpost, or changes the given settings of one. The nodes fill it in the background."""
+        ...
+
+    async def remove(self, name: RepositoryName, region: str, *, by: Credential, accept_loss: bool) -> None:
+        """H11: begins the removal, which the outpost finishes. With ``accept_loss`` it is removed at once."""
+        ...
+
+    def of(self, repository: RepoId) -> Sequence[OutpostState]:
+        """By this node's list and its peers' heartbeats. It asks no other node."""
+        ...
+
+    def page(self, after: str, limit: int) -> Sequence[OutpostState]:
+        """Of all repositories, by the ids of the outposts."""
+        ...

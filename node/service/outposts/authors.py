@@ -1,0 +1,60 @@
+"""H6: what home allows the accounts that have moved refs at an outpost, by the rights and rules that hold now."""
+
+from collections.abc import Sequence
+
+from node.access.rules import Credential, Right, Ruling, Who
+from node.ports.errors import AccessRefused
+from node.ports.objects import Quarantine
+from node.protocol.change import RefUpdate
+from node.protocol.ids import RefName
+from node.protocol.names import NODE_PREFIXES, RepositoryName
+from node.service.access import Access
+from node.service.protection import REWINDS_MAX, ProtectionVerdict, Protector, Refusals
+from node.service.revalidation import Revalidation
+
+
+class Authors:
+    """Each of them must be allowed the whole move, from home's value to the outpost's."""
+
+    def __init__(self, access: Access, protector: Protector, home: RepositoryName, actors: Sequence[str]) -> None:
+        self.refusals: Refusals = {}
+        self._access = access
+        self._protector = protector
+        self._home = home
+        self._actors = actors
+        self._who: list[Who] = []
+        self._allowed: set[RefUpdate] = set()
+
+    async def admit(self, refs: Sequence[RefName]) -> None:
+        """Refuses all of ``refs`` if one of the authors may not write. Raises ``AccessRefused`` if this node cannot tell."""
+        for actor in self._actors:
+            decision = await self._access.decide(Credential(actor=actor), Right.WRITE, self._home.key)
+            if decision.answer is Ruling.UNKNOWN:
+                raise AccessRefused(decision)
+            if decision.answer is not Ruling.ALLOWED:
+                self.refusals |= dict.fromkeys(refs, decision.reason)
+            self._who.append(decision.who)
+
+    async def check(
+        self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
+    ) -> ProtectionVerdict:
+        """Protection and ``pre_receive``. The program refuses a whole push, so it is asked again about each ref of that."""
+        head, refusals = None, Refusals()
+        moves = [
+            each for each in updates if each not in self._allowed and (each.deletes or not each.ref.startswith(NODE_PREFIXES))
+        ]
+        for who in self._who:
+            batches = [moves[first : first + REWINDS_MAX] for first in range(0, len(moves), REWINDS_MAX)]
+            while batches:
+                batch = [each for each in batches.pop() if each.ref not in refusals]
+                if not batch:
+                    continue
+                verdict = await self._protector.judge(self._home, who, lambda _: None, batch, quarantine, revalidation)
+                head = verdict.head
+                if len(batch) > 1:
+                    batches += ([each] for each in batch if each.ref in verdict.refusals)
+                else:
+                    refusals |= verdict.refusals
+        self.refusals |= refusals
+        self._allowed.update(each for each in moves if each.ref not in refusals)
+        return ProtectionVerdict(refusals, None, head)

@@ -1,0 +1,362 @@
+"""Reconciles one outpost with its home: reads both ends, and makes the pushes that ``protocol/outposts.py`` decides on.
+
+It runs on a voter of the outpost, which also has a copy of home. Everything that must outlast it is in the two repositories, so
+it may stop anywhere. The work depends on the number of refs that differ, not on the number of pushes.
+"""
+
+import asyncio
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+import msgspec
+import structlog
+
+from node.access import outposts
+from node.access.lists import Event, Outpost
+from node.access.naming import Tags
+from node.access.records import SYSTEM
+from node.access.snapshot import Snapshot
+from node.common.bounded_dict import BoundedDict
+from node.ports.errors import NodeError, PackRefused, ReadUnavailable, RepositoryAbsent
+from node.ports.service import Consistency
+from node.protocol.change import ChangeKind, Label, RefUpdate
+from node.protocol.ids import ZERO_OID, Oid, RefName, RepoId
+from node.protocol.names import CONFLICTS_PREFIX, RepositoryName
+from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.outpost_refs import conflict_of, is_receipt, receipt_ref, subject_of
+from node.protocol.outpost_reports import OutpostReport
+from node.protocol.outposts import Ends, Push, Receipt, Verdict, compare, is_unsent
+from node.protocol.refs import EMPTY, RefTable
+from node.protocol.register import Register
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.service.access import Access
+from node.service.outposts.authors import Authors
+from node.service.outposts.carrier import Carrier
+from node.service.outposts.files import FileSync
+from node.service.outposts.moves import Move, Moves, last_pushes
+from node.service.protection import Protector
+from node.service.read import Reads
+from node.service.transitions import Transitions
+
+PAGE = 1000
+"""Refs in one push. With their common values they stay below the size at which a change is alone (C1)."""
+TRIES = 3
+FACTS_MAX = 8 * PAGE
+
+log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class Parts:
+    """What all reconcilers of a node share."""
+
+    context: Context
+    registry: Registry
+    access: Access
+    reads: Reads
+    carrier: Carrier
+    protector: Protector
+    transitions: Transitions
+
+
+class Differing:
+    """The refs for which a condition holds, kept current by looking only at what has changed."""
+
+    def __init__(self, tables: int) -> None:
+        self._refs: set[RefName] = set()
+        self._tables: Sequence[RefTable] = (EMPTY,) * tables
+
+    async def update(self, differs: Callable[[RefName], bool], *tables: RefTable) -> set[RefName]:
+        def look() -> set[RefName]:
+            changed = (ref for new, old in zip(tables, self._tables, strict=True) for ref in new.keys_changed_since(old))
+            refs = {subject_of(ref) for ref in changed if not is_receipt(ref)}
+            return (self._refs - refs).union(filter(differs, refs))
+
+        if any(new is not old for new, old in zip(tables, self._tables, strict=True)):
+            self._refs, self._tables = await asyncio.to_thread(look), tables
+        return self._refs
+
+
+class Reconciler:
+    """Of one outpost. Methods raise ``NodeError``."""
+
+    def __init__(self, parts: Parts, outpost: RepoId) -> None:
+        self._parts = parts
+        self._context = context = parts.context
+        self._carrier = parts.carrier
+        self._name = RepositoryName.parse(outpost)
+        self._home = RepositoryName.parse(context.catalog.lists.home_id(outpost))
+        self._job = context.entropy.txn_id()
+        self._receipt = Receipt()
+        """The last one that was read or written."""
+        self._unsent, self._unequal = Differing(1), Differing(2)
+        self._moves = Moves(context)
+        self._files = FileSync(context, parts.carrier)
+        self._facts = BoundedDict[tuple[Oid, Oid], bool](FACTS_MAX)
+        self._page = PAGE
+        self._failed: set[tuple[str, ...]] = set()
+        """Authors whose last push failed. They wait for the others."""
+
+    async def run(self) -> bool:
+        """One round. Returns whether there is more to do."""
+        settings = self._context.catalog.lists.outpost(self._name.key)
+        if settings is None or self._context.catalog.is_abandoned(self._home.key):
+            return False
+        outpost = await self._open(settings)
+        moves = await self._survey(outpost)
+        self._require_home()
+        home = await self._parts.reads.read(self._home, Consistency.LINEARIZABLE)
+        ends = await self._ends(settings, outpost, home)
+        if not ends.recorded:
+            await self._write(ends.record(), home, outpost)
+            return True
+        await self._files.to_outpost(home, outpost)
+        uploaded = await self._files.to_home(outpost, home, ends.receipt.files_version)
+        if not ends.claimed_by(self._job):
+            if uploaded or moves or await self._to_follow(ends):
+                await self._claim(ends)
+                return True
+        elif page := await self._to_send(ends, moves):
+            ends = await self._send(ends, settings, {ref: moves[ref] for ref in page})
+        elif uploaded:
+            await self._write(ends.send({}, {}, (), self._contains), outpost, home)
+            return True
+        if not (ends.recorded and await self._follow(ends, settings)):
+            return True
+        outpost = await self._local(self._name)
+        return bool(await self._survey(outpost)) or await self._advance(settings, home)
+
+    # ------------------------------------------------------------ reading
+
+    async def _open(self, settings: Outpost) -> Register:
+        """Creates the outpost if it is new. H11: if it is being removed, a label ends its pushes first (N5)."""
+        reads = self._parts.reads
+        try:
+            outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
+        except RepositoryAbsent as absent:
+            if absent.position is not None and absent.position.version:
+                raise
+            await self._carrier.create(self._name)
+            outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
+        if settings.state == "removing" and not outpost.labeled:
+            label = Label(self._context.catalog.version, Event("erased", self._name.key, self._name.key).text)
+            await self._carrier.change(ChangeKind.LABEL, outpost, label=label)
+            outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
+        return outpost
+
+    async def _survey(self, outpost: Register) -> Mapping[RefName, Move]:
+        """What is not home. It needs no other region, so the report stays current during a cut."""
+        refs, own, key = outpost.refs, self._context.outposts.own, self._name.key
+        moves = await self._moves.of(outpost, await self._unsent.update(lambda ref: is_unsent(refs, ref), refs))
+        settings = self._context.catalog.lists.outpost(key)
+        conflicts = refs.folders.get(f"{CONFLICTS_PREFIX}{settings.region}", 0) if settings else 0
+        oldest_ms = min((move.first_ms for move in moves.values()), default=0)
+        own[key] = OutpostReport(key, len(moves), oldest_ms, conflicts, own[key].problem if key in own else "")
+        return moves
+
+    def _require_home(self) -> None:
+        """Fails at once during a cut, so that waiting for home takes no turn from other outposts."""
+        voters = self._context.catalog.wanted(self._home.key)
+        if 2 * len(self._context.peers.heartbeats.unanswering.intersection(voters)) >= len(voters):
+            raise ReadUnavailable("home is not reachable")
+
+    async def _local(self, name: RepositoryName, outcome: Outcome | None = None) -> Register:
+        version = outcome.position.version if outcome and outcome.position else 0
+        return await self._parts.reads.read(name, Consistency.LOCAL, version)
+
+    async def _ends(self, settings: Outpost, outpost: Register, home: Register) -> Ends:
+        found = home.refs.get(receipt_ref(self._name.key))
+        if found is None:
+            self._receipt = Receipt()
+        elif found.oid != self._receipt.oid:
+            if (receipt := (await self._receipts(home, {found.oid})).get(found.oid)) is None:
+                raise ReadUnavailable(f"this node cannot read the receipt {found.oid} in {home.name}")
+            self._receipt = receipt
+        return Ends(settings.region, settings.policy, outpost, home, self._receipt)
+
+    async def _receipts(self, home: Register, oids: Collection[Oid]) -> Mapping[Oid, Receipt]:
+        blobs = await (await self._parts.registry.get(home.repository)).read_blobs(home, oids)
+        return {oid: Receipt.parse(blob) for oid, blob in blobs.items()}
+
+    # ------------------------------------------------------------ ancestry
+
+    def _contains(self, commit: Oid, ancestor: Oid) -> bool:
+        try:
+            self._facts.move_to_end((commit, ancestor))
+        except KeyError:
+            raise _Unasked(commit, ancestor) from None
+        return self._facts[commit, ancestor]
+
+    async def _verdict(self, ends: Ends, ref: RefName) -> Verdict | None:
+        """``None``: the outpost holds its value. Afterwards ``_contains`` knows all that decisions about this ref need."""
+        values = ends.values(ref)
+        while True:
+            try:
+                verdict = compare(values, self._contains)
+                return None if verdict is Verdict.FOLLOW and ends.holds(values, self._contains) else verdict
+            except _Unasked as unasked:
+                await self._carrier.place(ends.home, ends.outpost)
+                reader = self._context.store.reader
+                self._facts[unasked.pair] = await reader.contains(ends.home.name, ends.outpost.name, *unasked.pair)
+
+    async def _select(self, ends: Ends, refs: Iterable[RefName], *wanted: Verdict) -> list[RefName]:
+        """A page of those with these verdicts."""
+        page: list[RefName] = []
+        for count, ref in enumerate(refs, 1):
+            if await self._verdict(ends, ref) in wanted:
+                page.append(ref)
+            if len(page) == self._page:
+                break
+            if not count % PAGE:
+                await asyncio.sleep(0)
+        for ref in page:  # the cache may have dropped some
+            await self._verdict(ends, ref)
+        return page
+
+    # ------------------------------------------------------------ to home
+
+    async def _claim(self, ends: Ends) -> None:
+        """Another job may be at work, so a lost claim is a failure, and is followed by a pause."""
+        outcome = await self._write(ends.claim(self._job), ends.outpost, ends.home)
+        if outcome.kind is not OutcomeKind.COMMITTED:
+            raise ReadUnavailable(outcome.reason)
+
+    async def _to_send(self, ends: Ends, moves: Mapping[RefName, Move]) -> list[RefName]:
+        """The refs that the same accounts have moved, beginning with the oldest push."""
+        groups: dict[tuple[str, ...], list[RefName]] = {}
+        for ref in sorted(moves, key=lambda ref: moves[ref].first_ms):
+            groups.setdefault(moves[ref].actors, []).append(ref)
+        if self._failed >= groups.keys():
+            self._failed.clear()
+        for actors in sorted(groups, key=self._failed.__contains__):
+            if page := await self._select(ends, groups[actors], Verdict.SEND, Verdict.CONFLICT):
+                return page
+        return []
+
+    async def _send(self, ends: Ends, settings: Outpost, moves: Mapping[RefName, Move]) -> Ends:
+        """Returns both ends as they are afterwards."""
+        actors = next(iter(moves.values())).actors
+        self._failed.add(actors)
+        authors = Authors(self._parts.access, self._parts.protector, self._home, actors)
+        if not self._parts.access.open:
+            await self._parts.access.refresh()
+        await authors.admit(list(moves))
+        pushed_ms, home_ms = {ref: move.last_ms for ref, move in moves.items()}, await self._home_times(ends, moves)
+        refused = -1
+        while refused != (refused := len(authors.refusals)):
+            push = ends.send(pushed_ms, home_ms, authors.refusals, self._contains)
+            actor = SYSTEM if refused == len(moves) else actors[0]
+            outcome = await self._write(push, ends.outpost, ends.home, actor, authors)
+        self._failed.discard(actors)
+        if outcome.kind is not OutcomeKind.COMMITTED:  # home has moved meanwhile
+            return ends
+        for update in push.updates:
+            if update.ref.startswith(CONFLICTS_PREFIX) and not update.deletes:
+                log.info("conflict kept", repository=self._home.key, ref=update.ref, reason=_reason(authors, update))
+        ends = await self._ends(settings, ends.outpost, await self._local(self._home, outcome))
+        if not ends.claimed_by(self._job):
+            raise ReadUnavailable("another node reconciles this outpost")
+        recorded = await self._write(ends.record(), ends.home, ends.outpost)
+        return replace(ends, outpost=await self._local(self._name, recorded))
+
+    async def _home_times(self, ends: Ends, refs: Collection[RefName]) -> Mapping[RefName, int]:
+        """H10: a push from an outpost has its first time in its receipt, until a sweep removes that."""
+        if ends.policy != "last-writer-wins":
+            return {}
+        conflicts = [ref for ref in refs if compare(ends.values(ref), self._contains) is Verdict.CONFLICT]
+        pushes = await last_pushes(self._context, ends.home, conflicts)
+        times = {ref: at_ms for ref, (at_ms, _) in pushes.items()}
+        for oid in {oid for _, oid in pushes.values() if oid}:
+            for receipt in (await self._receipts(ends.home, {oid})).values():
+                times |= {ref: at_ms for ref, _, at_ms in receipt.taken if ref in pushes and pushes[ref][1] == oid}
+        return times
+
+    # ------------------------------------------------------------ from home
+
+    async def _to_follow(self, ends: Ends, without: Collection[RefName] = ()) -> Push | None:
+        """Deletions come first, since they may be in the way of other refs."""
+        unequal = await self._unequal.update(lambda ref: not ends.values(ref).equal, ends.home.refs, ends.outpost.refs)
+        refs = await asyncio.to_thread(sorted, unequal.difference(without), key=ends.home.refs.__contains__)
+        left = iter(refs)
+        while page := await self._select(ends, left, Verdict.FOLLOW):
+            if push := ends.follow(page, self._contains):
+                return push
+        return None
+
+    async def _follow(self, ends: Ends, settings: Outpost) -> bool:
+        """Whether the outpost has got all that it can take from this version of home."""
+        moved: set[RefName] = set()
+        tries = 0
+        while tries < TRIES:
+            if push := await self._to_follow(ends, moved):
+                if not ends.claimed_by(self._job):
+                    return False
+                if settings.state == "starting":
+                    await self._carrier.share_packs(ends.home, ends.outpost)
+                    ends = replace(ends, outpost=await self._local(self._name))
+                outcome = await self._write(push, ends.home, ends.outpost)
+                moved.update(subject_of(ref) for ref, _ in outcome.rejections if not is_receipt(ref))
+                tries += outcome.kind is not OutcomeKind.COMMITTED
+            elif ends.outpost.head != ends.home.head and ends.home.head in ends.outpost.refs:
+                await self._carrier.change(ChangeKind.UPDATE, ends.outpost, head=ends.home.head)
+            else:
+                return not moved
+            ends = replace(ends, outpost=await self._local(self._name))
+            if not ends.recorded:  # another job has taken over
+                return False
+        return False
+
+    # ------------------------------------------------------------ both ways
+
+    async def _write(
+        self, push: Push, source: Register, target: Register, actor: str = SYSTEM, authors: Authors | None = None
+    ) -> Outcome:
+        """Returns a push that is committed, or rejected because of a ref that has moved or that its authors may not move."""
+        job, self._job = self._job, self._context.entropy.txn_id()  # H5: after an unknown outcome, it claims again
+        try:
+            outcome = await self._carrier.push(push, source, target, actor, authors.check if authors else None)
+        except NodeError as error:  # nothing was written
+            self._job, self._page = job, max(1, self._page // 2) if isinstance(error, PackRefused) else self._page
+            raise
+        if outcome.settled:
+            self._job = job
+        if outcome.kind is OutcomeKind.COMMITTED:
+            self._receipt, self._page = push.receipt or self._receipt, min(PAGE, 2 * self._page)
+            return outcome
+        # A rejection by the coordinator has a reason. One by the checks before it has only reasons for its refs.
+        unexplained = [each for each in outcome.rejections if not (authors and each[0] in authors.refusals)]
+        if outcome.kind is not OutcomeKind.REJECTED or not outcome.rejections or (unexplained and not outcome.reason):
+            raise ReadUnavailable(outcome.reason or ": ".join(unexplained[0]))
+        return outcome
+
+    async def _advance(self, settings: Outpost, home: Register) -> bool:
+        """Both ends are equal, so a new outpost becomes active, and one that is being removed goes."""
+        transitions, key = self._parts.transitions, self._name.key
+        if settings.state == "active":
+            return False
+        if settings.state == "removing" and (receipt := home.refs.get(name := receipt_ref(key))):
+            await self._write(Push((RefUpdate(name, receipt.oid, ZERO_OID),)), home, home)
+
+        def edit(access: Snapshot) -> Tags:
+            now, listing = access.lists.outpost(key), access.lists.get(key)
+            if now is None or listing is None or now.state != settings.state:
+                return {}
+            if now.state == "starting":
+                return outposts.changed(access.lists, self._home.key, msgspec.structs.replace(now, state="active"))
+            return outposts.erased(access, self._home.key, now, transitions.step("erased", listing, SYSTEM))
+
+        await transitions.change(SYSTEM, edit)
+        await transitions.finish(key)
+        return False
+
+
+class _Unasked(Exception):
+    """git has not been asked about this pair yet."""
+
+    def __init__(self, commit: Oid, ancestor: Oid) -> None:
+        self.pair = commit, ancestor
+
+
+def _reason(authors: Authors, update: RefUpdate) -> str:
+    return authors.refusals.get(conflict_of(update.ref)[1] or update.ref, "both ends have moved it")
