@@ -28,7 +28,7 @@ class OutpostState:
 
 
 class Outposts(Protocol):
-    """``AccessRefused``, ``RepositoryAbsent``, ``RecordRefused``, ``UpgradeRefused`` and ``Busy`` mean that nothing was changed."""
+    """Its errors mean that nothing was changed, except for ``ReadUnavailable``, which names an unknown outcome."""
 
     async def configure(
         self, name: RepositoryName, region: str, *, by: Credential, writes: Writes | None, policy: Policy | None

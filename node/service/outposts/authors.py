@@ -38,7 +38,7 @@ class Authors:
     async def check(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
-        """Protection and ``pre_receive``. The program refuses a whole push, so it is asked again about each ref of that."""
+        """Protection and ``pre_receive``. The program refuses a whole push, so it is then asked about each ref."""
         head, refusals = None, Refusals()
         moves = [
             each for each in updates if each not in self._allowed and (each.deletes or not each.ref.startswith(NODE_PREFIXES))

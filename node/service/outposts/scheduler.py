@@ -1,7 +1,7 @@
 """Decides when this node reconciles which outpost: after a change at either end, if it is the outpost's first live voter.
 
-Two nodes may both believe that for a while. That is safe (H5), and only costs time. A node without an outpost in its region does
-nothing here.
+Two nodes may both believe that for a while. That is safe (H5), and only costs time. A node without an outpost in its region
+does nothing here.
 """
 
 import asyncio
