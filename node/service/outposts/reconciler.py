@@ -150,7 +150,7 @@ class Reconciler:
         refs, own, key = outpost.refs, self._context.outposts.own, self._name.key
         moves = await self._moves.of(outpost, await self._unsent.update(lambda ref: is_unsent(refs, ref), refs))
         settings = self._context.catalog.lists.outpost(key)
-        conflicts = refs.folders.get(f"{CONFLICTS_PREFIX}{settings.region}", 0) if settings else 0
+        conflicts = refs.folders.get(RefName(CONFLICTS_PREFIX + settings.region), 0) if settings else 0
         oldest_ms = min((move.first_ms for move in moves.values()), default=0)
         own[key] = OutpostReport(key, len(moves), oldest_ms, conflicts, own[key].problem if key in own else "")
         return moves

@@ -1,0 +1,135 @@
+"""A home and other regions in one process, with real git and HTTP, a repository, and people with clones."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+from structlog.testing import capture_logs
+
+from node.ports.nodes import NodeUpdate, PlacementUpdate
+from node.protocol.names import RepositoryName
+from node.protocol.outpost_refs import is_receipt, subject_of, visible
+from node.protocol.outposts import is_unsent
+from tests.cluster.harness import git
+from tests.kit.asgi import ask
+from tests.kit.forwarding import forwarding_site
+from tests.kit.insides import context, registry
+from tests.kit.moves import node_ids
+from tests.kit.runtime import A, until
+from tests.kit.site import OPERATOR
+
+WEB = "acme/web"
+MAIN = "refs/heads/main"
+QUICK = {"heartbeat_s": 0.05, "suspect_after_s": 1.0, "outpost_after_s": 0.1, "access_max_age_s": 86_400}
+
+
+class Clone:
+    """One person's working copy, which uses one node."""
+
+    def __init__(self, path, url):
+        self.path, self.url = path, url
+
+    async def git(self, *arguments, ok=True, **environment):
+        return await asyncio.to_thread(git, *arguments, cwd=self.path, ok=ok, **environment)
+
+    async def commit(self, file, content="content"):
+        (self.path / file).write_text(content)
+        await self.git("add", file)
+        await self.git("commit", "-qm", file)
+        return (await self.git("rev-parse", "HEAD")).out.strip()
+
+    async def push(self, *refs, ok=True):
+        return (await self.git("push", "origin", *(refs or ["HEAD"]), ok=ok)).err
+
+
+class World:
+    def __init__(self, site, regions, logs):
+        self.site, self.cluster, self.logs = site, site.cluster, logs
+        self.regions = dict(zip(site.cluster.nodes, regions, strict=True))
+        self.tokens = {}
+
+    def nodes(self, region):
+        return [node for node in self.regions if self.regions[node] == region]
+
+    @property
+    def lists(self):
+        return context(self.cluster[A].runtime).catalog.lists
+
+    def outpost(self, region="eu"):
+        return self.lists.get(WEB).outpost_in(region)
+
+    def leader(self, region="eu"):
+        """The node that reconciles that outpost."""
+        here, key = context(self.cluster[self.nodes(region)[0]].runtime), self.outpost(region).id
+        return here.locator.first(key, here.catalog.wanted(key))
+
+    async def add_outpost(self, region="eu", writes="always", policy=None):
+        name = await self.site.service.access.resolve(RepositoryName.parse(WEB), OPERATOR)
+        await self.site.service.outposts.configure(name, region, by=OPERATOR, writes=writes, policy=policy)
+        views = [context(self.cluster[node].runtime).catalog for node in self.regions]
+        await self.until(lambda: self.outpost(region).state == "active" and len({view.version for view in views}) == 1)
+
+    async def clone(self, who, node):
+        url = f"{self.site.url(node)}/{WEB}.git".replace("//", f"//x:{self.tokens[who]}@")
+        path = self.site.folder / f"{who}-{node}"
+        await asyncio.to_thread(git, "clone", url, str(path), cwd=self.site.folder)
+        return Clone(path, url)
+
+    async def call(self, node, method, path, body=b"", who="ada", **headers):
+        sent = {"Authorization": f"Bearer {self.tokens[who]}", "Content-Type": "application/json"}
+        sent |= {name.replace("_", "-"): value for name, value in headers.items()}
+        return await ask(self.site.apps[node], method, path, body, sent, then="silence")
+
+    def register(self, region="us"):
+        """What a voter of home, or of that region's outpost, has applied."""
+        key = WEB if region == "us" else self.outpost(region).id
+        node = context(self.cluster[A].runtime).catalog.wanted(key)[0] if region == "us" else self.leader(region)
+        return registry(self.cluster[node].runtime).peek(key).applied_register
+
+    def refs(self, region="us"):
+        refs = self.register(region).refs
+        return {ref: refs[ref].oid for ref in visible(refs)}
+
+    def unsent(self, region="eu"):
+        refs = self.register(region).refs
+        return {subject_of(ref) for ref in refs if not is_receipt(ref) and is_unsent(refs, subject_of(ref))}
+
+    async def equal(self, *regions):
+        await self.until(lambda: all(self.refs() == self.refs(each) and not self.unsent(each) for each in regions or ["eu"]))
+        return self.refs()
+
+    async def cut(self, region="eu"):
+        far, near = self.nodes(region), [node for node in self.regions if self.regions[node] != region]
+        self.cluster.network.cut |= {frozenset((one, other)) for one in far for other in near}
+        await self.until(lambda: all(context(self.cluster[node].runtime).outposts.look() >= set(near) for node in far))
+
+    def heal(self, region="eu"):
+        self.cluster.network.cut = {pair for pair in self.cluster.network.cut if pair.isdisjoint(self.nodes(region))}
+
+    async def until(self, claim):
+        try:
+            await until(claim, 40, 0.02)
+        except TimeoutError:
+            said = [each for each in self.logs if each["log_level"] in ("warning", "error")]
+            reports = [context(box.runtime).outposts.own for box in self.cluster.boxes.values() if box.up]
+            raise AssertionError((reports, said[-5:])) from None
+
+
+@asynccontextmanager
+async def world(folder, regions=("us", "eu"), **settings):
+    """``ada`` is a cluster admin, and ``bob`` may write. ``WEB`` has one commit."""
+    with capture_logs() as logs:
+        async with forwarding_site(folder, node_ids(len(regions)), **{"replicas": 1, **QUICK, **settings}) as site:
+            made, home = World(site, regions, logs), site.service
+            await home.nodes.set_placement("operator", PlacementUpdate(home="us"))
+            for node, region in made.regions.items():
+                if region != "us":
+                    await home.nodes.update("operator", node, NodeUpdate(region=region))
+            services = [site.cluster[node].service for node in made.regions]
+            await made.until(lambda: all(list(each.access.voters.nodes) == made.nodes("us") for each in services))
+            for who in ("ada", "bob"):
+                made.tokens[who] = (await site.account(who, admin=who == "ada")).token
+            await site.edit({"acme": {"kind": "group", "members": {"bob": "write"}}})
+            made.first = await site.create(WEB, {"README.md": "hello\n"})
+            site.service = home
+            yield made
+    assert not [each for each in logs if each["event"] == "task failed" or each.get("exc_info")]
