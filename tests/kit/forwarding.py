@@ -61,7 +61,7 @@ class ForwardingSite(Site):
     async def places(self, name):
         """(the node without a copy, the voters in the order in which it tries them)"""
         location, *_ = await self.service.where(await self.service.access.resolve(RepositoryName.parse(name), OPERATOR))
-        (outsider,) = set(NODES) - set(location.voters.nodes)
+        outsider = min(set(self.cluster.nodes) - set(location.voters.nodes))
         return outsider, self.service.routing._locator.ranked(location.repository, location.voters.nodes)
 
     async def push(self, name, by=OPERATOR):
@@ -70,17 +70,17 @@ class ForwardingSite(Site):
 
 
 @asynccontextmanager
-async def forwarding_site(folder, **settings):
+async def forwarding_site(folder, nodes=NODES, **settings):
     async with AsyncExitStack() as stack:
-        sockets = {node: stack.enter_context(listen("127.0.0.1", 0)) for node in NODES}
-        cluster = Cluster(NODES, disks=folder / "nodes", **{"access": "tokens", "replicas": 3, "trash_days": 7, **settings})
+        sockets = {node: stack.enter_context(listen("127.0.0.1", 0)) for node in nodes}
+        cluster = Cluster(nodes, disks=folder / "nodes", **{"access": "tokens", "replicas": 3, "trash_days": 7, **settings})
         cluster.members = tuple(
             each.model_copy(update={"url": f"http://127.0.0.1:{sockets[each.id].getsockname()[1]}"}) for each in cluster.members
         )
         await stack.enter_async_context(cluster)
-        await until(lambda: all(cluster[node].service.access.snapshot.lists.complete for node in NODES), every_s=0.02)
+        await until(lambda: all(cluster[node].service.access.snapshot.lists.complete for node in nodes), every_s=0.02)
         site = ForwardingSite(cluster, folder)
-        for node in NODES:
+        for node in nodes:
             stack.push_async_callback(site.workers[node].close)
             serving = serve(site.apps[node], cluster.config(node), sockets=[sockets[node]], cut=site.cuts[node])
             site.servers[node] = asyncio.create_task(serving)
