@@ -23,7 +23,8 @@ ROWS = {
     "journal": "node.storage.journal",
     "the push through the node": """
         node node.pages node.ssh node.ports node.service node.replica node.peers node.membership node.maintenance node.hooks
-        node.common node.crypto node.platform node.text node.pages.markup node.pages.github node.service.lfs""",
+        node.common node.crypto node.platform node.text node.pages.markup node.pages.github node.service.lfs
+        node.service.outposts""",
     "metrics and logs": "node.common.counts node.common.logs node.replica.report node.telemetry api.request_log structlog",
     "objects and refs in the folder": """
         node.storage node.storage.git node.storage.lfs pathlib posixpath genericpath os shutil tempfile""",

@@ -64,7 +64,14 @@ class TransactionRoutes:
         if record is None:
             raise problem("transaction-absent")
         headers = {CONSISTENCY_HEADER: Consistency.LOCAL.value, **position_headers(record.position)}
+        if record.outcome is OutcomeKind.COMMITTED and is_outposts(self._service.access, record):
+            headers = {CONSISTENCY_HEADER: Consistency.LOCAL.value}
+            return answer(state_of(record).model_copy(update={"outcome": "outpost"}), headers=headers)
         return answer(state_of(record), headers=headers)
+
+
+def is_outposts(access: AccessControl, record: TransactionRecord) -> bool:
+    return access.snapshot.lists.home_id(record.repository) != record.repository
 
 
 async def find(service: Service, by: Credential, txn: TxnId, base: Base | None, *, admin: bool) -> TransactionRecord | None:

@@ -4,6 +4,7 @@ A stranger gets one sentence. An account gets the nodes, the rates, and the push
 its own words may name a repository or an address, and is for admins of the cluster.
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -11,10 +12,12 @@ from api.web.page_request import Page, PageRequest
 from node.access.rules import CLUSTER, Right
 from node.pages.html import counted, number
 from node.ports.errors import NodeError
+from node.ports.outposts import OutpostState
 from node.ports.overview import Activity
 from node.ports.service import NodeState, PeerState
 
 SHOWN = 20
+OUTPOSTS_SHOWN = 50
 STRANGERS_PAUSE_S = 10
 
 
@@ -42,8 +45,9 @@ async def show(req: PageRequest) -> Page:
         lines=sorted(lines, key=lambda line: line.node),
         in_reach=state.ready + sum(peer.state == "alive" for peer in state.peers),
         activity=activity,
-        absent=_absent(activity) if activity else (),
+        absent=_absent(activity) | _of_outposts(req, activity) if activity else (),
         trouble=trouble,
+        outposts=_outposts(req),
         admin=req.may(Right.ADMIN, CLUSTER),
     )
 
@@ -69,6 +73,16 @@ def _absent(activity: Activity) -> set[str]:
     latest = {push.repository: push.kind.value for push in reversed(activity.pushes) if push.version}
     failed = {push.repository for push in activity.pushes if push.kind.value == "create"} - latest.keys()
     return {*failed, *(repository for repository, kind in latest.items() if kind == "delete")}
+
+
+def _of_outposts(req: PageRequest, activity: Activity) -> set[str]:
+    """They have no page either."""
+    home_id = req.service.access.snapshot.lists.home_id
+    return {push.repository for push in activity.pushes if home_id(push.repository) != push.repository}
+
+
+def _outposts(req: PageRequest) -> Sequence[OutpostState]:
+    return req.service.outposts.page("", OUTPOSTS_SHOWN + 1) if req.may(Right.ADMIN, CLUSTER) else ()
 
 
 def _own(state: NodeState) -> Line:

@@ -6,7 +6,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 from api.freshness import VERSION_MAX
-from api.rest.transactions import base_of, find, state_of
+from api.rest.transactions import base_of, find, is_outposts, state_of
 from api.web.page_request import NotFound, Page, PageRequest
 from node.access.records import REGISTER
 from node.access.rules import CLUSTER, Right
@@ -90,6 +90,7 @@ async def one(req: PageRequest) -> Page:
         "push.html",
         f"Push {txn}",
         record=record,
+        at_outpost=is_outposts(req.service.access, record),
         steps=steps,
         width_ms=max((step.at_ms + step.ms for step in steps), default=0.0) or 1.0,
         causes=timeline.causes(body),

@@ -2,13 +2,14 @@
 
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from shlex import join
 from typing import Any
 from urllib.parse import quote
 
 from rich.table import Table
 
-from node.command.client import get, refuse
+from node.command.client import NodeSilent, get, refuse
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repos import counted, path_of, repository_name
 from node.command.writes import settled, write
@@ -60,6 +61,18 @@ def remove(url: str, name: str, region: str, output: Output, *, accept_loss: boo
 def show(url: str, name: str, output: Output) -> None:
     found = _pages(url, _path(name), "outposts", f"the outposts of {name} cannot be listed")
     output.result({"outposts": found}, table_of(found) if found else f"{name} has no outposts")
+
+
+def survey(nodes: Sequence[Shown], count_max: int) -> list[Shown]:
+    """For ``status``. It asks one node of each region, because only that region knows its outposts during a cut."""
+    urls = {region: node["url"] for node in nodes if (region := (node["health"] or {}).get("region"))}
+    found: dict[str, Shown] = {}
+    for region, url in urls.items():
+        with suppress(NodeSilent):
+            answer = get(url, f"/-/outposts?limit={max(1, min(count_max, 1000))}")
+            listed = answer.body["outposts"] if answer.ok else ()
+            found |= {each["id"]: each for each in listed if each["region"] == region or each["id"] not in found}
+    return [found[key] for key in sorted(found)]
 
 
 def table_of(outposts: Sequence[Shown]) -> Table:

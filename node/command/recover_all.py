@@ -55,7 +55,7 @@ def recover_all(url: str, source: str, into: Path | None, output: Output, *, acc
         "behind_s": max((each["behind_s"] or 0 for each in members.values() if each["region"] == region), default=0),
         "folder": None,
     }
-    if not lost:
+    if all(each.copy.state == "outpost" for each in lost.values()):
         raise CommandError("a majority of every repository's voters answers, so nothing needs recovery")
     if REGISTER.key not in lost:
         if into is not None:
@@ -98,7 +98,7 @@ def _newest(urls: Mapping[str, str]) -> dict[RepoId, Best]:
     for key, named in newest.items():
         node = max((node for node in lists if key in lists[node]), key=lambda node: lists[node][key].position.version)
         own = lists[node][key]
-        if named.state in ("live", "trash"):
+        if named.state in ("live", "trash", "outpost"):
             best[key] = Best(node, replace(own, name=named.name, state=named.state))
     return best
 

@@ -11,6 +11,7 @@ from rich.console import Group
 from rich.text import Text
 
 from broker.topology import OPERATOR
+from node.command import outposts
 from node.command.client import NodeSilent, at_once, get
 from node.command.local import brokers, processes
 from node.command.local.home import Cluster, Home, NodePlace
@@ -40,6 +41,7 @@ def status(home: Home, output: Output, *, repositories_max: int = REPOSITORIES_M
         "broker": broker,
         "repositories": repositories,
         "more_repositories": more,
+        "outposts": outposts.survey([node for node in nodes if node["serving"]], repositories_max),
     }
     output.result(state, None if output.as_json else _human(state))
     return state
@@ -136,6 +138,8 @@ def _human(state: dict[str, Any]) -> Group:
         parts += [f"not all past changes are downloaded yet on {', '.join(lacking)}: do not remove another disk until then", ""]
     if regions := _regions(state["nodes"]):
         parts += [*regions, ""]
+    if state["outposts"]:
+        parts += [outposts.table_of(state["outposts"]), ""]
     repairs = [f"{node['id']}: {said}" for node in state["nodes"] if (said := (node["health"] or {}).get("last_repair"))]
     if repairs:
         parts += ["damage found on disk and repaired:", *repairs, ""]

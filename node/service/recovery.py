@@ -64,6 +64,11 @@ class RecoveryService:
         listing = catalog.get(old_id := catalog.id_of(name.key))
         if listing is None or listing.state in ("abandoned", "recovering"):
             raise RepositoryAbsent(f"repository {name} does not exist")
+        if listing.outposts or listing.outpost_of:  # H11: they may have more than any copy of home
+            raise RecoveryRefused(
+                "outposts are not recovered: save their refs with 'gitquorum repo mirror' in each region, and remove them with "
+                "'gitquorum repo edit --no-outpost REGION --accept-loss'"
+            )
         replica = await self._registry.get(old_id)
         if replica.aside:
             raise RecoveryRefused(f"the copy on {context.config.me} is set aside: {replica.aside}")

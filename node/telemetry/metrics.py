@@ -156,6 +156,11 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
         counter("handovers_total", "Changes of a repository's voters that this node has made."),
         counter("moved_bytes_total", "Large packs and files that this node has received for repositories that move to it."),
     ),
+    "Outposts": (
+        gauge("outpost_unsent_seconds", "Age of the oldest push that is not home, in the outposts that this node reconciles."),
+        gauge("outpost_unsent_refs", "Their refs with such pushes. Each outpost is counted by one node, so add them up."),
+        gauge("outpost_conflicts", "Their conflict refs."),
+    ),
     "Webhooks, logs and traces": (
         counter("hook_events_total", "Tries to deliver an event, of all hooks together.", told=("ok", "failed")),
         gauge("hook_oldest_seconds", "Age of the oldest event that waits for its receiver."),

@@ -58,6 +58,7 @@ class Readings:
             self._disk,
             self._sizes,
             self._moves,
+            self._outposts,
             self._hooks,
         ):
             yield from part()
@@ -131,6 +132,13 @@ class Readings:
         yield Reading("moves_pending", sum(transfers.progress.incoming.values()))
         yield Reading("handovers_total", transfers.handovers)
         yield Reading("moved_bytes_total", transfers.received_bytes)
+
+    def _outposts(self) -> Iterator[Reading]:
+        reports, now_ms = self.context.outposts.own.values(), self.context.peers.heartbeats.wall_ms()
+        oldest_ms = min((each.oldest_ms for each in reports if each.unsent), default=now_ms)
+        yield Reading("outpost_unsent_seconds", max(0, now_ms - oldest_ms) / 1000)
+        yield Reading("outpost_unsent_refs", sum(each.unsent for each in reports))
+        yield Reading("outpost_conflicts", sum(each.conflicts for each in reports))
 
     def _hooks(self) -> Iterator[Reading]:
         yield from each("hook_events_total", self.hooks.delivery.told)

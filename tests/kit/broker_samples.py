@@ -67,6 +67,7 @@ from node.protocol.messages import (
     VoteKind,
 )
 from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.outpost_reports import OutpostReport
 from node.protocol.quorum import VoterSet
 
 REPO = RepoId("alice/project")
@@ -161,6 +162,7 @@ EVERY_KIND: tuple[Message, ...] = (
     HookMarkPage("a-run", 8, (HookMark("hook:ci@5", REPO, 3, 4),), False, "ab", (("hook:ci@5", "the receiver answered 502"),)),
     Staged(REPO, False, "no room"),
     Pong("journal", 1, 2, True, EPOCH, None, MemberRecord(MemberState.MEMBER, ("journal",))),
+    Pong("journal", 1, 2, True, EPOCH, outposts=(OutpostReport(REPO, 2, 5, 1, "home is not reachable"),)),
     Status(REPO, VOTERS.digest, 1, ORIGIN, BALLOT, ORIGIN, True, 0),
     HistoryPage(REPO, (HistoryEntry(CREATION, CERTIFICATE, 5), HistoryEntry(CHANGE, None, 6)), CHANGE.position, 0),
     SummaryPage("journal", 7, (Summary(REPO, CHANGE.position),)),

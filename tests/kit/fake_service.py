@@ -115,6 +115,18 @@ class FakeNames:
     undelete = purge = set_trash_days = rename
 
 
+class FakeOutposts:
+    """``ports.Outposts``: there are none."""
+
+    def of(self, *_):
+        return []
+
+    async def configure(self, *_, **__):
+        return None
+
+    page, remove = of, configure
+
+
 @dataclass
 class FakeService:
     """See the module's docstring. ``fate`` is what becomes of the next writes; ``reads_fail`` takes the majority away."""
@@ -138,6 +150,7 @@ class FakeService:
     upgrade: FakeUpgrades = field(default_factory=FakeUpgrades)
     quotas: "FakeQuotas" = field(default_factory=lambda: FakeQuotas())
     hooks: FakeHooks = field(default_factory=FakeHooks)
+    outposts: FakeOutposts = field(default_factory=FakeOutposts)
     names: FakeNames = field(default_factory=FakeNames)
     _numbers: "count[int]" = field(default_factory=lambda: count(1))
 

@@ -1,14 +1,18 @@
 """A home and other regions in one process, with real git and HTTP, a repository, and people with clones."""
 
 import asyncio
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, contextmanager
+from unittest.mock import patch
 
 from structlog.testing import capture_logs
 
+from node.ports.errors import ReadUnavailable
 from node.ports.nodes import NodeUpdate, PlacementUpdate
 from node.protocol.names import RepositoryName
 from node.protocol.outpost_refs import is_receipt, subject_of, visible
 from node.protocol.outposts import is_unsent
+from node.service.outposts import scheduler
+from node.service.outposts.reconciler import Reconciler
 from tests.cluster.harness import git
 from tests.kit.asgi import ask
 from tests.kit.forwarding import forwarding_site
@@ -93,9 +97,29 @@ class World:
         refs = self.register(region).refs
         return {subject_of(ref) for ref in refs if not is_receipt(ref) and is_unsent(refs, subject_of(ref))}
 
+    def idle(self, region="eu"):
+        jobs = self.cluster[self.leader(region)].service.outposts._scheduler
+        return not (jobs._due or jobs._running)
+
     async def equal(self, *regions):
-        await self.until(lambda: all(self.refs() == self.refs(each) and not self.unsent(each) for each in regions or ["eu"]))
+        def is_equal(region):
+            return self.idle(region) and self.refs() == self.refs(region) and not self.unsent(region)
+
+        await self.until(lambda: all(map(is_equal, regions or ["eu"])))
         return self.refs()
+
+    @contextmanager
+    def paused(self, region="eu"):
+        """The outpost's job finds home unreachable, without the time that a cut takes."""
+        require_home = Reconciler._require_home
+
+        def unless_paused(reconciler):
+            if reconciler._context.nodes.region == region:
+                raise ReadUnavailable("paused")
+            require_home(reconciler)
+
+        with patch.object(Reconciler, "_require_home", unless_paused):
+            yield
 
     async def cut(self, region="eu"):
         far, near = self.nodes(region), [node for node in self.regions if self.regions[node] != region]
@@ -117,7 +141,7 @@ class World:
 @asynccontextmanager
 async def world(folder, regions=("us", "eu"), **settings):
     """``ada`` is a cluster admin, and ``bob`` may write. ``WEB`` has one commit."""
-    with capture_logs() as logs:
+    with capture_logs() as logs, patch.multiple(scheduler, TICK_S=0.02, RETRY_S=0.05, RETRY_S_MAX=0.1):
         async with forwarding_site(folder, node_ids(len(regions)), **{"replicas": 1, **QUICK, **settings}) as site:
             made, home = World(site, regions, logs), site.service
             await home.nodes.set_placement("operator", PlacementUpdate(home="us"))

@@ -115,6 +115,8 @@ def _healthy(node: str) -> Iterator[tuple[str, dict[str, str], Value]]:
         "history_whole": 1,
         "under_replicated": 0,
         "hook_oldest_seconds": 0,
+        "outpost_unsent_seconds": 0,
+        "outpost_conflicts": 0,
     }
     yield from ((name, {}, value) for name, value in gauges.items())
     yield from (("ready", {"role": role}, 1) for role in ("read", "write"))

@@ -266,6 +266,16 @@ def lost_copies_are_not_made_again(main: Scraped) -> None:
     main.set("under_replicated", 40, node="node-1")
 
 
+@situation(7, "OutpostBehind")
+def a_region_with_an_outpost_is_cut_off(main: Scraped) -> None:
+    main.set("outpost_unsent_seconds", lambda time: HOUR + time, node="node-1")
+
+
+@situation(32, "OutpostConflicts", busy=False)
+def a_conflict_is_not_merged(main: Scraped) -> None:
+    main.set("outpost_conflicts", 1, node="node-1")
+
+
 @situation(7, "HooksLate")
 def a_receiver_has_been_away_for_an_hour(main: Scraped) -> None:
     main.set("hook_oldest_seconds", lambda time: HOUR + time)

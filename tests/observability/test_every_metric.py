@@ -28,6 +28,7 @@ ELSEWHERE = {
     "tests/unit/replica/test_snapshots.py": "history_whole",
     "tests/unit/maintenance/test_rebalancer.py": "under_replicated moves_pending handovers_total moved_bytes_total",
     "tests/unit/maintenance/test_read_replicas.py": "read_replicas",
+    "tests/unit/outposts/test_clients.py": "outpost_unsent_seconds outpost_unsent_refs outpost_conflicts",
     "tests/unit/peers/test_clocks.py": "clock_skew_seconds",
     "tests/unit/node/test_logs.py": "fault_timestamp_seconds",
     "tests/unit/maintenance/test_pack_scheduler.py": "packs_total packs_saved_bytes_total",

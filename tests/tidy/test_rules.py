@@ -7,7 +7,7 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-RULE = re.compile(r"(?<![\w-])([CFGJKLMNOPRSUVW])(\d{1,2})(?:–[CFGJKLMNOPRSUVW](\d+))?(?![\w-])")
+RULE = re.compile(r"(?<![\w-])([CFGHJKLMNOPRSUVW])(\d{1,2})(?:–[CFGHJKLMNOPRSUVW](\d+))?(?![\w-])")
 """``C4``, or ``C1–C8``."""
 
 

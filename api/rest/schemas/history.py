@@ -170,7 +170,9 @@ class TransactionState(BaseModel):
     node_id: str = Field(description="The node that took the request.")
     actor: str
     submitted_at: datetime | None
-    outcome: Literal["committed", "aborted", "unknown", "rejected"] | None = Field(description="null while it runs.")
+    outcome: Literal["committed", "outpost", "aborted", "unknown", "rejected"] | None = Field(
+        description="null while it runs. outpost: an outpost has committed it, and sends it home by another transaction."
+    )
     reason: str
     version: int | None
     digest: str | None

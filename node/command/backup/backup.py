@@ -4,6 +4,7 @@ Each repository is as it was at one moment of the run; no two need share a momen
 A repository whose record has changed in between is read again: old refs must not get the rights of a later repository.
 
 Repositories are saved by id, with the names that they had in the last read of the access records. The trash is left out.
+An outpost is read before its home, so a push that travels home meanwhile is in at least one of them.
 
 A repository that cannot be read does not stop the others. The backup names it, and the command fails.
 """
@@ -105,15 +106,20 @@ class Run:
             names |= {key for key, listing in relisted.items() if listing.follows in names}  # it replaces one of them
             if not (due := {name for name in names if name in relisted or tag_of(self._lists.subject(name)) in moved}):
                 break
+            due |= names & {self._lists.home_id(name) for name in due}
         for name in sorted(due):
             self._output.warning(
                 f"the rights of {self._lists.name_of(name)} keep changing: a restore of this backup leaves them out"
             )
         unsure = tuple(sorted(due | self._missed.keys()))
         lists = self._lists
-        saved = {key: each for key, each in sorted(self._saved.items()) if lists.is_live(key)}
+        saved = {key: each for key, each in sorted(self._saved.items()) if self._is_wanted(key)}
         named = {key: lists.name_of(key) for key in (*saved, *unsure) if lists.get(key)}
-        return Backup(at, self._source.signers, saved, self._missed, unsure, named)
+        outposts = {key: (lists.home_id(key), outpost.region) for key in saved if (outpost := lists.outpost(key))}
+        return Backup(at, self._source.signers, saved, self._missed, unsure, named, outposts)
+
+    def _is_wanted(self, key: RepoId) -> bool:
+        return self._lists.is_live(self._lists.home_id(key) if self._lists.outpost(key) else key)
 
     def _take_rights(self) -> int:
         self._take(REGISTER.key)
@@ -126,13 +132,14 @@ class Run:
         return self._lists_version
 
     def _take_all(self, names: Iterable[RepoId]) -> None:
-        ordered, in_a_row = sorted(names), 0
+        ordered, in_a_row = sorted(names, key=lambda name: (not self._lists.outpost(name), name)), 0
         for done, name in enumerate(ordered):
             self._pace.tell(f"{done} of {len(ordered)} repositories")
             try:
                 self._take(name)
             except CommandError as error:
-                if (in_a_row := in_a_row + 1) == MISSED_IN_A_ROW_MAX or error.code is Exit.USAGE:
+                in_a_row += not self._lists.outpost(name)  # its region may be cut off
+                if in_a_row == MISSED_IN_A_ROW_MAX or error.code is Exit.USAGE:
                     raise
                 self._output.warning(f"missed {error}")
                 self._missed[name] = str(error)
@@ -148,7 +155,7 @@ class Run:
             with suppress(Damaged):  # it is copied again
                 had = saved_value(self._folder, name, before, self._source.signers)
         for _ in range(SNAPSHOTS_MAX):
-            found = self._source.snapshot(name, had) if self._lists.is_live(name) else None
+            found = self._source.snapshot(name, had) if self._is_wanted(name) else None
             if found is None:
                 self._saved.pop(name, None)
                 return

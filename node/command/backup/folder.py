@@ -76,13 +76,15 @@ class Backup:
     @property
     def contents(self) -> str:
         """For people: what a restore brings back."""
-        count = sum(not self.key_of(each).startswith(f"{SYSTEM}/") for each in self.repositories)
+        count = sum(not self.key_of(each).startswith(f"{SYSTEM}/") for each in self.repositories if each not in self.outposts)
         return f"{count} repositor{'y' if count == 1 else 'ies'}" + " and the accounts" * (REGISTER.key in self.repositories)
 
     unsure: tuple[RepoId, ...]
     """Their access records may belong to another moment than their refs, so these records are never restored."""
     names: dict[RepoId, str] = field(default_factory=dict)
     """By id. Empty if the cluster had no list of repositories, so that ids were names."""
+    outposts: dict[RepoId, tuple[RepoId, str]] = field(default_factory=dict)
+    """Those of ``repositories`` that are outposts, with the id of their home and their region."""
 
     def key_of(self, repository: RepoId) -> RepoId:
         """Its name in lower case."""

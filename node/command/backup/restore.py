@@ -17,6 +17,7 @@ from node.command import selfcheck
 from node.command.access.records import repository_key
 from node.command.backup.folder import Backup, Damaged, Folder, file_of, reading
 from node.command.backup.objects import objects_of
+from node.command.backup.outposts import RECOVERED_PREFIX, merged
 from node.command.backup.progress import Progress
 from node.command.backup.proof import saved_value
 from node.command.backup.rights import Rights
@@ -90,7 +91,7 @@ class Run:
     """One restore under way."""
 
     def __init__(self, source: Source, folder: Folder, backup: Backup, output: Output) -> None:
-        self.ids = {backup.key_of(each): each for each in backup.repositories}
+        self.ids = {backup.key_of(each): each for each in backup.repositories if each not in backup.outposts}
         """By name: the id in the backup. On this cluster the repository may get another one."""
         self.restored: list[str] = []
         self.existing: list[str] = []
@@ -137,7 +138,16 @@ class Run:
             if found and found.position != saved.position:
                 self.left_out.append(f"{name}: it exists, and keeps its current refs and settings")
             return False
-        wanted = saved_value(self._folder, self.ids[name], saved, self._backup.signers)
+        outposts = {
+            region: self._value(each) for each, (home, region) in self._backup.outposts.items() if home == self.ids[name]
+        }
+        home = self._value(self.ids[name])
+        wanted = merged(home, outposts)
+        self.left_out += (f"{name}: its outpost in {region}" for region in outposts)
+        if count := len(wanted.refs.keys() - home.refs.keys()):
+            self.left_out.append(
+                f"{name}: conflicts and pushes that were not home; merge {counted(count, 'ref')} in {RECOVERED_PREFIX}"
+            )
         wanted = replace(wanted, name=self._backup.names.get(self.ids[name], wanted.name))
         refs = {str(ref): str(value.oid) for ref, value in wanted.refs.items() if ref not in named}
         files = {sha256: file_of(sha256, "lfs") for sha256 in wanted.files if sha256 not in named}
@@ -159,6 +169,9 @@ class Run:
         upload_all(self._source.url, wanted.name, whole, self._output)
         rights.protections.finish(name)
         return True
+
+    def _value(self, repository: RepoId) -> Register:
+        return saved_value(self._folder, repository, self._backup.repositories[repository], self._backup.signers)
 
     def _is_whole(self, name: RepoId, file: str) -> bool:
         try:

@@ -204,6 +204,22 @@ groups:
           summary: "{{ $labels.cluster }}: {{ $value }} repositories have too few copies"
           runbook: docs/alerts.md#underreplicated
 
+      - alert: OutpostBehind
+        expr: max by (cluster) (gitquorum_outpost_unsent_seconds) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: a push to an outpost has not been home for {{ $value | humanizeDuration }}"
+          runbook: docs/alerts.md#outpostbehind
+
+      - alert: OutpostConflicts
+        expr: sum by (cluster) (gitquorum_outpost_conflicts) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: conflicts between outposts and home wait for a merge: {{ $value }}"
+          runbook: docs/alerts.md#outpostconflicts
+
       # Every node knows of the same events.
       - alert: HooksLate
         expr: max by (cluster) (gitquorum_hook_oldest_seconds) > 3600

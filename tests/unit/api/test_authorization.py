@@ -60,7 +60,7 @@ COLUMNS = {
 """Who comes, and what they show."""
 
 PATHS = {"{owner}": "acme", "{repo}": "web", "{slug}": "busy", "{transaction_id}": "tx-9", "{hook}": "ci"}
-PATHS |= {"{member}": ME, "{pack}": "pack-0"}
+PATHS |= {"{member}": ME, "{pack}": "pack-0", "{region}": "eu"}
 OK, NO, HIDDEN, ACCOUNT = 0, 403, 404, 401
 
 
@@ -106,6 +106,11 @@ TABLE = {
     ("PATCH", "/repos/{owner}/{repo}"): ADMINS,
     ("DELETE", "/repos/{owner}/{repo}"): ADMINS,
     ("POST", "/repos/{owner}/{repo}/rename"): ADMINS,
+    ("GET", "/repos/{owner}/{repo}/conflicts"): READERS,
+    ("GET", "/repos/{owner}/{repo}/outposts"): READERS,
+    ("PUT", "/repos/{owner}/{repo}/outposts/{region}"): ADMINS,
+    ("DELETE", "/repos/{owner}/{repo}/outposts/{region}"): ADMINS,
+    ("GET", "/-/outposts"): ROOTS,
     ("GET", "/-/trash"): ANYBODY,
     ("PATCH", "/-/trash"): ROOTS,
     ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,

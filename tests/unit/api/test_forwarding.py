@@ -231,7 +231,9 @@ async def test_routes_and_roles_hold_through_a_node_without_a_copy(site):
                 if row[who] == OK:
                     assert answer.status not in (ACCOUNT, NO), (method, path, who)
                     assert answer.status < 500, (method, path, who)
-                    assert len(site.forwarded) == (not path.endswith(("/voters", "/recover"))), (method, path, who)
+                    assert len(site.forwarded) == (
+                        not path.partition("?")[0].endswith(("/voters", "/recover", "/outposts", "/eu"))
+                    ), (method, path, who)
                 else:
                     assert (answer.status, site.forwarded) == (row[who], []), (method, path, who)
 

@@ -1,13 +1,25 @@
 """What clients and operators see of an outpost."""
 
 import json
+import re
 import shlex
 
+import pytest
+
+from tests.cluster.harness import free_port_range
+from tests.kit.insides import registry
 from tests.kit.outposts import MAIN, WEB, world
 from tests.kit.runtime import A
-from tests.kit.terminal import Terminal
+from tests.kit.site import site
+from tests.kit.ssh import need, ssh_command
+from tests.kit.terminal import Terminal, terminal
+from tests.unit.api.test_forwarding import ssh_port
 
 TAKEN = "taken by the outpost eu, not home yet: version"
+
+
+def gauges(w):
+    return {each.name: each.value for each in w.cluster[w.leader()].runtime.readings() if each.name.startswith("outpost_")}
 
 
 async def test_a_cut_a_push_on_each_side_and_the_conflict_merged(tmp_path, capsys):
@@ -31,10 +43,19 @@ async def test_a_cut_a_push_on_each_side_and_the_conflict_merged(tmp_path, capsy
         assert "2 refs not home, the oldest for" in (await local.run(f"repo outposts {WEB}")).out
         assert "not reachable from this node" in (await shell.run(f"repo outposts {WEB}")).out
 
+        readings = gauges(w)
+        assert (readings["outpost_unsent_refs"], readings["outpost_unsent_seconds"] > 0) == (2, True)
+
         w.heal()
         kept = f"refs/conflicts/eu/heads/main/{theirs[:10]}"
         assert await w.equal() == {MAIN: ours, "refs/heads/topic": theirs, kept: theirs}
         await w.until(lambda: not any(w.cluster[node].service.outposts.of(WEB)[0].in_use for node in w.nodes("eu")))
+        await w.until(lambda: gauges(w) == {"outpost_unsent_seconds": 0, "outpost_unsent_refs": 0, "outpost_conflicts": 1})
+        await w.until(lambda: w.cluster[A].service.outposts.of(WEB)[0].report.conflicts)
+        visitor = await w.site.account("root", admin=True)
+        for page in ("/-/cluster", f"/{WEB}/settings", f"/{WEB}"):
+            assert "1 conflict" in await visitor.reads(page)
+        assert re.search(f"{WEB}@eu +cut-off +keep-both +1 conflict", (await shell.run("status")).out)
         for refspec in (f"{ours}:{kept}x", f"+{ours}:{kept}", f"{ours}:refs/home/3/heads/main"):
             assert "reserved for gitquorum" in await ada.push(refspec, ok=False)
         (conflict,) = json.loads((await shell.run(f"repo conflicts {WEB} --json")).out)["conflicts"]
@@ -46,3 +67,79 @@ async def test_a_cut_a_push_on_each_side_and_the_conflict_merged(tmp_path, capsy
 
         assert "all its pushes are home" in (await shell.run(f"repo edit {WEB} --no-outpost eu")).out
         assert w.register().refs.keys() == {MAIN, "refs/heads/topic"}
+
+
+async def test_rest_says_outpost_and_wrong_requests_change_nothing(tmp_path, capsys):
+    async with world(tmp_path) as w:
+        shell, version = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys), w.lists.entries.sum
+        for options, said in {
+            "--outpost asia": "no region 'asia'; this cluster has: us, eu",
+            "--outpost us": "us is the home region",
+            "--outpost eu --policy newest": "keep-both",
+            "--writes always": "need --outpost",
+            "--no-outpost eu": "has no outpost in 'eu'",
+        }.items():
+            assert said in (await shell.run(f"repo edit {WEB} {options}", code=2)).err
+        assert (await w.call(A, "PUT", f"/repos/{WEB}/outposts/eu", b'{"policy": "newest"}')).status == 422
+        assert (await w.call(A, "PUT", f"/repos/{WEB}/outposts/eu", b"{}", who="bob")).status == 403
+        assert w.lists.entries.sum == version
+
+        await w.add_outpost()
+        near, commit = w.leader(), json.dumps({"message": "Work", "files": [{"path": "a", "content": "a"}]}).encode()
+        made = await w.call(near, "POST", f"/repos/{WEB}/commits", commit)
+        assert (made.status, made.json["outcome"], made.json["outpost"], made.json["repo_id"]) == (201, "outpost", "eu", WEB)
+        assert (made.headers["x-gitquorum-outpost"], "x-gitquorum-version" in made.headers) == ("eu", False)
+        assert (await w.call(A, "GET", f"/transactions/{made.json['transaction_id']}")).json["outcome"] == "outpost"
+        assert await w.equal() == {MAIN: made.json["commit"]}
+        for path in (f"/repos/{WEB}/refs", f"/api/v3/repos/{WEB}/git/matching-refs"):
+            shown = await w.call(near, "GET", path)
+            assert (shown.headers["x-gitquorum-outpost"], b"refs/home" in shown.body) == ("eu", False)
+            for asked in ({"X_Gitquorum_Consistency": "linearizable"}, {"X_Gitquorum_Min_Version": "1"}):
+                assert "x-gitquorum-version" in (await w.call(near, "GET", path, **asked)).headers
+        assert (await w.call(near, "GET", f"/repos/{w.outpost().id}/refs")).status == 404
+        assert [each["repo_id"] for each in (await w.call(near, "GET", "/repos")).json["repositories"]].count(WEB) == 1
+
+        await shell.run(f"repo fork {WEB} acme/fork")
+        assert registry(w.cluster[A].runtime).peek("acme/fork").register.refs.keys() == {MAIN}
+        await shell.run(f"repo rename {WEB} acme/shop")
+        await w.cluster[near].service.access.refresh()
+        made = await w.call(near, "POST", "/repos/acme/shop/commits", commit.replace(b'"a"', b'"b"'), who="bob")
+        assert (made.json["outcome"], await w.equal()) == ("outpost", {MAIN: made.json["commit"]})
+
+
+@pytest.mark.slow
+async def test_ssh_leads_to_the_outpost_through_a_node_without_a_copy(tmp_path):
+    need("ssh")
+    async with world(tmp_path, ("us", "eu", "eu"), ssh_port=free_port_range(1), ssh_host_keys=tmp_path / "ssh.key") as w:
+        await w.add_outpost()
+        (w.site.outsider,) = set(w.nodes("eu")) - {w.leader()}
+        ada = await w.clone("ada", A)
+        async with ssh_port(w.site) as base:
+            await w.site.edit({"acme": {"members": {"ada": "write"}}})
+            tip = await ada.commit("ssh")
+            assert TAKEN in (await ada.git("push", f"{base}/{WEB}.git", "main", GIT_SSH_COMMAND=ssh_command(tmp_path))).err
+        assert await w.equal() == {MAIN: tip}
+
+
+@pytest.mark.slow
+async def test_a_restore_has_the_conflicts_and_the_pushes_that_were_not_home(tmp_path, capsys):
+    async with world(tmp_path) as w:
+        await w.add_outpost()
+        ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
+        with w.paused():
+            ours, theirs = await ada.commit("us"), await bob.commit("eu")
+            await ada.push(), await bob.push()
+        await w.equal()
+        with w.paused():
+            unsent = await bob.commit("later")
+            await bob.push("main:topic")
+            shell = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys)
+            assert "1 repository and the accounts" in (await shell.run(f"backup {tmp_path / 'saved'}")).out
+            assert w.unsent() == {"refs/heads/topic"}
+    async with site(tmp_path / "new") as new, terminal(new, capsys) as shell:
+        assert "merge 2 refs in refs/recovered/" in (await shell.run(f"restore {tmp_path / 'saved'}")).out
+        assert {ref: each.oid for ref, each in registry(new.cluster[A].runtime).peek(WEB).register.refs.items()} == {
+            MAIN: ours,
+            f"refs/recovered/eu/heads/main/{theirs[:10]}": theirs,
+            f"refs/recovered/eu/heads/topic/{unsent[:10]}": unsent,
+        }

@@ -1,0 +1,79 @@
+"""The laws of ``model.py`` hold, and each rule that is a decision is needed. ``tests/unit/outposts`` has H6 and H9 to H11."""
+
+import pytest
+
+from node.protocol import outposts
+from node.protocol.outposts import Ends
+from tests.simulation.outposts import model
+from tests.simulation.outposts.model import Bound, Broken, Explorer
+from tests.simulation.planted.planting import replaced, rewritten
+
+LAST = "last-writer-wins"
+
+
+@pytest.mark.parametrize(("policy", "count", "jobs"), [("keep-both", 1, 2), ("manual", 1, 2), (LAST, 2, 1)])
+def test_no_commit_is_lost_no_move_is_repeated_and_the_ends_converge(policy, count, jobs):
+    counts = Explorer(Bound(policy, count, jobs, moves=2)).run()
+    assert min(counts["conflicts"], counts["rejected"], counts["quiet"]) > 0
+
+
+def _unconditional(picks):
+    """A push whose updates that ``picks`` names are made whatever their old value is."""
+    return rewritten(model, "_written", ("for each in updates):", f"for each in updates if not ({picks})):"))
+
+
+AT_HOME = "not any(ref.startswith('refs/home/3') for ref in (*refs, *(u.ref for u in updates)))"
+BUGS = {
+    "H1 home is overwritten": ("loss", Bound("keep-both", 1, 1, 2), _unconditional(f"each.ref == BRANCH and {AT_HOME}")),
+    "H2 the outpost is overwritten": (
+        "loss",
+        Bound("keep-both", 1, 1, 2),
+        _unconditional(f"each.ref == BRANCH and not {AT_HOME}"),
+    ),
+    "H3 the loser is not kept": ("loss", Bound("keep-both", 1, 1, 2), replaced(Ends, "_keep", lambda *_: [])),
+    "H3 home's losing value is not kept": (
+        "loss",
+        Bound(LAST, 1, 1, 2),
+        rewritten(Ends, "send", ("later or not wins", "not wins")),
+    ),
+    "H4 the end with more commits wins": (
+        "repetition",
+        Bound("keep-both", 1, 1, 2),
+        rewritten(
+            outposts,
+            "compare",
+            (
+                "if outpost in (common, home):",
+                "if home != outpost and values.has_ancestry and contains(outpost, home):\n        return Verdict.SEND\n    if outpost in (common, home):",
+            ),
+        ),
+    ),
+    "H5 a late push to home is taken": (
+        "repetition",
+        Bound("keep-both", 1, 2, 2),
+        _unconditional(f"'receipts' in each.ref and {AT_HOME}"),
+    ),
+    "H5 a late push to the outpost is taken": (
+        "repetition",
+        Bound("keep-both", 1, 2, 2),
+        rewritten(Ends, "follow", ("(*updates, *fence)", "tuple(updates)")),
+    ),
+    "H5 a job does not claim": ("repetition", Bound("keep-both", 1, 2, 2), replaced(Ends, "claimed_by", lambda *_: True)),
+    "H7 receipts have no number": (
+        "repetition",
+        Bound(LAST, 1, 1, 3),
+        rewritten(Ends, "send", ("self.receipt.number + 1", "self.receipt.number")),
+    ),
+    "H8 a ref that has moved on is not recorded": (
+        "repetition",
+        Bound("keep-both", 1, 1, 2, exists=False),
+        rewritten(Ends, "record", ("in self.receipt.taken", "in self.receipt.taken if self.values(ref).outpost == oid")),
+    ),
+}
+
+
+@pytest.mark.parametrize("bug", BUGS)
+def test_without_a_rule_a_law_breaks(bug):
+    law, bound, patch = BUGS[bug]
+    with patch.planted(), pytest.raises(Broken, match=f"^{law}"):
+        Explorer(bound).run()

@@ -1,0 +1,199 @@
+"""The rules of outposts that are no pure decisions: H6 and H9 to H11, and the policies with real git."""
+
+import json
+import shlex
+from dataclasses import replace
+from hashlib import sha256
+from unittest.mock import patch
+
+import pytest
+
+from node.access.records import RecordRefused
+from node.access.rules import Credential
+from node.ports.errors import AccessRefused, ReadUnavailable
+from node.ports.objects import EMPTY_PACK
+from node.ports.service import Command
+from node.protocol.change import ChangeKind
+from node.protocol.ids import ZERO_OID
+from node.protocol.lfs import LfsUpdate
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import OutcomeKind
+from node.service.outposts import reconciler
+from node.service.outposts.carrier import Carrier
+from tests.kit.insides import context, registry
+from tests.kit.outposts import MAIN, WEB, world
+from tests.kit.runtime import A, stream
+from tests.kit.site import OPERATOR
+from tests.kit.terminal import Terminal
+
+
+def kept(branch, oid, region="eu"):
+    return f"refs/conflicts/{region}/heads/{branch}/{oid[:10]}"
+
+
+async def resolved(w, node=A):
+    return await w.cluster[node].service.access.resolve(RepositoryName.parse(WEB), OPERATOR)
+
+
+async def test_home_applies_its_present_rights_rules_and_program(tmp_path):
+    """H6"""
+    program = tmp_path / "pre-receive"
+    program.write_text(f"#!/bin/sh\n! [ -e {tmp_path}/strict ] || ! grep -q vetoed\n")
+    program.chmod(0o755)
+    async with world(tmp_path, pre_receive=program) as w:
+        await w.add_outpost()
+        ada, bob = await w.clone("ada", w.leader()), await w.clone("bob", w.leader())
+        with w.paused():
+            his = await bob.commit("bob")
+            await bob.push("main:fine", "main:vetoed", "main:release")
+            await w.site.edit({WEB: {"protect": {"refs/heads/release": {"push": ["admin"]}}}})
+            (tmp_path / "strict").touch()
+        refs = {MAIN: w.first, "refs/heads/fine": his, kept("vetoed", his): his, kept("release", his): his}
+        assert await w.equal() == refs
+        with w.paused():
+            await bob.push("main:shared")
+            await ada.git("pull", "origin", "shared")
+            hers = await ada.commit("ada")
+            await ada.push("main:shared", "main:own")
+            await w.site.edit({"bob": {"disabled": True}})
+        assert await w.equal() == refs | {kept("shared", hers): hers, "refs/heads/own": hers}
+        assert any("bob is disabled" in each["reason"] for each in w.logs if each["event"] == "conflict kept")
+
+
+async def test_large_files_travel_both_ways_and_a_dropped_one_returns_only_with_a_pointer(tmp_path):
+    """H9"""
+
+    async def upload(node, content):
+        name = sha256(content).hexdigest()
+        assert (await w.call(node, "PUT", f"/{WEB}.git/info/lfs/objects/{name}", content)).status == 200
+        return name
+
+    async with world(tmp_path, ("us", "eu", "eu", "us"), replicas=2) as w:
+        old = await upload(A, b"from home")
+        await w.add_outpost()
+        assert old in w.register("eu").files
+        new = await upload(w.leader(), b"from the outpost")
+        await w.until(lambda: new in w.register().files)
+        await w.equal()
+        for node in w.regions:
+            await w.until(lambda node=node: not context(w.cluster[node].runtime).files.wanted)
+            assert (await w.call(node, "GET", f"/{WEB}.git/info/lfs/objects/{new}")).body == b"from the outpost"
+
+        home, voter = w.register(), context(w.cluster[A].runtime).catalog.wanted(WEB)[0]
+        drop = LfsUpdate(drops=(old, new), searched=home.position.version)
+        await w.cluster[voter].service.outposts._scheduler._parts.carrier.change(ChangeKind.DROP, home, lfs=drop)
+        bob = await w.clone("bob", w.leader())
+        await bob.commit("plain")
+        await bob.push()
+        await w.equal()
+        assert not w.register().files
+        await bob.commit("large", f"version https://git-lfs.github.com/spec/v1\noid sha256:{old}\nsize 9\n")
+        await bob.push()
+        await w.equal()
+        assert w.register().files.keys() == {old}
+
+
+async def test_the_later_push_wins_whichever_outpost_is_home_first(tmp_path):
+    """H10"""
+    async with world(tmp_path, ("us", "eu", "asia")) as w:
+        for region in ("eu", "asia"):
+            await w.add_outpost(region, policy="last-writer-wins")
+        ada, bob = await w.clone("ada", w.leader("eu")), await w.clone("bob", w.leader("asia"))
+        hers, his = await ada.commit("eu"), await bob.commit("asia")
+        with w.paused("asia"):
+            with w.paused("eu"):
+                await ada.push("main:a")
+                await bob.push("main:a", "main:b")
+                await ada.push("main:b")
+            await w.equal("eu")
+        winners = {MAIN: w.first, "refs/heads/a": his, "refs/heads/b": hers}
+        assert await w.equal("eu", "asia") == winners | {kept("a", hers, "asia"): hers, kept("b", his, "asia"): his}
+
+
+async def test_manual_holds_the_branch_until_it_is_merged_at_home(tmp_path, capsys):
+    async with world(tmp_path) as w:
+        await w.add_outpost(policy="manual")
+        ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
+        with w.paused():
+            ours, theirs = await ada.commit("us"), await bob.commit("eu")
+            await ada.push(), await bob.push()
+        await w.until(lambda: kept("main", theirs) in w.refs("eu") and w.idle())
+        assert (w.refs()[MAIN], w.refs("eu")[MAIN]) == (ours, theirs)
+        await bob.commit("more")
+        assert f"merge or delete {kept('main', theirs)}" in await bob.push(ok=False)
+        shell = Terminal(w.site.url(w.leader()), w.tokens["bob"], tmp_path, capsys)
+        for command in json.loads((await shell.run(f"repo conflicts {WEB} --json")).out)["conflicts"][0]["commands"]:
+            await bob.git(*shlex.split(command)[1:])
+        assert await w.equal() == {MAIN: (await bob.git("rev-parse", "HEAD")).out.strip()}
+
+
+async def test_names_in_each_others_way_tags_pages_and_a_lost_answer(tmp_path):
+    async with world(tmp_path) as w:
+        await w.add_outpost()
+        ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
+        await ada.push("main:x", "main:gone")
+        await w.equal()
+        push, lost = Carrier.push, []
+
+        async def losing(carrier, made, source, target, *rest):
+            outcome = await push(carrier, made, source, target, *rest)
+            if target.repository == WEB and not lost:
+                lost.append(outcome)
+                return replace(outcome, kind=OutcomeKind.UNKNOWN, reason="lost")
+            return outcome
+
+        many, long = [f"refs/heads/n{number}" for number in range(7)], "/".join(["l" * 200] * 5) + "l" * 9
+        with patch.object(reconciler, "PAGE", 3), patch.object(Carrier, "push", losing):
+            with w.paused():
+                ours, theirs = await ada.commit("us"), await bob.commit("eu")
+                await ada.git("tag", "v1"), await bob.git("tag", "-am", "v1", "v1")
+                await ada.push("main:a", "v1", ":gone", "main:trunk", f"main:{long}")
+                await w.site.service.set_head(await resolved(w), "refs/heads/trunk", by=OPERATOR)
+                await bob.push(":x")
+                await bob.push("main:a/b", "main:x/y", "v1", f"main:{long}", *(f"main:{ref}" for ref in many))
+            refs = await w.equal()
+        tag = (await bob.git("rev-parse", "v1")).out.strip()
+        assert refs == {
+            MAIN: w.first,
+            **dict.fromkeys(("refs/heads/a", "refs/tags/v1", "refs/heads/trunk", f"refs/heads/{long}"), ours),
+            **dict.fromkeys((*many, "refs/heads/x/y", kept("a/b", theirs), f"refs/conflicts/eu/conflicts/{theirs}"), theirs),
+            f"refs/conflicts/eu/tags/v1/{tag[:10]}": tag,
+        }
+        assert (lost[0].kind, w.register("eu").head) == (OutcomeKind.COMMITTED, "refs/heads/trunk")
+
+
+async def test_an_outpost_goes_only_when_it_takes_no_pushes_and_all_are_home(tmp_path):
+    """H11"""
+    async with world(tmp_path, ("us", "eu", "asia")) as w:
+        await w.add_outpost(), await w.add_outpost("asia")
+        home, name, near, key = w.site.service, await resolved(w), w.leader(), w.outpost().id
+        bob, service = await w.clone("bob", near), w.cluster[near].service
+        with pytest.raises(RecordRefused, match="remove them first"):
+            await home.delete(name, by=OPERATOR, key=None, permanent=True)
+        with pytest.raises(AccessRefused):
+            await home.outposts.remove(name, "asia", by=Credential.of(w.tokens["ada"]), accept_loss=True)
+        await home.outposts.remove(name, "asia", by=OPERATOR, accept_loss=True)
+
+        with w.paused():
+            tip = await bob.commit("eu")
+            await bob.push("main:topic")
+            routed, listed = service.access.nearest(await resolved(w, near)), context(w.cluster[near].runtime).catalog.version
+            assert (await home.delete(name, by=OPERATOR, key=None)).kind is OutcomeKind.COMMITTED
+            with pytest.raises(RecordRefused, match="remove them first"):
+                await home.names.purge(WEB, by=OPERATOR)
+            await w.until(lambda: context(w.cluster[near].runtime).catalog.get(WEB).state == "trash")
+            await w.until(lambda: w.register("eu").labeled)
+
+            async def lagging(*_):
+                return listed
+
+            with patch.object(context(w.cluster[near].runtime).catalog, "confirm", lagging):
+                late = await service.push(routed, [Command("refs/heads/late", ZERO_OID, tip)], stream(EMPTY_PACK), by=OPERATOR)
+            assert (late.kind, w.outpost().state) == (OutcomeKind.REJECTED, "removing")
+            await home.names.undelete(WEB, None, by=OPERATOR)
+            await service.access.refresh()
+            with pytest.raises(ReadUnavailable, match="is being removed"):
+                await context(w.cluster[near].runtime).catalog.confirm(routed)
+        await w.until(lambda: w.lists.get(key).state == "erased")
+        assert (w.refs(), w.lists.get(WEB).outposts) == ({MAIN: w.first, "refs/heads/topic": tip}, ())
+        assert not registry(w.cluster[near].runtime).peek(key).register.exists
