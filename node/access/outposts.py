@@ -5,6 +5,8 @@
 The settings are in home's listing. The outpost has a listing of its own, which gives it an id and voters but no name.
 """
 
+from hashlib import sha256
+
 from msgspec.structs import replace
 
 from node.access import naming
@@ -14,9 +16,9 @@ from node.access.snapshot import Snapshot
 from node.protocol.ids import RepoId
 
 
-def id_for(home: RepoId, region: str, suffix: str) -> RepoId:
+def id_for(home: RepoId, region: str, seed: str) -> RepoId:
     owner, _, name = home.partition("/")
-    tail = f"-{region}-{suffix}".lower()
+    tail = f"-{region}-{sha256(seed.encode()).hexdigest()[:8]}"
     return RepoId(f"{owner}/{name[: SEGMENT_MAX - len(tail)]}{tail}")
 
 

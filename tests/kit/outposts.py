@@ -23,7 +23,7 @@ from tests.kit.site import OPERATOR
 
 WEB = "acme/web"
 MAIN = "refs/heads/main"
-QUICK = {"heartbeat_s": 0.05, "suspect_after_s": 1.0, "outpost_after_s": 0.1, "access_max_age_s": 86_400}
+QUICK = {"heartbeat_s": 0.2, "suspect_after_s": 1.0, "outpost_after_s": 0.1, "access_max_age_s": 86_400}
 
 
 class Clone:
@@ -141,7 +141,7 @@ class World:
 @asynccontextmanager
 async def world(folder, regions=("us", "eu"), **settings):
     """``ada`` is a cluster admin, and ``bob`` may write. ``WEB`` has one commit."""
-    with capture_logs() as logs, patch.multiple(scheduler, TICK_S=0.02, RETRY_S=0.05, RETRY_S_MAX=0.1):
+    with capture_logs() as logs, patch.multiple(scheduler, TICK_S=0.02, RETRY_S=0.2, RETRY_S_MAX=0.4):
         async with forwarding_site(folder, node_ids(len(regions)), **{"replicas": 1, **QUICK, **settings}) as site:
             made, home = World(site, regions, logs), site.service
             await home.nodes.set_placement("operator", PlacementUpdate(home="us"))

@@ -60,6 +60,10 @@ class Parts:
     transitions: Transitions
 
 
+class CutOff(ReadUnavailable):
+    """Another try is useless until a peer comes back."""
+
+
 class Differing:
     """The refs for which a condition holds, kept current by looking only at what has changed."""
 
@@ -156,10 +160,10 @@ class Reconciler:
         return moves
 
     def _require_home(self) -> None:
-        """Fails at once during a cut, so that waiting for home takes no turn from other outposts."""
+        """Waiting for home would take a turn from other outposts."""
         voters = self._context.catalog.wanted(self._home.key)
         if 2 * len(self._context.peers.heartbeats.unanswering.intersection(voters)) >= len(voters):
-            raise ReadUnavailable("home is not reachable")
+            raise CutOff("home is not reachable")
 
     async def _local(self, name: RepositoryName, outcome: Outcome | None = None) -> Register:
         version = outcome.position.version if outcome and outcome.position else 0

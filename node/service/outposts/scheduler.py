@@ -7,7 +7,6 @@ does nothing here.
 import asyncio
 from collections.abc import Collection
 from dataclasses import replace
-from itertools import islice
 
 import structlog
 
@@ -18,11 +17,11 @@ from node.ports.errors import NodeError
 from node.protocol.ids import RefName, RepoId
 from node.protocol.messages import SUMMARY_PAGE
 from node.protocol.outpost_reports import PROBLEM_LENGTH_MAX, OutpostReport
-from node.service.outposts.reconciler import Parts, Reconciler
+from node.service.outposts.reconciler import CutOff, Parts, Reconciler
 
 TICK_S = 0.1
-RETRY_S, RETRY_S_MAX = 0.5, 4.0
-"""The pause after a failure doubles up to the second value. It ends when a peer comes or goes."""
+RETRY_S, RETRY_S_MAX = 1.0, 8.0
+"""The longest pause after a failure doubles up to the second value. It ends when a peer comes or goes."""
 AT_ONCE = 4
 KEPT_MAX = 256
 """Reconcilers in memory. Each holds the refs of both ends."""
@@ -72,16 +71,12 @@ class Scheduler:
                     await self._relisted.wait()
                     continue
                 context.outposts.look()
-                if silent != (silent := context.peers.silent):
+                if silent != (silent := (context.peers.silent, context.peers.heartbeats.unanswering)):
                     self._due |= dict.fromkeys(self._here)
                     self._pauses = dict.fromkeys(self._pauses, (0.0, RETRY_S))
                 await self._follow_journal()
-                now = context.clock.now()
-                ready = (key for key in self._due if key not in self._running and self._pauses.get(key, (0, 0))[0] <= now)
-                for key in list(islice(ready, AT_ONCE - len(self._running))):
-                    del self._due[key]
-                    self._running.add(key)
-                    tasks.spawn(self._attend(key))
+                for _ in range(min(AT_ONCE - len(tasks), len(self._due))):
+                    tasks.spawn(self._work())
                 await asyncio.sleep(TICK_S)
         finally:
             await tasks.end()
@@ -122,6 +117,19 @@ class Scheduler:
             if len(rows) < SUMMARY_PAGE:
                 return
 
+    async def _work(self) -> None:
+        """Takes each outpost once. So a busy one waits for the next tick, and its pushes travel together."""
+        done: set[RepoId] = set()
+        while self._parts.registry.open:
+            now = self._context.clock.now()
+            ready = (key for key in self._due if key not in done and self._pauses.get(key, (0, 0))[0] <= now)
+            if (outpost := next((key for key in ready if key not in self._running), None)) is None:
+                return
+            del self._due[outpost]
+            done.add(outpost)
+            self._running.add(outpost)
+            await self._attend(outpost)
+
     async def _attend(self, outpost: RepoId) -> None:
         try:
             if not await self._leads(outpost):
@@ -149,10 +157,12 @@ class Scheduler:
         context, problem = self._context, str(error) or type(error).__name__
         if outpost not in self._pauses:
             log.warning("outpost not reconciled", outpost=outpost, reason=problem, exc_info=not isinstance(error, NodeError))
-        pause_s = min(2 * self._pauses[outpost][1], RETRY_S_MAX) if outpost in self._pauses else RETRY_S
-        self._pauses[outpost] = context.clock.now() + pause_s + context.entropy.uniform(RETRY_S), pause_s
+        again = not isinstance(error, CutOff)
+        pause_s = min(2 * self._pauses[outpost][1], RETRY_S_MAX) if again and outpost in self._pauses else RETRY_S
+        self._pauses[outpost] = context.clock.now() + context.entropy.uniform(pause_s), pause_s
         self._tell(outpost, problem[:PROBLEM_LENGTH_MAX])
-        self._again(outpost)
+        if again:
+            self._again(outpost)
 
     def _again(self, outpost: RepoId) -> None:
         if outpost in self._here:

@@ -57,7 +57,7 @@ class OutpostService:
             before = _live(access.lists, name).outpost_in(region)
             if before is not None and before.state == "removing":
                 raise RecordRefused(f"the outpost in {region} is being removed; add it again afterwards")
-            outpost = before or Outpost(region, outposts.id_for(name.key, region, self._context.entropy.txn_id()[-8:]))
+            outpost = before or Outpost(region, outposts.id_for(name.key, region, self._context.entropy.txn_id()))
             outpost = replace(outpost, writes=writes or outpost.writes, policy=policy or outpost.policy)
             if before is not None:
                 return outposts.changed(access.lists, name.key, outpost)
@@ -70,7 +70,7 @@ class OutpostService:
         if name.owner_id == SYSTEM:
             raise RecordRefused(f"repositories below {SYSTEM}/ have no outposts")
         if region == catalog.home_of(name.key):
-            raise RecordRefused(f"{region} is the home region of {asked_of(name)}; an outpost belongs in another one")
+            raise RecordRefused(f"the home region of {asked_of(name)} is {region}; an outpost belongs in another one")
         await catalog.enable(actor)
         await catalog.confirm(name)
         if not (await self._context.locator.find(name.key, fresh=True)).exists:

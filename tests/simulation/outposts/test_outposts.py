@@ -23,6 +23,7 @@ def _unconditional(picks):
 
 
 AT_HOME = "not any(ref.startswith('refs/home/3') for ref in (*refs, *(u.ref for u in updates)))"
+AHEAD = "home != outpost and values.has_ancestry and contains(outpost, home)"
 BUGS = {
     "H1 home is overwritten": ("loss", Bound("keep-both", 1, 1, 2), _unconditional(f"each.ref == BRANCH and {AT_HOME}")),
     "H2 the outpost is overwritten": (
@@ -44,7 +45,7 @@ BUGS = {
             "compare",
             (
                 "if outpost in (common, home):",
-                "if home != outpost and values.has_ancestry and contains(outpost, home):\n        return Verdict.SEND\n    if outpost in (common, home):",
+                f"if {AHEAD}: return Verdict.SEND\n    if outpost in (common, home):",
             ),
         ),
     ),

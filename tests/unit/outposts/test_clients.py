@@ -74,7 +74,7 @@ async def test_rest_says_outpost_and_wrong_requests_change_nothing(tmp_path, cap
         shell, version = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys), w.lists.entries.sum
         for options, said in {
             "--outpost asia": "no region 'asia'; this cluster has: us, eu",
-            "--outpost us": "us is the home region",
+            "--outpost us": "home region of acme/web is us",
             "--outpost eu --policy newest": "keep-both",
             "--writes always": "need --outpost",
             "--no-outpost eu": "has no outpost in 'eu'",
