@@ -13,7 +13,7 @@ from node.ports.errors import PackRefused, RepositoryAbsent
 from node.ports.objects import EMPTY_PACK
 from node.ports.service import Command, Service
 from node.protocol.change import Change, RefUpdate, Request
-from node.protocol.names import RepositoryName
+from node.protocol.names import HIDDEN_PREFIX, RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import Register
 from node.service.push import whole
@@ -75,7 +75,7 @@ def _entries_of(change: Change, ref: str) -> Iterator[ReflogEntry]:
     names = {ref} if ref.startswith("refs/") else {f"refs/{ref}", f"refs/tags/{ref}", f"refs/heads/{ref}"}
     for request in reversed(change.requests):
         for update in request.updates:
-            if (not ref or update.ref in names) and update.old != update.new:
+            if (not ref or update.ref in names) and update.old != update.new and not update.ref.startswith(HIDDEN_PREFIX):
                 yield ReflogEntry(change.base.version + 1, request, update)
 
 
