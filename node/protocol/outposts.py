@@ -149,10 +149,11 @@ class Ends:
         return self._with_receipt((), Receipt(self.receipt.number + 1, job, self.receipt.files_version))
 
     def record(self) -> Push:
-        """For the outpost. The branches may have moved on meanwhile, and are left alone."""
+        """For the outpost. The branches may have moved on meanwhile, and are left alone. It names every old common value,
+        even one that seems to stay: the outpost may have followed home since it was read."""
         refs, name = self.outpost.refs, self.receipt_ref
         updates = (RefUpdate(common_ref(ref), self.values(ref).common, oid) for ref, oid, _ in self.receipt.taken)
-        return Push((*_moving(updates), RefUpdate(name, _oid(refs, name), self.receipt.oid)), self.receipt)
+        return Push((*updates, RefUpdate(name, _oid(refs, name), self.receipt.oid)), self.receipt)
 
     def send(
         self, pushed_ms: Mapping[RefName, int], home_ms: Mapping[RefName, int], refused: Collection[RefName], contains: Contains

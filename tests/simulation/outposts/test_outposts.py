@@ -3,6 +3,7 @@
 import pytest
 
 from node.protocol import outposts
+from node.protocol.outpost_refs import common_ref
 from node.protocol.outposts import Ends
 from tests.simulation.outposts import model
 from tests.simulation.outposts.model import Bound, Broken, Explorer
@@ -15,6 +16,15 @@ LAST = "last-writer-wins"
 def test_no_commit_is_lost_no_move_is_repeated_and_the_ends_converge(policy, count, jobs):
     counts = Explorer(Bound(policy, count, jobs, moves=2)).run()
     assert min(counts["conflicts"], counts["rejected"], counts["quiet"]) > 0
+
+
+def test_a_record_from_an_old_read_names_the_common_value_that_seems_to_stay():
+    """H8. The search needs three moves and two jobs to find this."""
+    explorer = Explorer(Bound(LAST, 1, 2, 0))
+    home, outpost = explorer._first().ends
+    ends = explorer._ends(1, outpost.refs, home.refs)
+    assert [ref for ref, *_ in ends.receipt.taken] == [model.BRANCH]
+    assert common_ref(model.BRANCH) in [each.ref for each in ends.record().updates]
 
 
 def _unconditional(picks):
