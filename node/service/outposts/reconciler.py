@@ -5,7 +5,7 @@ it may stop anywhere. The work depends on the number of refs that differ, not on
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
 import msgspec
@@ -16,7 +16,6 @@ from node.access.lists import Event, Outpost
 from node.access.naming import Tags
 from node.access.records import SYSTEM
 from node.access.snapshot import Snapshot
-from node.common.bounded_dict import BoundedDict
 from node.ports.errors import NodeError, PackRefused, ReadUnavailable, RepositoryAbsent
 from node.ports.service import Consistency
 from node.protocol.change import ChangeKind, Label, RefUpdate
@@ -26,15 +25,16 @@ from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.outpost_refs import conflict_of, is_receipt, receipt_ref, subject_of
 from node.protocol.outpost_reports import OutpostReport
 from node.protocol.outposts import Ends, Push, Receipt, Verdict, compare, is_unsent
-from node.protocol.refs import EMPTY, RefTable
 from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.registry import Registry
 from node.service.access import Access
 from node.service.outposts.authors import Authors
 from node.service.outposts.carrier import Carrier
+from node.service.outposts.differing import Differing
 from node.service.outposts.files import FileSync
 from node.service.outposts.moves import Move, Moves, last_pushes
+from node.service.outposts.verdicts import Verdicts
 from node.service.protection import Protector
 from node.service.read import Reads
 from node.service.transitions import Transitions
@@ -42,7 +42,6 @@ from node.service.transitions import Transitions
 PAGE = 1000
 """Refs in one push. With their common values they stay below the size at which a change is alone (C1)."""
 TRIES = 3
-FACTS_MAX = 8 * PAGE
 
 log = structlog.get_logger()
 
@@ -64,24 +63,6 @@ class CutOff(ReadUnavailable):
     """Another try is useless until a peer comes back."""
 
 
-class Differing:
-    """The refs for which a condition holds, kept current by looking only at what has changed."""
-
-    def __init__(self, tables: int) -> None:
-        self._refs: set[RefName] = set()
-        self._tables: Sequence[RefTable] = (EMPTY,) * tables
-
-    async def update(self, differs: Callable[[RefName], bool], *tables: RefTable) -> set[RefName]:
-        def look() -> set[RefName]:
-            changed = (ref for new, old in zip(tables, self._tables, strict=True) for ref in new.keys_changed_since(old))
-            refs = {subject_of(ref) for ref in changed if not is_receipt(ref)}
-            return (self._refs - refs).union(filter(differs, refs))
-
-        if any(new is not old for new, old in zip(tables, self._tables, strict=True)):
-            self._refs, self._tables = await asyncio.to_thread(look), tables
-        return self._refs
-
-
 class Reconciler:
     """Of one outpost. Methods raise ``NodeError``."""
 
@@ -97,7 +78,7 @@ class Reconciler:
         self._unsent, self._unequal = Differing(1), Differing(2)
         self._moves = Moves(context)
         self._files = FileSync(context, parts.carrier)
-        self._facts = BoundedDict[tuple[Oid, Oid], bool](FACTS_MAX)
+        self._verdicts = Verdicts(context, parts.carrier)
         self._page = PAGE
         self._failed: set[tuple[str, ...]] = set()
         """Authors whose last push failed. They wait for the others."""
@@ -124,7 +105,7 @@ class Reconciler:
         elif page := await self._to_send(ends, moves):
             ends = await self._send(ends, settings, {ref: moves[ref] for ref in page})
         elif uploaded:
-            await self._write(ends.send({}, {}, (), self._contains), outpost, home)
+            await self._write(ends.send({}, {}, (), self._verdicts.contains), outpost, home)
             return True
         if not (ends.recorded and await self._follow(ends, settings)):
             return True
@@ -183,41 +164,6 @@ class Reconciler:
         blobs = await (await self._parts.registry.get(home.repository)).read_blobs(home, oids)
         return {oid: Receipt.parse(blob) for oid, blob in blobs.items()}
 
-    # ------------------------------------------------------------ ancestry
-
-    def _contains(self, commit: Oid, ancestor: Oid) -> bool:
-        try:
-            self._facts.move_to_end((commit, ancestor))
-        except KeyError:
-            raise _Unasked(commit, ancestor) from None
-        return self._facts[commit, ancestor]
-
-    async def _verdict(self, ends: Ends, ref: RefName) -> Verdict | None:
-        """``None``: the outpost holds its value. Afterwards ``_contains`` knows all that decisions about this ref need."""
-        values = ends.values(ref)
-        while True:
-            try:
-                verdict = compare(values, self._contains)
-                return None if verdict is Verdict.FOLLOW and ends.holds(values, self._contains) else verdict
-            except _Unasked as unasked:
-                await self._carrier.place(ends.home, ends.outpost)
-                reader = self._context.store.reader
-                self._facts[unasked.pair] = await reader.contains(ends.home.name, ends.outpost.name, *unasked.pair)
-
-    async def _select(self, ends: Ends, refs: Iterable[RefName], *wanted: Verdict) -> list[RefName]:
-        """A page of those with these verdicts."""
-        page: list[RefName] = []
-        for count, ref in enumerate(refs, 1):
-            if await self._verdict(ends, ref) in wanted:
-                page.append(ref)
-            if len(page) == self._page:
-                break
-            if not count % PAGE:
-                await asyncio.sleep(0)
-        for ref in page:  # the cache may have dropped some
-            await self._verdict(ends, ref)
-        return page
-
     # ------------------------------------------------------------ to home
 
     async def _claim(self, ends: Ends) -> None:
@@ -234,7 +180,7 @@ class Reconciler:
         if self._failed >= groups.keys():
             self._failed.clear()
         for actors in sorted(groups, key=self._failed.__contains__):
-            if page := await self._select(ends, groups[actors], Verdict.SEND, Verdict.CONFLICT):
+            if page := await self._verdicts.select(ends, groups[actors], self._page, Verdict.SEND, Verdict.CONFLICT):
                 return page
         return []
 
@@ -249,7 +195,7 @@ class Reconciler:
         pushed_ms, home_ms = {ref: move.last_ms for ref, move in moves.items()}, await self._home_times(ends, moves)
         refused = -1
         while refused != (refused := len(authors.refusals)):
-            push = ends.send(pushed_ms, home_ms, authors.refusals, self._contains)
+            push = ends.send(pushed_ms, home_ms, authors.refusals, self._verdicts.contains)
             actor = SYSTEM if refused == len(moves) else actors[0]
             outcome = await self._write(push, ends.outpost, ends.home, actor, authors)
         self._failed.discard(actors)
@@ -268,7 +214,7 @@ class Reconciler:
         """H10: a push from an outpost has its first time in its receipt, until a sweep removes that."""
         if ends.policy != "last-writer-wins":
             return {}
-        conflicts = [ref for ref in refs if compare(ends.values(ref), self._contains) is Verdict.CONFLICT]
+        conflicts = [ref for ref in refs if compare(ends.values(ref), self._verdicts.contains) is Verdict.CONFLICT]
         pushes = await last_pushes(self._context, ends.home, conflicts)
         times = {ref: at_ms for ref, (at_ms, _) in pushes.items()}
         for oid in {oid for _, oid in pushes.values() if oid}:
@@ -283,8 +229,8 @@ class Reconciler:
         unequal = await self._unequal.update(lambda ref: not ends.values(ref).equal, ends.home.refs, ends.outpost.refs)
         refs = await asyncio.to_thread(sorted, unequal.difference(without), key=ends.home.refs.__contains__)
         left = iter(refs)
-        while page := await self._select(ends, left, Verdict.FOLLOW):
-            if push := ends.follow(page, self._contains):
+        while page := await self._verdicts.select(ends, left, self._page, Verdict.FOLLOW):
+            if push := ends.follow(page, self._verdicts.contains):
                 return push
         return None
 
@@ -353,13 +299,6 @@ class Reconciler:
         await transitions.change(SYSTEM, edit)
         await transitions.finish(key)
         return False
-
-
-class _Unasked(Exception):
-    """git has not been asked about this pair yet."""
-
-    def __init__(self, commit: Oid, ancestor: Oid) -> None:
-        self.pair = commit, ancestor
 
 
 def _reason(authors: Authors, update: RefUpdate) -> str:

@@ -1,0 +1,64 @@
+"""Asks git about ancestry for the pure decisions of ``protocol/outposts.py``, and only when a decision needs it."""
+
+import asyncio
+from collections.abc import Iterable
+
+from node.common.bounded_dict import BoundedDict
+from node.protocol.ids import Oid, RefName
+from node.protocol.outposts import Ends, Verdict, compare
+from node.replica.context import Context
+from node.service.outposts.carrier import Carrier
+
+FACTS_MAX = 8192
+"""It must hold those of a page of refs, up to three each."""
+YIELD_EVERY = 1000
+
+
+class Verdicts:
+    """Of one outpost."""
+
+    def __init__(self, context: Context, carrier: Carrier) -> None:
+        self._context = context
+        self._carrier = carrier
+        self._facts = BoundedDict[tuple[Oid, Oid], bool](FACTS_MAX)
+
+    def contains(self, commit: Oid, ancestor: Oid) -> bool:
+        """For decisions about the refs that ``select`` has just returned."""
+        try:
+            self._facts.move_to_end((commit, ancestor))
+        except KeyError:
+            raise _Unasked(commit, ancestor) from None
+        return self._facts[commit, ancestor]
+
+    async def _verdict(self, ends: Ends, ref: RefName) -> Verdict | None:
+        """``None``: the outpost holds its value. Afterwards ``contains`` knows all that decisions about this ref need."""
+        values = ends.values(ref)
+        while True:
+            try:
+                verdict = compare(values, self.contains)
+                return None if verdict is Verdict.FOLLOW and ends.holds(values, self.contains) else verdict
+            except _Unasked as unasked:
+                await self._carrier.place(ends.home, ends.outpost)
+                reader = self._context.store.reader
+                self._facts[unasked.pair] = await reader.contains(ends.home.name, ends.outpost.name, *unasked.pair)
+
+    async def select(self, ends: Ends, refs: Iterable[RefName], limit: int, *wanted: Verdict) -> list[RefName]:
+        """A page of those with these verdicts."""
+        page: list[RefName] = []
+        for count, ref in enumerate(refs, 1):
+            if await self._verdict(ends, ref) in wanted:
+                page.append(ref)
+            if len(page) == limit:
+                break
+            if not count % YIELD_EVERY:
+                await asyncio.sleep(0)
+        for ref in page:  # the cache may have dropped some
+            await self._verdict(ends, ref)
+        return page
+
+
+class _Unasked(Exception):
+    """git has not been asked about this pair yet."""
+
+    def __init__(self, commit: Oid, ancestor: Oid) -> None:
+        self.pair = commit, ancestor
