@@ -1,72 +1,51 @@
-"""Puts a distance between the nodes of a local cluster: each reaches the others through a proxy that delays every byte.
+"""Puts a distance between the nodes of a local cluster: each reaches the others through a relay that delays every byte.
 
-The broker stands beside node 1. Bandwidth is not limited, and the handshake of a new connection is not delayed.
+The broker stands beside node 1. Bandwidth is not limited.
 """
 
 import asyncio
 import re
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
-from functools import partial
+from contextlib import closing, contextmanager
 from threading import Thread
 
 from bench.lab import Lab
-
-PIECE_BYTES, PIECES_MAX = 64 * 1024, 1024
+from node.command.local.relay import Direction, Relay
 
 _ADDRESS = re.compile(r'^((amqp_)?url = ".*127\.0\.0\.1:)(\d+)', re.MULTILINE)
 
 
 class Distance:
-    """Proxies in a thread of their own; ended by ``close``."""
+    """Relays in a thread of their own; ended by ``close``."""
 
     def __init__(self) -> None:
-        self.round_trip_s = 0.0
-        """May be changed at any time."""
-        self._servers: list[asyncio.Server] = []
+        self._line = Direction()
+        self._relays: list[Relay] = []
         self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
         self._loop = self._runner.get_loop()
         self._thread = Thread(target=self._loop.run_forever, name="distance")
         self._thread.start()
 
+    @property
+    def round_trip_s(self) -> float:
+        """May be changed at any time."""
+        return 2 * self._line.delay_s
+
+    @round_trip_s.setter
+    def round_trip_s(self, seconds: float) -> None:
+        self._line.delay_s = seconds / 2
+
     def to(self, port: int) -> int:
         """A port that leads there, late."""
-        starting = asyncio.start_server(partial(self._serve, port), "127.0.0.1", 0)
-        self._servers.append(asyncio.run_coroutine_threadsafe(starting, self._loop).result())
-        return int(self._servers[-1].sockets[0].getsockname()[1])
+        self._relays.append(Relay(lambda: ("127.0.0.1", port), self._line, self._line))
+        return asyncio.run_coroutine_threadsafe(self._relays[-1].listen(), self._loop).result()
 
     def close(self) -> None:
+        for relay in self._relays:
+            asyncio.run_coroutine_threadsafe(relay.close(), self._loop).result()
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
-        for server in self._servers:
-            server.close()
         self._runner.close()
-
-    async def _serve(self, port: int, from_near: asyncio.StreamReader, near: asyncio.StreamWriter) -> None:
-        with closing(near), suppress(OSError, asyncio.CancelledError):  # either side may be gone, or the run is over
-            from_far, far = await asyncio.open_connection("127.0.0.1", port)
-            with closing(far):
-                await asyncio.gather(self._carry(from_near, far), self._carry(from_far, near))
-
-    async def _carry(self, source: asyncio.StreamReader, to: asyncio.StreamWriter) -> None:
-        """Several pieces are on the way at once, as in a cable."""
-        line = asyncio.Queue[tuple[float, bytes]](PIECES_MAX)
-
-        async def enter() -> None:
-            with suppress(OSError):
-                while piece := await source.read(PIECE_BYTES):
-                    await line.put((self._loop.time() + self.round_trip_s / 2, piece))
-            await line.put((0.0, b""))
-
-        entering = asyncio.create_task(enter())
-        try:
-            while (arriving := await line.get())[1]:
-                await asyncio.sleep(arriving[0] - self._loop.time())
-                to.write(arriving[1])
-                await to.drain()
-        finally:
-            entering.cancel()
-            to.close()
 
 
 @contextmanager

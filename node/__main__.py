@@ -25,6 +25,7 @@ from node.command.line import (
     hook,
     key,
     lfs,
+    link,
     login,
     node,
     quota,
@@ -65,7 +66,7 @@ app = typer.Typer(
     pretty_exceptions_enable=False,
     rich_markup_mode="rich",
 )
-for each in (repo, user, group, token, key, ssh, lfs, access, hook, quota, tx, broker, backup, upgrade, node):
+for each in (repo, user, group, token, key, ssh, lfs, access, hook, quota, tx, broker, link, backup, upgrade, node):
     app.add_typer(each.app, name=each.__name__.rpartition(".")[2])
 for command in (backup.restore, login.login, login.whoami, login.logout):
     app.command()(command)
@@ -255,6 +256,21 @@ def up(
         str | None,
         typer.Option(help="Name of your account on a new cluster. Default: your user name.", metavar="NAME"),
     ] = None,
+    regions: Annotated[
+        str | None,
+        typer.Option(
+            metavar="NAME[:NODES],…",
+            help="Regions of a new cluster, such as us,eu or us:3,eu:1. The first is home. Default: 3 nodes there, and 2 in "
+            "each other region.",
+        ),
+    ] = None,
+    delay: Annotated[
+        str | None, typer.Option(metavar="TIME", help="Round trip between the regions, such as 80ms. Default: 0.")
+    ] = None,
+    bandwidth: Annotated[
+        str | None,
+        typer.Option(metavar="RATE", help="Limit between the regions, in each direction, such as 100Mbit. Default: unlimited."),
+    ] = None,
     selfcheck: Annotated[bool, typer.Option("--selfcheck", help="Then run the command selfcheck.")] = False,
     image: Image = None,
     access: Access = "tokens",
@@ -267,7 +283,8 @@ def up(
     from node.command.selfcheck import selfcheck as check
 
     home, output = home_of(context), Output(as_json)
-    result = start(home, UpOptions(nodes, base_port, broker, image or docker.IMAGE, admin, access), output)
+    options = UpOptions(nodes, base_port, broker, image or docker.IMAGE, admin, access, regions, delay, bandwidth)
+    result = start(home, options, output)
     if selfcheck:
         result["selfcheck"] = check(home, output)
     output.result(result, next_steps(result, _program(home)))

@@ -12,7 +12,7 @@ SECTIONS = {
     "Deploy and upgrade": ("init", "serve", "node", "upgrade", "node-key", "renew-certificate", "ssh"),
     "Diagnose": ("doctor", "logs", "selfcheck", "verify"),
     "Back up and recover": ("backup", "restore", "repair", "dataloss", "rejoin"),
-    "Test fault tolerance": ("kill", "start", "broker", "drill"),
+    "Test fault tolerance": ("kill", "start", "broker", "link", "drill"),
 }
 
 

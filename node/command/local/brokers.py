@@ -20,7 +20,7 @@ from urllib.parse import quote, urlsplit
 
 from broker.topology import OPERATOR, VHOST, definitions
 from node.command.client import NodeSilent, at_once, get
-from node.command.local import docker, sockets
+from node.command.local import docker, regions, sockets
 from node.command.local.home import BrokerChoice, Cluster, Home, NodePlace, write_private_text
 from node.command.local.init import set_transport
 from node.command.local.rabbitmq import PrivateRabbitmq, RabbitmqRefused, server_script
@@ -169,7 +169,21 @@ def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
             url = choice.wanted
         elif words:
             url = f"amqp://{quote(node.id, safe='')}:{words[node.id]}@127.0.0.1:{choice.amqp_port}/{quote(VHOST, safe='')}"
+        if url and node.region in cluster.regions[1:]:
+            url = _through_link(url, *regions.broker_address(cluster, node.region))
         set_transport(node.config, url)
+
+
+def check_linkable(wanted: str) -> None:
+    """The link leads to one address, and a certificate would not match its own. Raises ``CommandError`` (USAGE)."""
+    if wanted not in KINDS and (len(_urls(wanted)) > 1 or urlsplit(wanted).scheme != "amqp"):
+        raise CommandError("a cluster with regions takes a single amqp:// URL for --broker, without TLS", Exit.USAGE)
+
+
+def _through_link(url: str, host: str, port: int) -> str:
+    parts = urlsplit(url)
+    user, at, _ = parts.netloc.rpartition("@")
+    return parts._replace(netloc=f"{user}{at}{host}:{port}").geturl()
 
 
 def passwords(home: Home, cluster: Cluster) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""Stops the local cluster: nodes first (they finish their work), then the broker if this cluster started it.
+"""Stops the local cluster: nodes first (they finish their work), then the broker if this cluster started it, and the link.
 
 ``--purge`` also removes the cluster's repositories, keys and broker data. Only names that this package creates are removed,
 never the whole folder: ``--directory`` may name a folder with other files in it.
@@ -8,7 +8,7 @@ import shutil
 from typing import Any
 
 from node.access.records import REGISTER
-from node.command.local import brokers, processes
+from node.command.local import brokers, link, processes
 from node.command.local.home import Cluster, Home
 from node.command.observability import programs
 from node.command.output import Output
@@ -29,7 +29,12 @@ def down(home: Home, output: Output, *, purge: bool = False) -> dict[str, Any]:
     with home.locked():
         cluster = home.load()
         how = _stop(home, cluster, output)
+        if cluster.regions:
+            how["link"] = link.stop(home)
+            output.progress(f"link: {how['link']}")
         if purge:
+            if cluster.regions:
+                shutil.rmtree(link.place_of(home).folder, ignore_errors=True)
             _remove(home)
             output.progress(f"removed the cluster's data in {home.folder}")
     return {**how, "purged": purge}

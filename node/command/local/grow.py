@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Any
 
 from node.command import nodes
-from node.command.local import brokers, git_credentials, processes, shared_keys
+from node.command.local import brokers, git_credentials, processes, regions, shared_keys
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, Home, NodePlace, write_private_text
 from node.command.local.init import NODES_MAX, make_files, settings_toml
 from node.command.observability.programs import prometheus_text
@@ -76,10 +76,15 @@ def admit(home: Home, cluster: Cluster, new: list[NodePlace], url: str, output: 
     """Adds running nodes to the list, through the node at ``url``. If that is refused, their folders are deleted again."""
     known = {each["node_id"] for each in nodes.survey(url)["nodes"]}
     unlisted = [node for node in new if node.id not in known]
+    if unlisted and cluster.regions:
+        nodes.set_placement(url, {"home": cluster.regions[0]})
     for done, node in enumerate(unlisted):
         keys = next(each["public_keys"] for each in read_toml(node.config)["members"] if each["id"] == node.id)
+        body = {"node_id": node.id, "url": node.url, "public_key": keys[0]}
+        if node.region:  # the first region knows the others only from the list
+            body |= {"url": regions.url_from(cluster, cluster.regions[0], node), "region": node.region}
         try:
-            nodes.add(url, {"node_id": node.id, "url": node.url, "public_key": keys[0]})
+            nodes.add(url, body)
         except CommandError as error:
             if error.code is Exit.FAILED:
                 refused = [each for each in unlisted[done:] if is_new(each)]
@@ -88,7 +93,7 @@ def admit(home: Home, cluster: Cluster, new: list[NodePlace], url: str, output: 
                     shutil.rmtree(each.folder)
             raise
     nodes.wait_active(url, [node.id for node in new], output)
-    if unlisted:
+    if unlisted and not cluster.regions:
         output.progress("repositories move in the background; follow them with: gitquorum node list --watch")
 
 

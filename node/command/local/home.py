@@ -8,6 +8,7 @@
       lock                      held by the one command that changes the cluster at a time
       prometheus.yml rules.yml  for a Prometheus that the user starts (``node.command.observability.programs``)
       broker/                   the private RabbitMQ's own folder
+      link/                     with regions: the proxy between them, its settings and its log
       node-1/
         node.toml               its configuration (``node.config``)
         key.pem                 its private key
@@ -58,6 +59,8 @@ class NodePlace:
     folder: Path
     address: str = ""
     """Its URL, if the cluster is not one of this machine: then its process is not this command's either."""
+    region: str = ""
+    """Only in a cluster made with ``up --regions``."""
 
     @property
     def url(self) -> str:
@@ -126,6 +129,8 @@ class Cluster:
     broker: BrokerChoice
     account: str = ""
     """The account that ``up`` has made for this user. Empty: none yet."""
+    regions: tuple[str, ...] = ()
+    """The regions that the link connects. The first one founded the cluster, and has the broker."""
 
     def node(self, name: str) -> NodePlace:
         """Finds a node by its id, or by its number alone.
@@ -218,8 +223,8 @@ class Home:
         self.folder.parent.mkdir(parents=True, exist_ok=True)
         self.folder.mkdir(mode=0o700, exist_ok=True)
 
-    def place(self, node_id: str, port: int) -> NodePlace:
-        return NodePlace(node_id, port, self.folder / node_id)
+    def place(self, node_id: str, port: int, region: str = "") -> NodePlace:
+        return NodePlace(node_id, port, self.folder / node_id, region=region)
 
     def load(self) -> Cluster:
         """Raises ``CommandError`` if there is no cluster here, or its file is damaged."""
@@ -238,8 +243,9 @@ class Home:
     def _parse(self, data: dict[str, Any]) -> Cluster:
         if data["format"] != _FORMAT:
             raise ValueError(f"format {data['format']} is not known to this version")
-        nodes = tuple(self.place(node["id"], int(node["port"])) for node in data["nodes"])
-        return Cluster(data["name"], nodes, BrokerChoice(**data["broker"]), data.get("account", ""))
+        nodes = tuple(self.place(node["id"], int(node["port"]), node.get("region", "")) for node in data["nodes"])
+        regions = tuple(data.get("regions", ()))
+        return Cluster(data["name"], nodes, BrokerChoice(**data["broker"]), data.get("account", ""), regions)
 
     def _of_one_node(self) -> Cluster:
         try:
@@ -271,9 +277,12 @@ class Home:
         data = {
             "format": _FORMAT,
             "name": cluster.name,
-            "nodes": [{"id": node.id, "port": node.port} for node in cluster.nodes],
+            "nodes": [
+                {"id": node.id, "port": node.port, **({"region": node.region} if node.region else {})} for node in cluster.nodes
+            ],
             "broker": asdict(cluster.broker),
             "account": cluster.account,
+            **({"regions": cluster.regions} if cluster.regions else {}),
         }
         write_private_text(self.file, json.dumps(data, indent=2) + "\n")
 

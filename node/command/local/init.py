@@ -15,6 +15,7 @@ from typing import Any
 
 from node.command.local import shared_keys
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, BrokerChoice, Cluster, Home, NodePlace, write_private_text
+from node.command.local.regions import ACCESS_MAX_AGE_S, url_from
 from node.command.output import CommandError, Exit
 from node.crypto.keys import write_private
 from node.text.files import read_text, read_toml
@@ -31,6 +32,13 @@ NEW_CLUSTER = (
 )
 """Written to ``node.toml`` rather than made defaults, so that an upgraded cluster keeps its behavior."""
 
+OTHER_REGION = (
+    "",
+    "# This node is outside the home region. While it is cut off, it keeps using the permissions that it has, for a day.",
+    "existing_cluster = true",
+    f"access_max_age_s = {ACCESS_MAX_AGE_S}",
+)
+
 
 def init(
     home: Home,
@@ -40,8 +48,11 @@ def init(
     name: str = "gitquorum",
     force: bool = False,
     access: str = "tokens",
+    regions: Mapping[str, int] | None = None,
 ) -> Cluster:
     """Makes the folder of a cluster with ``nodes`` nodes on ports ``base_port`` …; the caller holds its lock.
+
+    ``regions`` divides the nodes. The first region founds the cluster, and ``up`` adds the other nodes to it.
 
     Raises:
         CommandError: USAGE for impossible numbers; FAILED if there are files already.
@@ -54,14 +65,15 @@ def init(
             Exit.USAGE,
         )
     check_name(name)
-    places = tuple(home.place(f"node-{number}", base_port + number - 1) for number in range(1, nodes + 1))
+    located = [region for region, count in (regions or {"": nodes}).items() for _ in range(count)]
+    places = tuple(home.place(f"node-{index + 1}", base_port + index, region) for index, region in enumerate(located))
+    cluster = Cluster(name, places, BrokerChoice(), regions=tuple(regions or ()))
     _make_room(home, places, force)
     home.make()
     keys = {place.id: make_files(place) for place in places}
     shared_keys.complete(place.folder for place in places)
     for place in places:
-        write_private_text(place.config, node_toml(place, name, places, keys, access))
-    cluster = Cluster(name, places, BrokerChoice())
+        write_private_text(place.config, node_toml(place, cluster, keys, access))
     home.save(cluster)
     return cluster
 
@@ -93,13 +105,14 @@ def make_files(place: NodePlace) -> str:
     return write_private(place.key)
 
 
-def node_toml(place: NodePlace, cluster: str, places: tuple[NodePlace, ...], keys: dict[str, str], access: str) -> str:
+def node_toml(place: NodePlace, cluster: Cluster, keys: dict[str, str], access: str) -> str:
     """The configuration of one node; paths are relative to the file's folder."""
+    joins = place.region != cluster.nodes[0].region
     head = [
         "# Made by gitquorum init. Every setting is described in docs/reference.md and node/config.py;",
         "# the environment (GITQUORUM_PREPARE_TIMEOUT_S=5 …) overrides this file.",
         f"node_id = {toml_string(place.id)}",
-        f"cluster = {toml_string(cluster)}",
+        f"cluster = {toml_string(cluster.name)}",
         'host = "127.0.0.1"',
         f"port = {place.port}",
         *([f"ssh_port = {place.port + SSH_ABOVE}"] if access != "open" else []),
@@ -108,6 +121,7 @@ def node_toml(place: NodePlace, cluster: str, places: tuple[NodePlace, ...], key
         f"private_key = {toml_string(place.key.name)}",
         f"access = {toml_string(access)}",
         *NEW_CLUSTER,
+        *(OTHER_REGION if joins else ()),
         "",
         "# Set by gitquorum up: it follows the broker that was chosen.",
         'transport = "direct"',
@@ -117,10 +131,11 @@ def node_toml(place: NodePlace, cluster: str, places: tuple[NodePlace, ...], key
             "",
             "[[members]]",
             f"id = {toml_string(peer.id)}",
-            f"url = {toml_string(peer.url)}",
+            f"url = {toml_string(url_from(cluster, place.region, peer))}",
             f"public_keys = [{toml_string(keys[peer.id])}]",
         ]
-        for peer in places
+        for peer in cluster.nodes
+        if joins or peer.region == place.region
     ]
     return "\n".join([*head, *(line for member in members for line in member)]) + "\n"
 

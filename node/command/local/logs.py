@@ -17,6 +17,7 @@ from operator import itemgetter
 from typing import IO, Any
 
 from node.command.local.home import Home, NodePlace
+from node.command.local.link_files import LinkPlace
 from node.command.output import CommandError, Exit, Output
 from node.text.printable import printable
 
@@ -64,7 +65,8 @@ def _nodes(home: Home, names: Sequence[str]) -> Sequence[NodePlace]:
             "this node logs to standard error: read it with docker compose logs, or journalctl",
             Exit.USAGE,
         )
-    return list(dict.fromkeys(map(cluster.node, names))) or cluster.nodes
+    others = {"link": LinkPlace.within(home.folder)} if cluster.regions else {}
+    return list(dict.fromkeys(others.get(name) or cluster.node(name) for name in names)) or [*cluster.nodes, *others.values()]
 
 
 class NodeLog:

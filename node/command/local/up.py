@@ -3,17 +3,20 @@
 It can be called at any time. If the cluster is running, it says so; if it is half up, it starts what is missing. It never ends
 a process. The order matters: the broker first, so that the nodes' first connection succeeds. Then the ports of *all* missing
 nodes are checked before the first node is started, so that a conflict leaves nothing half done.
+
+With regions, the link between them starts after the broker. A link that is cut counts as missing, and is restored.
 """
 
 import time
+from collections import Counter
 from dataclasses import dataclass
 from typing import Any
 
 from broker.topology import OPERATOR
 from node.command.client import NodeSilent, at_once, get
-from node.command.local import account, brokers, docker, grow, processes, shared_keys, sockets
+from node.command.local import account, brokers, docker, grow, link, processes, regions, shared_keys, sockets
 from node.command.local.home import SSH_ABOVE, Cluster, Home, NodePlace
-from node.command.local.init import PORT, init
+from node.command.local.init import NODES_MAX, PORT, init
 from node.command.local.migration import prepare_migration
 from node.command.observability.programs import for_prometheus
 from node.command.output import CommandError, Exit, Output
@@ -40,6 +43,9 @@ class UpOptions:
     """The name of this user's account."""
     access: str = "tokens"
     """Of a new cluster: ``tokens`` or ``open``."""
+    regions: str | None = None
+    delay: str | None = None
+    bandwidth: str | None = None
 
 
 def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = READY_TIMEOUT_S) -> dict[str, Any]:
@@ -49,13 +55,19 @@ def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = 
         CommandError: names the port and the process that uses it, the last words of a node that did not start, …
     """
     wanted = brokers.check_wanted(options.broker) if options.broker is not None else None
+    counts = regions.parse_regions(options.regions) if options.regions is not None else {}
+    round_trip_ms = regions.parse_delay(options.delay) if options.delay is not None else None
+    bits_per_s = regions.parse_bandwidth(options.bandwidth) if options.bandwidth is not None else None
+    _check_regions(home, options, counts)
     try:
         check_environment()
     except UnsupportedEnvironment as error:
         raise CommandError(str(error)) from error
     with home.locked(make=True):
         fresh = not home.exists
-        cluster = _find_or_make(home, options, output)
+        cluster = _find_or_make(home, options, counts, output)
+        if cluster.regions:
+            link.configure(home, round_trip_ms, bits_per_s)
         added = grow.new_places(home, cluster, options.nodes) if options.nodes and options.nodes > len(cluster.nodes) else []
         check_ports(added)
         prepare_migration(cluster, output)
@@ -70,6 +82,8 @@ def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = 
         for_prometheus(home, cluster)
     if not started:
         output.progress(f"already up: {len(cluster.nodes)} nodes, {cluster.broker.title}")
+    if state := link.status(home, cluster):
+        output.progress(link.summary(state))
     return {
         "already_up": not started,
         "started": started,
@@ -82,14 +96,36 @@ def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = 
         "nodes": [{"id": node.id, "url": node.url, "log": str(node.log)} for node in cluster.nodes],
         "directory": str(home.folder),
         "account": cluster.account or None,
+        **({"link": state} if state else {}),
     }
 
 
-def _find_or_make(home: Home, options: UpOptions, output: Output) -> Cluster:
+def _check_regions(home: Home, options: UpOptions, counts: dict[str, int]) -> None:
+    """Raises ``CommandError`` (USAGE) if the options contradict each other or the existing cluster."""
+    cluster = home.load() if home.exists else None
+    present = dict(Counter(node.region for node in cluster.nodes if node.region)) if cluster else counts
+    if counts and list(counts.items()) != list(present.items()):
+        has = ",".join(f"{region}:{count}" for region, count in present.items())
+        raise CommandError(
+            f"the cluster in {home.folder} has {f'the regions {has}' if has else 'no regions'}, and --regions cannot change "
+            "that. Start it with: gitquorum up. To create a second one, add --directory FOLDER before up",
+            Exit.USAGE,
+        )
+    if sum(counts.values()) > NODES_MAX:
+        raise CommandError(f"--regions: a local cluster has at most {NODES_MAX} nodes", Exit.USAGE)
+    if not present and (options.delay or options.bandwidth):
+        raise CommandError("--delay and --bandwidth need a cluster with regions, such as --regions us,eu", Exit.USAGE)
+    if present and options.nodes not in (None, sum(present.values())):
+        raise CommandError("a new cluster with regions takes its nodes from --regions us:3,eu:2, and cannot grow", Exit.USAGE)
+    if present and options.broker:
+        brokers.check_linkable(options.broker)
+
+
+def _find_or_make(home: Home, options: UpOptions, counts: dict[str, int], output: Output) -> Cluster:
     if not home.exists:
-        nodes, base_port = options.nodes or 3, options.base_port or PORT
+        nodes, base_port = sum(counts.values()) or options.nodes or 3, options.base_port or PORT
         check_ports([home.place(f"node-{number + 1}", base_port + number) for number in range(nodes)], OTHER_PORTS)
-        cluster = init(home, nodes=nodes, base_port=base_port, access=options.access)
+        cluster = init(home, nodes=nodes, base_port=base_port, access=options.access, regions=counts)
         output.progress(f"made {home.folder}: {nodes} nodes, ports {base_port} to {base_port + nodes - 1}")
         return cluster
     cluster = home.load()
@@ -120,6 +156,7 @@ def _is_up(home: Home, cluster: Cluster, wanted: str | None, image: str) -> bool
     return (
         all(running)
         and brokers.broker_of(home, cluster, image).running()
+        and link.is_up(home, cluster)
         and all(reason is None for reason in at_once(why_not_ready, cluster.nodes))
     )
 
@@ -145,6 +182,8 @@ def _start_missing(
         if broker.ours and broker.running():
             started.append("broker")
     output.progress(f"broker: {cluster.broker.title}")
+    if link.start(home, cluster):
+        started.append("link")
     founding = not any((node.data / ".journal").exists() for node in cluster.nodes)
     new = [node for node in cluster.nodes if grow.is_new(node)]
     for node in missing:
@@ -155,6 +194,8 @@ def _start_missing(
         with output.waiting(f"adding {', '.join(node.id for node in new)} …"):
             wait_ready(old, ready_timeout_s)
             wait_ready(tuple(new), ready_timeout_s, "/livez")
+            if founding:
+                _wait_listed(old[0], ready_timeout_s)
         grow.admit(home, cluster, new, old[0].url, output)
     with output.waiting(f"starting {', '.join(node.id for node in missing) or 'nothing'}, waiting for a write quorum …"):
         wait_ready(cluster.nodes, ready_timeout_s)
@@ -248,6 +289,7 @@ def next_steps(result: dict[str, Any], program: str) -> str:
         f"  {program} open              the page, in your browser",
         f"  {program} status            nodes, broker, and versions of repositories",
         f"  {program} kill {last}       pushes continue without it; restart it with: {program} start {last}",
+        *([f"  {program} link cut          separate the regions; undo it with: {program} link restore"] * ("link" in result)),
         f"  {program} down              stop everything; keeps the repositories",
         f"  {urls[0]}/openapi.json        the REST API",
     ]

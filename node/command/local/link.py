@@ -1,0 +1,190 @@
+"""Starts, cuts, restores and shows the link between the regions of a local cluster (``link_process.py``).
+
+Every change returns only after the process has applied it.
+"""
+
+import signal
+import sys
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import permutations
+from typing import Any
+
+import msgspec
+import psutil
+from msgspec.structs import replace
+from rich.console import Group
+from rich.filesize import decimal
+
+from node.command.local import processes, regions
+from node.command.local.home import Cluster, Home
+from node.command.local.link_files import LinkPlace, LinkSettings, Route, direction_name
+from node.command.local.sockets import wait_for
+from node.command.output import CommandError, Exit, Output, table
+
+APPLY_TIMEOUT_S = 30.0
+STOP_TIMEOUT_S = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """Which directions a command means. ``None`` matches every region."""
+
+    region: str | None = None
+    source: str | None = None
+    destination: str | None = None
+
+
+def start(home: Home, cluster: Cluster) -> bool:
+    """Makes the link carry all traffic, with the cluster's present broker. Returns whether it was down or cut."""
+    if not cluster.regions:
+        return False
+    place, was_up = place_of(home), is_up(home, cluster)
+    _apply(place, replace(_settings(place), cut=frozenset(), routes=_routes(cluster)), launch=True)
+    return not was_up
+
+
+def configure(home: Home, round_trip_ms: float | None, bits_per_s: int | None) -> None:
+    """``None`` keeps a value, and a bandwidth of 0 removes the limit."""
+    place = place_of(home)
+    settings = _settings(place)
+    if round_trip_ms is not None:
+        settings = replace(settings, round_trip_ms=round_trip_ms)
+    if bits_per_s is not None:
+        settings = replace(settings, bits_per_s=bits_per_s or None)
+    _apply(place, settings)
+
+
+def stop(home: Home) -> str:
+    """Returns how the process ended."""
+    return processes.stop([place_of(home)], STOP_TIMEOUT_S)["link"]
+
+
+def is_up(home: Home, cluster: Cluster) -> bool:
+    """Whether nothing keeps the regions from reaching each other."""
+    place = place_of(home)
+    return not cluster.regions or (processes.running(place) is not None and not _settings(place).cut)
+
+
+def set_cut(home: Home, selection: Selection, output: Output, *, cut: bool) -> dict[str, Any]:
+    """``link cut`` and ``link restore``. Raises ``CommandError``."""
+    with home.locked():
+        cluster, place = _with_regions(home), place_of(home)
+        chosen = _directions(cluster, selection)
+        if processes.running(place) is None:
+            raise CommandError("the link is not running; start it with: gitquorum up", Exit.UNAVAILABLE)
+        settings = _settings(place)
+        _apply(place, replace(settings, cut=settings.cut.union(chosen) if cut else settings.cut.difference(chosen)))
+        output.progress(f"link {'cut' if cut else 'restored'}: {', '.join(chosen)}")
+        return _state(home, cluster)
+
+
+def show(home: Home, output: Output) -> None:
+    """``link show``. Raises ``CommandError``."""
+    with home.locked():
+        cluster, place = _with_regions(home), place_of(home)
+        _apply(place, _settings(place))  # makes the process write its counters
+        state, delivered = _state(home, cluster), place.state().delivered_bytes
+    for each in state["directions"]:
+        each["delivered_bytes"] = delivered.get(direction_name(each["from"], each["to"]), 0) if state["running"] else 0
+    rows = [(each["from"], each["to"], each["state"], decimal(each["delivered_bytes"])) for each in state["directions"]]
+    output.result(state, Group(summary(state), "", table(("from", "to", "state", "delivered"), rows)))
+
+
+def status(home: Home, cluster: Cluster) -> dict[str, Any] | None:
+    """The link's state, or ``None`` for a cluster without one. It needs no lock."""
+    return _state(home, cluster) if cluster.regions else None
+
+
+def summary(state: dict[str, Any]) -> str:
+    """One line about the result of ``status``."""
+    places = ", ".join(f"{region} ({', '.join(nodes)})" for region, nodes in state["regions"].items())
+    bandwidth = f"{state['bits_per_s'] / 1e6:g} Mbit/s" if state["bits_per_s"] else "unlimited bandwidth"
+    cut = [direction_name(each["from"], each["to"]) for each in state["directions"] if each["state"] == "cut"]
+    problem = "  NOT RUNNING" if not state["running"] else f"  CUT: {', '.join(cut)}" if cut else ""
+    return f"link: {places}; {state['round_trip_ms']:g} ms round trip, {bandwidth}{problem}"
+
+
+def place_of(home: Home) -> LinkPlace:
+    return LinkPlace.within(home.folder)
+
+
+def _state(home: Home, cluster: Cluster) -> dict[str, Any]:
+    place = place_of(home)
+    settings, process = _settings(place), processes.running(place)
+
+    def word(source: str, destination: str) -> str:
+        return "down" if process is None else "cut" if direction_name(source, destination) in settings.cut else "up"
+
+    return {
+        "running": process is not None,
+        "pid": process.pid if process else None,
+        "round_trip_ms": settings.round_trip_ms,
+        "bits_per_s": settings.bits_per_s,
+        "regions": {region: [node.id for node in cluster.nodes if node.region == region] for region in cluster.regions},
+        "directions": [{"from": a, "to": b, "state": word(a, b)} for a, b in permutations(cluster.regions, 2)],
+    }
+
+
+def _with_regions(home: Home) -> Cluster:
+    cluster = home.load()
+    if not cluster.regions:
+        raise CommandError(
+            "this cluster has no link between regions; create one that does with: gitquorum -C FOLDER up --regions us,eu",
+            Exit.USAGE,
+        )
+    return cluster
+
+
+def _directions(cluster: Cluster, selection: Selection) -> list[str]:
+    for name in (selection.region, selection.source, selection.destination):
+        if name is not None and name not in cluster.regions:
+            raise CommandError(f"no region {name!r}; there are: {', '.join(cluster.regions)}", Exit.NOT_FOUND)
+    if selection.region and (selection.source or selection.destination):
+        raise CommandError("name a region for both directions, or use --from and --to for one, but not both", Exit.USAGE)
+    if selection.source and selection.source == selection.destination:
+        raise CommandError("--from and --to name the same region; the link is only between regions", Exit.USAGE)
+    return [
+        direction_name(a, b)
+        for a, b in permutations(cluster.regions, 2)
+        if selection.region in (None, a, b) and selection.source in (None, a) and selection.destination in (None, b)
+    ]
+
+
+def _routes(cluster: Cluster) -> tuple[Route, ...]:
+    first, *others = cluster.regions
+    routes = [
+        Route(source, node.region, (regions.link_host(cluster, source), node.port), ("127.0.0.1", node.port))
+        for source in cluster.regions
+        for node in cluster.nodes
+        if node.region != source
+    ]
+    if cluster.broker.amqp_port:
+        broker = (cluster.broker.host, cluster.broker.amqp_port)
+        routes += [Route(source, first, regions.broker_address(cluster, source), broker) for source in others]
+    return tuple(routes)
+
+
+def _settings(place: LinkPlace) -> LinkSettings:
+    try:
+        return place.settings()
+    except msgspec.DecodeError as error:
+        raise CommandError(f"{place.config} is damaged ({error}); delete it, and run: gitquorum up") from error
+
+
+def _apply(place: LinkPlace, settings: LinkSettings, *, launch: bool = False) -> None:
+    """The caller holds the cluster's lock. Without ``launch``, a link that is down only gets the settings."""
+    serial = max(settings.serial, place.state().serial) + 1
+    place.save_settings(replace(settings, serial=serial))
+    if (process := processes.running(place)) is not None:
+        with suppress(psutil.NoSuchProcess):
+            process.send_signal(signal.SIGHUP)
+    elif launch:
+        processes.start(place, [sys.executable, "-P", "-m", "node.command.local.link_process", str(place.config)])
+    else:
+        return
+    wait_for(lambda: place.state().serial == serial or processes.running(place) is None, APPLY_TIMEOUT_S, 0.005)
+    if processes.running(place) is None:
+        raise CommandError(f"the link ended: {' '.join(processes.last_lines(place.log, 1))[:600]} (log: {place.log})")
+    if place.state().serial != serial:
+        raise CommandError(f"the link does not respond after {APPLY_TIMEOUT_S:g} s (log: {place.log})", Exit.UNKNOWN)

@@ -1,0 +1,73 @@
+"""The regions of a local cluster: the options that describe them, and the addresses at which they reach each other.
+
+Region number N reaches a node of another region at ``127.0.2.N`` and the node's own port, where the link listens. So the link
+needs no ports of its own, and the address tells it where a connection comes from. The broker is in the first region.
+"""
+
+import re
+
+from node.access.node_edits import REGION_PATTERN
+from node.command.local.home import SSH_ABOVE, Cluster, NodePlace
+from node.command.output import CommandError, Exit
+
+HOME_NODES, OTHER_NODES = 3, 2
+ROUND_TRIP_MS_MAX = 10_000
+BITS_PER_S_MIN = 64_000
+ACCESS_MAX_AGE_S = 86_400
+"""Outside the home region. With the default, a node that is cut off serves no one after ten seconds."""
+
+_REGION = re.compile(rf"({REGION_PATTERN.strip('^$')})(?::([0-9]{{1,3}}))?")
+_NUMBER = r"([0-9]{1,9}(?:\.[0-9]{1,9})?) ?"
+
+
+def parse_regions(text: str) -> dict[str, int]:
+    """``us,eu:1`` as the number of nodes in each region. Raises ``CommandError`` (USAGE)."""
+    counts: dict[str, int] = {}
+    for part in text.split(","):
+        if not (found := _REGION.fullmatch(part.strip())):
+            raise CommandError(
+                f"--regions: {part!r} is not a region; write names of lower-case letters, digits and '-', each with an "
+                "optional number of nodes: us,eu or us:3,eu:1",
+                Exit.USAGE,
+            )
+        if found[1] in counts:
+            raise CommandError(f"--regions names {found[1]} twice", Exit.USAGE)
+        counts[found[1]] = int(found[2] or (OTHER_NODES if counts else HOME_NODES))
+        if not counts[found[1]]:
+            raise CommandError(f"--regions: {found[1]} needs at least one node", Exit.USAGE)
+    if len(counts) < 2:
+        raise CommandError("--regions needs at least two regions, such as us,eu; the first is home", Exit.USAGE)
+    return counts
+
+
+def parse_delay(text: str) -> float:
+    """In milliseconds. Raises ``CommandError`` (USAGE)."""
+    found = re.fullmatch(f"{_NUMBER}(ms|s)", "0ms" if text == "0" else text)
+    if not found or (round_trip_ms := float(found[1]) * (1000 if found[2] == "s" else 1)) > ROUND_TRIP_MS_MAX:
+        raise CommandError(f"--delay is a round trip from 0 to 10s, such as 80ms or 0.5s, not {text!r}", Exit.USAGE)
+    return round_trip_ms
+
+
+def parse_bandwidth(text: str) -> int:
+    """In bits per second; 0 for no limit. Raises ``CommandError`` (USAGE)."""
+    if text == "unlimited":
+        return 0
+    found = re.fullmatch(f"{_NUMBER}([kmg])bit(?:/s)?", text.lower())
+    if not found or (bits_per_s := round(float(found[1]) * 1000 ** (1 + "kmg".index(found[2])))) < BITS_PER_S_MIN:
+        raise CommandError(f"--bandwidth is at least 64kbit, such as 100Mbit or 1Gbit, or unlimited; not {text!r}", Exit.USAGE)
+    return int(bits_per_s)
+
+
+def link_host(cluster: Cluster, source: str) -> str:
+    return f"127.0.2.{cluster.regions.index(source) + 1}"
+
+
+def url_from(cluster: Cluster, source: str, node: NodePlace) -> str:
+    """Where region ``source`` reaches ``node``."""
+    return node.url if source == node.region else f"http://{link_host(cluster, source)}:{node.port}"
+
+
+def broker_address(cluster: Cluster, source: str) -> tuple[str, int]:
+    """Where a region other than the first reaches the broker. The link carries no SSH, so node-1's SSH port is free there."""
+    first = cluster.nodes[0]
+    return link_host(cluster, source), first.port - int(first.id.removeprefix("node-")) + 1 + SSH_ABOVE
