@@ -26,6 +26,9 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=None, help="which faults strike, and what clients want (from the clock)")
     parser.add_argument("--faults", default="all", help=f"all, or some of: {', '.join(kind.name for kind in KINDS)}")
     parser.add_argument("--placement", action="store_true", help="five nodes, three copies, and the faults add, drain, remove")
+    parser.add_argument("--regions", action="store_true", help="two more nodes behind 80 ms, and cuts of their region")
+    parser.add_argument("--outposts", action="store_true", help="--regions, and two repositories with an outpost there")
+    parser.add_argument("--pace", type=float, default=1.0, help="multiplies the clients' pauses, to need less processor (1)")
     parser.add_argument("--persons", type=int, default=6, help="clients that speak HTTP by themselves (6)")
     parser.add_argument("--git-users", type=int, default=1, help="clients that are stock git (1)")
     parser.add_argument("--ssh-users", type=int, default=0, help="the same over SSH; the cluster is then a closed one (0)")
@@ -51,6 +54,9 @@ def main() -> int:
         options.git_users,
         ssh_users=options.ssh_users,
         placement=options.placement,
+        regions=options.regions or options.outposts,
+        outposts=options.outposts,
+        pace=options.pace,
     )
     began = time.monotonic()
 

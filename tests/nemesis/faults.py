@@ -85,7 +85,7 @@ async def kill(scene: Scene) -> int:
 
 async def kill_majority(scene: Scene) -> int:
     """Two or three die in one moment."""
-    return await _killed(scene, *scene.rng.sample(scene.field.members, scene.rng.choice((2, 2, 3))))
+    return await _killed(scene, *scene.rng.sample(scene.field.at_home, scene.rng.choice((2, 2, 3))))
 
 
 async def _killed(scene: Scene, *numbers: int) -> int:
@@ -105,7 +105,7 @@ async def pause(scene: Scene) -> int:
 
 
 async def pause_majority(scene: Scene) -> int:
-    return await _paused(scene, *scene.rng.sample(scene.field.members, 2))
+    return await _paused(scene, *scene.rng.sample(scene.field.at_home, 2))
 
 
 async def _paused(scene: Scene, *numbers: int) -> int:
@@ -126,7 +126,7 @@ def dies_at(point: FaultPoint) -> Act:
     """A node is started so that it dies when it comes to this point, at the first push that leads it there."""
 
     async def act(scene: Scene) -> int:
-        number = scene.node()
+        number = scene.rng.choice(scene.field.at_home)
         field, node = scene.field, scene.field.nodes[number]
         said = f"fault {point.value} fired"
         before = node.log().count(said)
@@ -290,7 +290,7 @@ async def flip(scene: Scene) -> int:
     while time.monotonic() < give_up_at:
         await scene.field.post(number, f"/repair/{name}")
         status, left = await scene.field.get(number, f"/repair/{name}")
-        if (status == 200 and not left["found"]) or (status == 404 and scene.field.placed):  # it has moved away
+        if (status == 200 and not left["found"]) or (status == 404 and scene.field.listed):  # it has moved away
             return struck
         await asyncio.sleep(1)
     raise RuntimeError(f"node-{number} has not repaired {name} ({flipped}) within {REPAIR_TIMEOUT_S:g} s: {left}")

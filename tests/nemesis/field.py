@@ -25,7 +25,7 @@ import aiohttp
 
 from broker.topology import OPERATOR, VHOST, definitions
 from node.command.credential_store import CredentialStore
-from node.command.local import shared_keys
+from node.command.local import regions, shared_keys
 from node.command.local.home import SSH_ABOVE, Cluster, Home, NodePlace, write_private_text
 from node.command.local.init import init, make_files, settings_toml
 from node.command.local.processes import node_command, node_environment
@@ -34,7 +34,7 @@ from node.crypto.host_keys import read_host_keys
 from node.protocol.ids import NodeId
 from node.text.files import read_toml
 from tests.cluster.brokers import ADMIN, rabbitmqctl
-from tests.cluster.harness import free_port_range
+from tests.cluster.harness import free_port_range, run
 from tests.cluster.management import Management, word
 from tests.kit.ssh import new_key
 from tests.nemesis.proxy import BROKER, Network
@@ -50,6 +50,7 @@ MAINTENANCE = {
 
 NODES, PLACED_NODES = (1, 2, 3), (1, 2, 3, 4, 5)
 REPLICAS = 3
+HOME, FAR, FAR_NODES = "us", "eu", 2
 NUMBERS_MAX = 60
 """Nodes in one run, including removed ones. Each keeps a dozen ports."""
 RECENT = 10
@@ -134,22 +135,32 @@ class Field:
     """An admin's, once there is one."""
     placed: bool = False
     """With five nodes, the lists enabled, and three copies of each repository."""
+    regions: bool = False
+    """With two more nodes in a second region. They are members like the others, for clients and for faults."""
 
     def __post_init__(self) -> None:
         self.folder.mkdir(parents=True, exist_ok=True)
-        self.members: tuple[int, ...] = PLACED_NODES if self.placed else NODES
+        home = PLACED_NODES if self.placed else NODES
+        self.far = tuple(len(home) + 1 + each for each in range(FAR_NODES * self.regions))
+        self.members: tuple[int, ...] = (*home, *self.far)
+        self.listed = self.placed or self.regions
+        self._founders = len(self.members)
         self.draining = 0
         self.urls: dict[int, str] = {}
         self.ssh_urls: dict[int, str] = {}
         self.hands = {hand: asyncio.Lock() for hand in ("nodes", "wires", "members")}
         """Each is held while one of its faults strikes."""
-        self.network = Network(f"node-{number}" for number in self.members)
+        self.network = Network((f"node-{each}" for each in self.members), (f"node-{each}" for each in self.far))
         self.rabbit = PrivateRabbitmq(self.folder / "broker")
         self.session: aiohttp.ClientSession | None = None
         self._home = Home(self.folder / "cluster")
         self._wallet = CredentialStore(self._home)
         self._amqp_port = 0
         self._admin = Management("", "", "")
+
+    @property
+    def at_home(self) -> tuple[int, ...]:
+        return tuple(number for number in self.members if number not in self.far)
 
     # ------------------------------------------------------------ its life
 
@@ -168,11 +179,22 @@ class Field:
             await self.start(number, wait=False)
         for number in self.members:
             await self.ready(number)
-        async with asyncio.timeout(READY_TIMEOUT_S):
-            while self.placed and (await self.ask(1, "PATCH", "/-/nodes", {}, {"replicas": REPLICAS}))[0] != 200:  # noqa: ASYNC110
-                await asyncio.sleep(0.5)
+        if self.listed:
+            await self._change("/-/nodes", {"replicas": REPLICAS} | ({"home": HOME} if self.regions else {}))
+        for number in self.far:
+            await self._change(f"/-/nodes/node-{number}", {"region": FAR})
         if self.closed:
             await self._admit()
+
+    async def _change(self, path: str, body: Mapping[str, Any]) -> None:
+        async with asyncio.timeout(READY_TIMEOUT_S):
+            while (await self.ask(1, "PATCH", path, {}, body))[0] != 200:  # noqa: ASYNC110
+                await asyncio.sleep(0.5)
+
+    async def command(self, *arguments: str) -> None:
+        """``gitquorum …``, which has to succeed."""
+        program = [sys.executable, "-P", "-m", "node", "-C", str(self._home.folder), *arguments]
+        await asyncio.to_thread(run, program, node_environment(os.environ), self.folder)
 
     async def _admit(self) -> None:
         """One account, with a token and a key. Nodes that have just started may not trust each other yet."""
@@ -231,9 +253,11 @@ class Field:
         settings |= {
             "transport": "amqp",
             "amqp_url": f"amqp://{quote(node.name)}:{password}@127.0.0.1:{port}/{quote(VHOST, safe='')}",
-            "existing_cluster": len(self.nodes) > len(PLACED_NODES),
+            "existing_cluster": len(self.nodes) > self._founders,
             "members": [member(self.nodes[number]) for number in sorted({*self.members, node.number})],
         }
+        if node.number in self.far:
+            settings["access_max_age_s"] = regions.ACCESS_MAX_AGE_S
         write_private_text(node.place.config, settings_toml(settings, "the nemesis"))
 
     async def new_machine(self) -> Node:
@@ -310,6 +334,13 @@ class Field:
         node.process = await asyncio.to_thread(self._spawn, node, dict(env or {}))
         await self.network.back(node.name)
         if wait:
+            await self.ready(number)
+
+    async def restart(self, *numbers: int) -> None:
+        await self.kill(*numbers)
+        for number in numbers:
+            await self.start(number, wait=False)
+        for number in numbers:
             await self.ready(number)
 
     def _spawn(self, node: Node, env: Mapping[str, str]) -> "subprocess.Popen[bytes]":
@@ -423,7 +454,7 @@ class Field:
         """By the node's own knowledge: of every repository, or with placement of the recent ones that it votes on."""
         _, page = await self.get(number, "/repos?limit=1000")
         found = {each["repo_id"]: each["version"] for each in (page or {}).get("repositories", ())}
-        if not self.placed:
+        if not self.listed:
             return found
         recent = sorted(found, key=lambda name: int(re.sub(r"\D", "", name) or 0))[-RECENT:]
         places = [(await self.get(number, f"/repos/{name}/voters"))[1] or {} for name in recent]

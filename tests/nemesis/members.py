@@ -1,4 +1,4 @@
-"""Adds, drains and removes nodes while the other faults strike. The cluster has four to six members."""
+"""Adds, drains and removes nodes while the other faults strike. The cluster has four to six members at home."""
 
 import asyncio
 import time
@@ -15,21 +15,24 @@ DRAIN_S = 30.0
 async def add(scene: Scene) -> int:
     """A new machine joins. Other faults may strike it as soon as it serves."""
     field = scene.field
-    if len(field.members) > len(PLACED_NODES) or len(field.nodes) == NUMBERS_MAX:
+    if len(field.at_home) > len(PLACED_NODES) or len(field.nodes) == NUMBERS_MAX:
         return 0
     node = await field.new_machine()
     await _insist(scene, "POST", "/-/nodes", {"node_id": node.name, "url": field.listed_url(node), "public_key": node.key})
     await field.ready(node.number)
     field.enlist(node.number)
+    if field.far:  # the address in the list does not lead across the line; their new settings do
+        async with field.hands["nodes"]:
+            await field.restart(*field.far)
     return 1
 
 
 async def drain(scene: Scene) -> int:
     """A node begins to hand over its repositories. One time in four, the operator then stops that."""
     field = scene.field
-    if field.draining or len(field.members) < len(PLACED_NODES):
+    if field.draining or len(field.at_home) < len(PLACED_NODES):
         return 0
-    field.draining = scene.node()
+    field.draining = scene.rng.choice(field.at_home)
     path = f"/-/nodes/node-{field.draining}"
     await _insist(scene, "PATCH", path, {"draining": True})
     if scene.rng.random() < 0.25:

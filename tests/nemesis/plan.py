@@ -15,6 +15,7 @@ from random import Random
 from tests.nemesis.faults import KINDS, Kind, Scene
 from tests.nemesis.field import Field
 from tests.nemesis.members import MEMBER_KINDS
+from tests.nemesis.regions import REGION_KINDS
 
 PAUSE_S = (1.0, 5.0)
 """Of a hand between two faults, in which clients may find out that all is well."""
@@ -41,7 +42,7 @@ class Tally:
 
 def chosen(names: Sequence[str], place: Field) -> tuple[list[Kind], list[str]]:
     """The kinds that are wanted and possible here; and why others are not."""
-    known = (*KINDS, *MEMBER_KINDS) if place.placed else KINDS
+    known = (*KINDS, *MEMBER_KINDS * place.placed, *REGION_KINDS * place.regions)
     wanted = [kind for kind in known if "all" in names or kind.name in names]
     unknown = set(names) - {"all"} - {kind.name for kind in known}
     if unknown:

@@ -3,7 +3,7 @@
 Each node sees each peer, and the broker, at a port of its own here: ``node-1→node-2`` carries what node 1 asks of node 2 and
 the answers. A link can hold bytes back, each way by itself (a cut; what was held arrives when it is repaired, late, as TCP
 would deliver it), let them pass late, and reset its connections. ``held``, ``late`` and ``reset`` count what really met it.
-Clients go past it.
+Clients go past it. A link between regions leads on through the product's own relay, which adds the distance.
 """
 
 import asyncio
@@ -13,6 +13,8 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from enum import Enum
 from functools import partial
+
+from node.command.local.relay import Direction, Relay
 
 CHUNK_BYTES = 64 * 1024
 CONNECT_TIMEOUT_S = 5.0
@@ -172,13 +174,17 @@ async def _stop_accepting(server: asyncio.Server) -> None:
 
 
 BROKER = "broker"
+REGION_ROUND_TRIP_S = 0.08
 
 
 class Network:
     """All links of a cluster: every node to every peer, and to the broker."""
 
-    def __init__(self, nodes: Iterable[str]) -> None:
+    def __init__(self, nodes: Iterable[str], far: Iterable[str] = ()) -> None:
+        """``far``: those of the nodes that are in the second region."""
         self.nodes = tuple(nodes)
+        self.far = frozenset(far)
+        self._relays: list[Relay] = []
         self.links: list[Link] = []
 
     async def open(self, target: Callable[[str], int]) -> None:
@@ -186,18 +192,27 @@ class Network:
         for asker in self.nodes:
             for asked in (*self.nodes, BROKER):
                 if asker != asked:
-                    self.links.append(Link(asker, asked, lambda asked=asked: target(asked)))  # type: ignore[misc]
-        for link in self.links:
-            await link.listen()
+                    await self._connect(asker, asked, partial(target, asked))
 
     async def add(self, name: str, target: Callable[[str], int]) -> None:
         """One more node. Its link to itself serves the peers that know it only from the list of nodes."""
         pairs = [*((name, asked) for asked in (*self.nodes, name, BROKER)), *((asker, name) for asker in self.nodes)]
         self.nodes = (*self.nodes, name)
         for asker, asked in pairs:
-            link = Link(asker, asked, partial(target, asked))
-            await link.listen()
-            self.links.append(link)
+            await self._connect(asker, asked, partial(target, asked))
+
+    async def _connect(self, asker: str, asked: str, port: Callable[[], int]) -> None:
+        relayed = 0
+        if self.crosses(asker, asked):
+            one_way_s = REGION_ROUND_TRIP_S / 2
+            self._relays.append(Relay(lambda: ("127.0.0.1", port()), Direction(one_way_s), Direction(one_way_s)))
+            relayed = await self._relays[-1].listen()
+        link = Link(asker, asked, lambda: relayed or port())
+        await link.listen()
+        self.links.append(link)
+
+    def crosses(self, asker: str, asked: str) -> bool:
+        return (asker in self.far) != (asked in self.far)
 
     async def remove(self, name: str) -> None:
         """Its ports stay reserved, because peers may still try them."""
@@ -205,8 +220,8 @@ class Network:
         await self.gone(name)
 
     async def close(self) -> None:
-        for link in self.links:
-            await link.close()
+        for each in (*self.links, *self._relays):
+            await each.close()
         await asyncio.sleep(LAST_S)
 
     def link(self, asker: str, asked: str) -> Link:

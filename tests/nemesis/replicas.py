@@ -62,6 +62,7 @@ class Look:
     certificates: int = 0
     certificates_missing: int = 0
     objects: int = 0
+    read_replicas: int = 0
 
 
 async def settled(field_: Field, repositories: Iterable[str]) -> list[str]:
@@ -202,6 +203,18 @@ def look_at_disks(field_: Field, seen: Look, acknowledged: Mapping[str, set[str]
                 f"{name} on node-{number}: {what}" for what in _flaws(bare, replica, acknowledged.get(name, set()))
             ]
             seen.objects += len(acknowledged.get(name, ()))
+        if field_.far and replicas:
+            _look_at_read_replicas(field_, seen, name, acknowledged.get(name, set()))
+
+
+def _look_at_read_replicas(field_: Field, seen: Look, name: str, acknowledged: set[str]) -> None:
+    """Each repository has been read in the second region since its last change, so a copy there must equal the voters'."""
+    folders = {number: field_.nodes[number].place.data / seen.folders[name] for number in field_.far}
+    voter = next(iter(seen.replicas[name].values()))
+    flaws = {number: list(_flaws(bare, voter, acknowledged)) for number, bare in folders.items() if bare.is_dir()}
+    seen.read_replicas += len(flaws)
+    if all(flaws.values()):  # a second copy, made while the first node was down, may be out of date
+        seen.corrupt.append(f"{name} has no correct read replica: {flaws}")
 
 
 def _flaws(bare: Path, replica: Replica, acknowledged: set[str]) -> Iterable[str]:

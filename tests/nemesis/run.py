@@ -14,13 +14,14 @@ from typing import Any
 from tests.nemesis import replicas
 from tests.nemesis.chains import Fault, Violation, check_chains, check_histories
 from tests.nemesis.clients import Client, Recorder
-from tests.nemesis.field import Field
+from tests.nemesis.field import FAR, Field
 from tests.nemesis.history import History, Kind, Operation, Outcome
 from tests.nemesis.linearizability import CONFIGURATIONS_MAX, Finding, Verdict, check
 from tests.nemesis.members import unfinished_moves
+from tests.nemesis.outposts import Ledger
 from tests.nemesis.plan import Tally, chosen, strike
 from tests.nemesis.repository_model import RepositoryModel, calls_of
-from tests.nemesis.workload import GitUser, Person, Town, sweep
+from tests.nemesis.workload import GitUser, Person, Town, sweep, write_branches
 
 PROGRESS_S = 15.0
 OURS = (
@@ -37,6 +38,7 @@ MAINTENANCE = {
     "old history compressed": 600,
 }
 """What must have happened in a run of so many seconds."""
+OUTPOSTS = {"outposts/always": ("always", "last-writer-wins"), "outposts/cut-off": ("cut-off", "keep-both")}
 Say = Callable[[str], None]
 
 
@@ -57,6 +59,12 @@ class Summary:
     reads: int = 0
     local_reads: int = 0
     reads_failed: int = 0
+    far_reads: int = 0
+    """Of ``reads``, those asked in the second region."""
+    read_replicas: int = 0
+    """Copies in the second region that were compared with the voters' at the end."""
+    outposts: dict[str, dict[str, int]] = field(default_factory=dict)
+    """For each repository with an outpost, its pushes by outcome."""
     repositories: int = 0
     handovers: int = 0
     write_availability: float = 0.0
@@ -101,14 +109,18 @@ class Wish:
     ssh_users: int = 0
     """With any, the cluster is closed."""
     placement: bool = False
+    regions: bool = False
+    outposts: bool = False
+    pace: float = 1.0
+    """Multiplies the clients' pauses."""
 
     def has_one_history(self, name: str) -> bool:
-        return not (self.placement and name.startswith("churn/"))
+        return not ((self.placement or self.regions) and name.startswith("churn/"))
 
 
 async def run(wish: Wish, say: Say) -> Summary:
     """Do it; everything that was started is ended when this returns, or raises."""
-    place = Field(wish.folder, closed=bool(wish.ssh_users), placed=wish.placement)
+    place = Field(wish.folder, closed=bool(wish.ssh_users), placed=wish.placement, regions=wish.regions)
     kinds, impossible = chosen(wish.faults, place)
     summary = Summary(wish.seed, _git_commit(), faults_not_possible=impossible)
     for each in impossible:
@@ -121,13 +133,18 @@ async def run(wish: Wish, say: Say) -> Summary:
         await place.open()
         recorder.authorization = place.authorization
         say(f"{len(place.members)} nodes and a broker run")
+        if place.regions:
+            summary.bad += await unfinished_moves(place)
+        ledgers = await _make_outposts(place) if wish.outposts else []
         began = time.monotonic()
-        await _storm(wish, place, kinds, town, recorder, tally, say)
+        await _storm(wish, place, kinds, town, ledgers, recorder, tally, say)
         summary.seconds = round(time.monotonic() - began, 1)
         say("peace: everything is mended")
         await _log_tail(place, town, recorder)
         names = [each.name for each in town.all]
-        unsettled = await unfinished_moves(place) if place.placed else []
+        unsettled = await unfinished_moves(place) if place.listed else []
+        for ledger in ledgers:
+            await _judge_outpost(summary, place, ledger)
         unsettled += await replicas.settled(place, names)
         for number in await place.without_broker(replicas.SETTLED_TIMEOUT_S):
             summary.bad.append(f"node-{number} has not returned to the broker")
@@ -150,6 +167,8 @@ async def run(wish: Wish, say: Say) -> Summary:
     say("judging: histories")
     _count(summary, recorder, tally, kinds)
     _judge(summary, wish, recorder, seen, unsettled)
+    if place.regions:
+        _judge_regions(summary, place, recorder, seen)
     for number, node in place.nodes.items():
         for line in node.log().splitlines():
             if '"level":"error"' in line.replace(" ", "") or "Traceback" in line:
@@ -170,8 +189,22 @@ def _is_ours(line: str) -> bool:
     return any(event in line for event in OURS)
 
 
+async def _make_outposts(place: Field) -> list[Ledger]:
+    for name, (writes, policy) in OUTPOSTS.items():
+        await place.command("repo", "create", name)
+        await place.command("repo", "edit", name, "--outpost", FAR, "--writes", writes, "--policy", policy)
+    return [Ledger(name, place.authorization) for name in OUTPOSTS]
+
+
 async def _storm(
-    wish: Wish, place: Field, kinds: Sequence[Any], town: Town, recorder: Recorder, tally: Tally, say: Say
+    wish: Wish,
+    place: Field,
+    kinds: Sequence[Any],
+    town: Town,
+    ledgers: Sequence[Ledger],
+    recorder: Recorder,
+    tally: Tally,
+    say: Say,
 ) -> None:
     """Clients and faults side by side; afterwards no client is under way and nothing is broken."""
     urls, over_ssh = place.urls, place.ssh_urls
@@ -187,10 +220,11 @@ async def _storm(
     try:
         async with asyncio.TaskGroup() as group:
             for person in persons:
-                group.create_task(person.live(enough))
+                group.create_task(person.live(enough, wish.pace))
             for user in users:
-                group.create_task(user.live(enough))
-            group.create_task(sweep(place, town, wish.seed, enough))
+                group.create_task(user.live(enough, wish.pace))
+            writers = [group.create_task(write_branches(place, each, wish.seed, enough, wish.pace)) for each in ledgers]
+            group.create_task(sweep(place, town, wish.seed, enough, wish.pace))
             progress = group.create_task(_progress(recorder, tally, say))
             async with asyncio.TaskGroup() as hands:
                 for hand in place.hands:
@@ -200,6 +234,7 @@ async def _storm(
             await asyncio.sleep(3)  # some writes in peace
             progress.cancel()
             enough.set()
+        recorder.odd += [answer for writer in writers for answer in writer.result()]
     finally:
         for person in persons:
             await person.client.close()
@@ -305,6 +340,21 @@ def _judge(summary: Summary, wish: Wish, recorder: Recorder, seen: replicas.Look
     summary.bad += [*map(str, violations), *seen.unequal, *seen.corrupt, *unsettled]
     if not summary.acknowledged or not summary.reads or (wish.ssh_users and not summary.acknowledged_over_ssh):
         summary.bad.append("nothing was acknowledged, or nothing read: this run shows nothing")
+
+
+def _judge_regions(summary: Summary, place: Field, recorder: Recorder, seen: replicas.Look) -> None:
+    operations = recorder.history.operations
+    summary.far_reads = sum(o.kind is Kind.READ and o.outcome is Outcome.COMMITTED and o.node in place.far for o in operations)
+    summary.read_replicas = seen.read_replicas
+    if not summary.far_reads or not summary.read_replicas:
+        summary.bad.append("the second region has served no read, or has no copy: this run shows nothing about it")
+
+
+async def _judge_outpost(summary: Summary, place: Field, ledger: Ledger) -> None:
+    summary.bad += await ledger.unmet(place.urls[place.at_home[0]], place.urls[place.far[0]])
+    summary.outposts[ledger.repository] = dict(ledger.counts)
+    if not ledger.counts["outpost"] and (OUTPOSTS[ledger.repository][0] == "always" or summary.seconds >= 900):
+        summary.bad.append(f"the outpost of {ledger.repository} has taken no push")
 
 
 def explained(finding: Finding[Operation]) -> str:

@@ -17,7 +17,9 @@ from tests.nemesis.clients import Client, Recorder
 from tests.nemesis.commits import Commits
 from tests.nemesis.field import Field
 from tests.nemesis.git_client import GitClient
+from tests.nemesis.git_session import GitSession
 from tests.nemesis.history import ZERO, Kind, Operation, Outcome, Update
+from tests.nemesis.outposts import Ledger
 
 REFS = ("refs/heads/main", "refs/heads/dev", "refs/tags/t", "refs/exps/ab/trial", "refs/meta/config")
 NAME_PREFIXES = ("r", ".r", "_r")
@@ -30,7 +32,10 @@ LARGE_BYTES = 150_000
 """Above 64 KiB: the pack goes by claim check."""
 OLD_KEPT = 20
 PAUSE_S = (0.02, 0.15)
-"""Between two operations of a client."""
+"""Between two operations of a client. ``pace`` multiplies this and the other pauses."""
+BRANCH_PAUSE_S = (0.1, 0.5)
+BRANCH_TIMEOUT_S = 3.0
+BRANCHES = 3
 REFUSED_PAUSE_S = 0.3
 """And longer after one that the cluster could not do: its answer came at once, and would again."""
 
@@ -112,13 +117,13 @@ class Person:
         self._commits = Commits(f"person-{number} of {seed}", self._rng)
         self.client = Client(f"person-{number}", urls, recorder)
 
-    async def live(self, until: asyncio.Event) -> None:
+    async def live(self, until: asyncio.Event, pace: float = 1.0) -> None:
         while not until.is_set():
             repository = self._visit()
             done = await self._act(repository)
             repository.learn(done)
             refused = done.outcome in (Outcome.UNSENT, Outcome.ABORTED)
-            await asyncio.sleep(self._rng.uniform(*PAUSE_S) + (REFUSED_PAUSE_S if refused else 0.0))
+            await asyncio.sleep(pace * self._rng.uniform(*PAUSE_S) + (REFUSED_PAUSE_S if refused else 0.0))
 
     async def _act(self, repository: Repository) -> Operation:
         rng, client, node = self._rng, self.client, self._rng.choice(tuple(self._urls))
@@ -160,7 +165,7 @@ class GitUser:
         self._urls = urls
         self.client = GitClient(f"git-{number}", urls, recorder, folder)
 
-    async def live(self, until: asyncio.Event) -> None:
+    async def live(self, until: asyncio.Event, pace: float = 1.0) -> None:
         while not until.is_set():
             repository = self._town.visit(self._rng)
             node = self._rng.choice(tuple(self._urls))
@@ -170,12 +175,23 @@ class GitUser:
                 done = await self.client.push(node, repository.name, self._rng.choice(REFS))
             if done is not None:
                 repository.learn(done)
-            await asyncio.sleep(self._rng.uniform(*PAUSE_S))
+            await asyncio.sleep(pace * self._rng.uniform(*PAUSE_S))
 
 
-async def sweep(place: Field, town: Town, seed: int, until: asyncio.Event) -> None:
+async def write_branches(place: Field, ledger: Ledger, seed: int, until: asyncio.Event, pace: float = 1.0) -> list[str]:
+    """Pushes to a repository with an outpost, as often in one region as in the other. Returns the answers with status 500."""
+    rng = Random(f"{seed}/{ledger.repository}")
+    async with GitSession(place.authorization, BRANCH_TIMEOUT_S) as session:
+        while not until.is_set():
+            node = rng.choice(rng.choice((place.at_home, place.far)))
+            await ledger.extend(session, place.urls[node], f"refs/heads/b{rng.randrange(BRANCHES)}")
+            await asyncio.sleep(pace * rng.uniform(*BRANCH_PAUSE_S))
+    return session.internal_errors
+
+
+async def sweep(place: Field, town: Town, seed: int, until: asyncio.Event, pace: float = 1.0) -> None:
     """K3. Without ``now``: whatever a ref has reached must stay, so every acknowledged push can be looked for in the end."""
     rng = Random(f"{seed}/sweep")
     while not until.is_set():
         await place.post(rng.choice(place.members), f"/repos/{rng.choice([*town.living, town.old]).name}/sweep", {})
-        await asyncio.sleep(rng.uniform(*SWEEP_PAUSE_S))
+        await asyncio.sleep(pace * rng.uniform(*SWEEP_PAUSE_S))
