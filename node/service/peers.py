@@ -221,6 +221,7 @@ class PeerService:
             nodes=mine.nodes,
             progress=self._context.transfers.progress if mine.nodes_version else None,
             unheard=tuple(sorted(self._peers.others.difference(self._peers.heartbeats.heard))),
+            outposts=self._context.outposts.told or UNSET,
             at_ms=self._clock.wall_ms(),
             version=VERSION,
             http_fallback=self._peers.router.has_fallback,
