@@ -55,6 +55,7 @@ def main() -> int:
             results[name] = PARTS[name](cluster, options)
             (sys.stderr if options.json else sys.stdout).write(results[name].text(name))
             sys.stdout.flush()
+        cluster.keep = "backlog" in results and bool(results["backlog"].bad)
     if options.json:
         sys.stdout.write(json.dumps({name: vars(each) for name, each in results.items()} | machine(), indent=2) + "\n")
     return int(any(each.bad for each in results.values()))

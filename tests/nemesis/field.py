@@ -34,7 +34,7 @@ from node.crypto.host_keys import read_host_keys
 from node.protocol.ids import NodeId
 from node.text.files import read_toml
 from tests.cluster.brokers import ADMIN, rabbitmqctl
-from tests.cluster.harness import free_port_range, run
+from tests.cluster.harness import free_port_range
 from tests.cluster.management import Management, word
 from tests.kit.ssh import new_key
 from tests.nemesis.proxy import BROKER, Network
@@ -180,21 +180,18 @@ class Field:
         for number in self.members:
             await self.ready(number)
         if self.listed:
-            await self._change("/-/nodes", {"replicas": REPLICAS} | ({"home": HOME} if self.regions else {}))
+            await self.insist("PATCH", "/-/nodes", {"replicas": REPLICAS} | ({"home": HOME} if self.regions else {}))
         for number in self.far:
-            await self._change(f"/-/nodes/node-{number}", {"region": FAR})
+            await self.insist("PATCH", f"/-/nodes/node-{number}", {"region": FAR})
         if self.closed:
             await self._admit()
 
-    async def _change(self, path: str, body: Mapping[str, Any]) -> None:
-        async with asyncio.timeout(READY_TIMEOUT_S):
-            while (await self.ask(1, "PATCH", path, {}, body))[0] != 200:  # noqa: ASYNC110
-                await asyncio.sleep(0.5)
-
-    async def command(self, *arguments: str) -> None:
-        """``gitquorum …``, which has to succeed."""
-        program = [sys.executable, "-P", "-m", "node", "-C", str(self._home.folder), *arguments]
-        await asyncio.to_thread(run, program, node_environment(os.environ), self.folder)
+    async def insist(self, method: str, path: str, body: Mapping[str, Any], done: Collection[int] = (200,)) -> None:
+        """Repeats a request until it succeeds. Nodes that have just started may not trust each other yet."""
+        give_up_at = time.monotonic() + READY_TIMEOUT_S
+        while (answer := await self.ask(1, method, path, {}, body))[0] not in done:
+            assert time.monotonic() < give_up_at, f"{method} {path}: {answer}"
+            await asyncio.sleep(0.5)
 
     async def _admit(self) -> None:
         """One account, with a token and a key. Nodes that have just started may not trust each other yet."""

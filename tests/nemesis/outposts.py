@@ -69,9 +69,12 @@ class Ledger:
             return f"cannot be read: {error!r}"
         return f"{len(lost)} acknowledged commits are in no branch or conflict ref at home: {lost[:5]}" if lost else ""
 
+    def mirror(self, url: str, folder: Path) -> None:
+        shown = (f"--config=http.extraHeader={name}: {value}" for name, value in self.headers.items())
+        git("clone", "--quiet", "--mirror", *shown, self.at(url), ".", cwd=folder)
+
     def _commits_at(self, url: str) -> set[str]:
         """What stock git reaches from branches and conflict refs."""
         with tempfile.TemporaryDirectory(prefix="gitquorum-mirror-") as folder:
-            shown = (f"--config=http.extraHeader={name}: {value}" for name, value in self.headers.items())
-            git("clone", "--quiet", "--mirror", *shown, self.at(url), ".", cwd=Path(folder))
+            self.mirror(url, Path(folder))
             return set(git("rev-list", "--branches", "--glob=refs/conflicts", cwd=Path(folder)).out.split())

@@ -191,8 +191,8 @@ def _is_ours(line: str) -> bool:
 
 async def _make_outposts(place: Field) -> list[Ledger]:
     for name, (writes, policy) in OUTPOSTS.items():
-        await place.command("repo", "create", name)
-        await place.command("repo", "edit", name, "--outpost", FAR, "--writes", writes, "--policy", policy)
+        await place.insist("POST", "/repos", {"repo_id": name}, (201, 409))
+        await place.insist("PUT", f"/repos/{name}/outposts/{FAR}", {"writes": writes, "policy": policy})
     return [Ledger(name, place.authorization) for name in OUTPOSTS]
 
 

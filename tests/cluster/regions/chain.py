@@ -21,6 +21,9 @@ class Chain:
         """A commit that was sent and not acknowledged. It is sent again until it is there."""
         self._commits = Commits(f"{repository} {branch}", Random(branch))
 
+    def __str__(self) -> str:
+        return f"{self.repository} {self.ref}"
+
     def at(self, url: str) -> str:
         return f"{url}/{self.repository}.git"
 
@@ -40,9 +43,12 @@ class Chain:
     async def read(self, session: GitSession, url: str) -> str:
         return (await session.list(self.at(url), self.ref)).refs.get(self.ref, ZERO)
 
+    def position(self, oid: str) -> int:
+        return len(self.oids) if self.pending and oid == self.pending.oid else self.oids.index(oid)
+
     def age_s(self, oid: str, at: float) -> float:
         """For how long this value had been out of date at that moment."""
-        following = len(self.oids) if self.pending and oid == self.pending.oid else self.oids.index(oid) + 1
+        following = self.position(oid) + 1
         return max(0.0, at - self.acknowledged_at[following]) if following < len(self.oids) else 0.0
 
     def _append(self, oid: str, version: int) -> None:

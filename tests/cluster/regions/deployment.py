@@ -1,6 +1,7 @@
 """Three nodes at home and two in Europe, with accounts. Leaving the context ends every process."""
 
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -11,7 +12,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from bench.lab import Lab
-from node.command.client import acting_with, request
+from node.command.client import acting_with, get, request
 from node.command.credential_store import CredentialStore
 from node.command.local import git_credentials, link, processes
 from node.command.local.down import down
@@ -19,7 +20,7 @@ from node.command.local.home import Home, NodePlace
 from node.command.local.init import init
 from node.command.local.up import UpOptions, up
 from node.command.output import Output
-from tests.cluster.harness import PATIENCE_S, Ran, free_port_range, run, tail, wait
+from tests.cluster.harness import PATIENCE_S, UP_TIMEOUT_S, Ran, free_port_range, run, wait
 from tests.nemesis.field import WALL_CLOCK, compiler
 
 HOME, FAR = "us", "eu"
@@ -35,11 +36,12 @@ class Deployment(Lab):
         self.at_home = [node for node in self.nodes if node.region == HOME]
         self.far = [node for node in self.nodes if node.region == FAR]
         self.headers = {"Authorization": f"Bearer {git_credentials.secrets(home)[0]}"}
+        self.keep = False
+        """Whether its folder stays, as it does after an exception."""
         self._numbers = count(1)
 
-    def cli(self, *arguments: str, ok: bool = True, timeout_s: float = 300.0) -> Ran:
-        command = [sys.executable, "-P", "-m", "node", "-C", str(self.home.folder), *arguments]
-        return run(command, processes.node_environment(os.environ), self.folder, timeout_s, ok)
+    def cli(self, *arguments: str, ok: bool = True) -> Ran:
+        return cli(self.home, *arguments, ok=ok)
 
     def repository(self, label: str) -> str:
         return self.create(f"acme/{label}-{next(self._numbers)}")
@@ -47,7 +49,16 @@ class Deployment(Lab):
     def outpost(self, label: str, writes: str, policy: str = "keep-both") -> str:
         """A new repository with an outpost in Europe."""
         name = self.repository(label)
-        self.cli("repo", "edit", name, "--outpost", FAR, "--writes", writes, "--policy", policy)
+        url, path = self.at_home[0].url, f"/repos/{name}/outposts"
+        answer = request(url, "PUT", f"{path}/{FAR}", body={"writes": writes, "policy": policy})
+        assert answer.ok, answer
+
+        def active() -> bool:
+            return all(
+                [each["state"] for each in get(node.url, path).body.get("outposts", ())] == ["active"] for node in self.far
+            )
+
+        wait(active, PATIENCE_S, f"the outpost of {name} is active", 0.2)
         return name
 
     def read_replica(self, name: str) -> NodePlace:
@@ -85,21 +96,28 @@ def deployment(
     broker: str = "direct", delay: str = "80ms", bandwidth: str = "100Mbit", *, clocks: bool = False
 ) -> Iterator[Deployment]:
     """``clocks``: each node has a wall clock of its own, which needs a C compiler."""
-    with tempfile.TemporaryDirectory(prefix="gitquorum-regions-") as folder:
-        home, output, nodes = Home(Path(folder) / "cluster"), Output(as_json=True), sum(REGIONS.values())
-        cluster = init(home, nodes=nodes, base_port=free_port_range(nodes), regions=REGIONS)
-        try:
-            with acting_with(CredentialStore(home)):
-                with patch.dict(os.environ, _own_clocks(Path(folder), cluster.nodes) if clocks else {}):
-                    up(home, UpOptions(broker=broker, admin="ada", delay=delay, bandwidth=bandwidth), output)
-                made = Deployment(home)
-                made.wait_well()
-                yield made
-        except Exception:
-            sys.stderr.writelines(f"---- {node.id} ----\n{tail(node.log, 15)}\n" for node in cluster.nodes)
-            raise
-        finally:
-            down(home, output)
+    folder = Path(tempfile.mkdtemp(prefix="gitquorum-regions-"))
+    home, output, nodes, keep = Home(folder / "cluster"), Output(as_json=True), sum(REGIONS.values()), True
+    cluster = init(home, nodes=nodes, base_port=free_port_range(nodes), name="regions", regions=REGIONS)
+    try:
+        with acting_with(CredentialStore(home)):
+            with patch.dict(os.environ, _own_clocks(folder, cluster.nodes) if clocks else {}):
+                up(home, UpOptions(broker=broker, admin="ada", delay=delay, bandwidth=bandwidth), output)
+            made = Deployment(home)
+            made.wait_well()
+            yield made
+            keep = made.keep
+    finally:
+        down(home, output)
+        if keep:
+            sys.stderr.write(f"data and logs are kept in {folder}\n")
+        else:
+            shutil.rmtree(folder)
+
+
+def cli(home: Home, *arguments: str, ok: bool = True) -> Ran:
+    command = [sys.executable, "-P", "-m", "node", "-C", str(home.folder), *arguments]
+    return run(command, processes.node_environment(os.environ), home.folder.parent, UP_TIMEOUT_S, ok)
 
 
 def _own_clocks(folder: Path, nodes: tuple[NodePlace, ...]) -> Mapping[str, str]:
