@@ -1,0 +1,102 @@
+"""One real cluster in two regions: every way to read from a read replica, and short forms of ``tests.cluster.regions``.
+
+Clients read while the link is cut, so their answers cannot have come from home.
+"""
+
+import os
+from urllib.request import Request, urlopen
+
+import pytest
+
+from node.command.client import LOCAL, get, request
+from node.command.local.home import SSH_ABOVE
+from tests.cluster.harness import PATIENCE_S, Work, git, wait
+from tests.cluster.regions.bounded import bounded
+from tests.cluster.regions.deployment import FAR, deployment
+from tests.cluster.regions.outposts import outposts
+from tests.cluster.regions.pairs import pairs
+from tests.cluster.regions.recovery import recovery
+from tests.kit.lfs import FILTER, file_of
+from tests.kit.ssh import need, new_key, ssh_command
+from tests.nemesis.field import compiler
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.lent("regions")]
+
+
+@pytest.fixture(scope="module")
+def shared():
+    with deployment(clocks=compiler() is not None) as made:
+        yield made
+        assert not made.internal_errors()
+
+
+@pytest.fixture
+def regions(shared):
+    shared.wait_well()
+    return shared
+
+
+def header_options(headers):
+    return [word for name, value in headers.items() for word in ("-c", f"http.extraHeader={name}: {value}")]
+
+
+def test_a_read_replica_serves_git_large_files_and_pages_while_it_is_cut_off(regions, tmp_path):
+    need("git-lfs")
+    name, work, logo = regions.repository("web"), Work.init(tmp_path / "work"), os.urandom(300_000)
+    work.git("lfs", "install", "--local")
+    work.git("lfs", "track", "*.psd")
+    (work.path / "logo.psd").write_bytes(logo)
+    (work.path / "README.md").write_text("Made in Boston\n")
+    work.git("add", ".")
+    tip = work.commit()
+    work.git(*header_options(regions.headers), "push", f"{regions.far[0].url}/{name}.git", "main")
+    replica, sha256 = regions.read_replica(name), file_of(logo).sha256
+    assert get(replica.url, f"/repos/{name}/refs").body["refs"][0]["oid"] == tip
+    wait((replica.data / ".lfs" / sha256[:2] / sha256).exists, PATIENCE_S, "the read replica has the large file")
+    with regions.cut():
+        for node in regions.far:  # the other one forwards to the read replica
+            url, into = f"{node.url}/{name}.git", tmp_path / node.id
+            git(*header_options(regions.headers | LOCAL), "clone", "-q", url, str(into), cwd=tmp_path, **FILTER)
+            assert (Work(into).tip(), (into / "logo.psd").read_bytes()) == (tip, logo)
+            page = Request(f"{node.url}/{name}", headers=regions.headers | LOCAL | {"Accept": "text/html"})
+            with urlopen(page, timeout=PATIENCE_S) as answer:
+                assert b"Made in Boston" in answer.read()
+
+
+def test_a_read_replica_serves_git_over_ssh_and_passes_a_push_home(regions, tmp_path):
+    need("ssh")
+    keys = {"ada": {"keys": {"desk": {"key": new_key(tmp_path / "id")}}}}
+    assert request(regions.at_home[0].url, "PATCH", "/access", body=keys).ok
+    (tmp_path / "known_hosts").write_text(regions.cli("ssh", "known-hosts").out)
+    name, work, ssh = regions.repository("ssh"), Work.init(tmp_path / "work"), {"GIT_SSH_COMMAND": ssh_command(tmp_path)}
+    replica = regions.read_replica(name)
+    url = f"ssh://git@127.0.0.1:{replica.port + SSH_ABOVE}/{name}.git"
+    tip = work.commit(size=2_000_000)
+    assert "/3 (quorum 2)" in work.git("push", url, "main", **ssh).said
+    assert get(replica.url, f"/repos/{name}/refs").body["refs"][0]["oid"] == tip
+    before = bytes_to_europe(regions)
+    git("clone", "-q", url, "copy", cwd=tmp_path, **ssh)
+    assert Work(tmp_path / "copy").tip() == tip
+    assert before > 1_000_000 > bytes_to_europe(regions) - before, "the pack has crossed the link once, and not again"
+
+
+def bytes_to_europe(regions):
+    directions = regions.cli("link", "show", "--json").json()["directions"]
+    return sum(each["delivered_bytes"] for each in directions if each["to"] == FAR)
+
+
+def test_no_read_in_europe_misses_a_push_at_home(regions):
+    assert not pairs(regions, count=60, clients=12).bad
+
+
+@pytest.mark.skipif(compiler() is None, reason="the clocks need a C compiler")
+def test_no_bounded_read_is_too_old_when_the_link_is_cut_and_the_clocks_jump(regions):
+    assert not bounded(regions, bound_s=1, cut_s=3.0, rate=20, jump_s=0.1).bad
+
+
+def test_every_policy_keeps_the_commits_of_both_ends(regions):
+    assert not outposts(regions, "always", branches=2, cuts=1, cut_s=3.0, up_s=0.5, rate=4.0).bad
+
+
+def test_recovery_names_the_pushes_that_were_lost_with_home(regions):
+    assert not recovery(regions, load_s=1.0, new_nodes=1).bad

@@ -1,0 +1,44 @@
+"""The transcript of docs/regions-tutorial.md is typed as it stands, except that the cluster gets free ports."""
+
+import os
+import sys
+from pathlib import Path
+
+import pytest
+
+from node.command.local.down import down
+from node.command.local.home import FOLDER, Home
+from node.command.local.rabbitmq import server_script
+from node.command.output import Output
+from tests.cluster.harness import UP_TIMEOUT_S, free_port_range
+from tests.cluster.test_tutorial import GITCONFIG, ROOT
+from tests.kit.transcript import Comparer, Shell, steps
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+NODES = 5
+
+
+def test_the_tutorial_prints_what_it_shows(tmp_path):
+    base_port, found = free_port_range(NODES), steps((ROOT / "docs/regions-tutorial.md").read_text())
+    assert "gitquorum up --regions us,eu --delay 80ms" in [step.command for step in found]
+    (tmp_path / ".gitconfig").write_text(GITCONFIG)
+    environment = {
+        "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+        "LC_ALL": "C.UTF-8",
+        "HOME": str(tmp_path),
+        "TMPDIR": str(tmp_path),
+        "LOGNAME": "ada",
+        "GIT_CONFIG_NOSYSTEM": "1",
+        "GITQUORUM_BROKER": "local" if server_script() else "direct",
+    }
+    comparer = Comparer({str(3001 + number): str(base_port + number) for number in range(NODES)})
+    shell = Shell(tmp_path, environment)
+    try:
+        for step in found:
+            command = comparer.command(step).replace("gitquorum up ", f"gitquorum up --base-port {base_port} ")
+            comparer.check(step, shell.run(command, UP_TIMEOUT_S))
+    finally:
+        shell.close()
+        for folder in tmp_path.glob(f"*/{FOLDER}"):
+            down(Home(folder), Output(as_json=True))
