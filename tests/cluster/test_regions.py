@@ -8,8 +8,10 @@ from urllib.request import Request, urlopen
 
 import pytest
 
+from node.command.access import settings
 from node.command.client import LOCAL, get, request
 from node.command.local.home import SSH_ABOVE
+from node.command.output import Output
 from tests.cluster.harness import PATIENCE_S, Work, git, wait
 from tests.cluster.regions.bounded import bounded
 from tests.cluster.regions.deployment import FAR, deployment
@@ -53,12 +55,15 @@ def test_a_read_replica_serves_git_large_files_and_pages_while_it_is_cut_off(reg
     replica, sha256 = regions.read_replica(name), file_of(logo).sha256
     assert get(replica.url, f"/repos/{name}/refs").body["refs"][0]["oid"] == tip
     wait((replica.data / ".lfs" / sha256[:2] / sha256).exists, PATIENCE_S, "the read replica has the large file")
+    settings.edit(regions.at_home[0].url, name, Output(as_json=True), {"public": True}, None)
+    for node in regions.far:
+        wait(lambda url=node.url: request(url, "GET", f"/repos/{name}", unknown=True).ok, PATIENCE_S, f"{name} is public")
     with regions.cut():
         for node in regions.far:  # the other one forwards to the read replica
             url, into = f"{node.url}/{name}.git", tmp_path / node.id
             git(*header_options(regions.headers | LOCAL), "clone", "-q", url, str(into), cwd=tmp_path, **FILTER)
             assert (Work(into).tip(), (into / "logo.psd").read_bytes()) == (tip, logo)
-            page = Request(f"{node.url}/{name}", headers=regions.headers | LOCAL | {"Accept": "text/html"})
+            page = Request(f"{node.url}/{name}", headers={"Accept": "text/html"})
             with urlopen(page, timeout=PATIENCE_S) as answer:
                 assert b"Made in Boston" in answer.read()
 

@@ -30,8 +30,9 @@ REGIONS = {HOME: 3, FAR: 2}
 class Deployment(Lab):
     """``headers`` have the token of an admin, which outlasts a jump of the clocks. An operator's password does not."""
 
-    def __init__(self, home: Home) -> None:
+    def __init__(self, home: Home, environment: Mapping[str, str]) -> None:
         super().__init__(home, home.load())
+        self._environment = environment
         self.folder = home.folder.parent
         self.at_home = [node for node in self.nodes if node.region == HOME]
         self.far = [node for node in self.nodes if node.region == FAR]
@@ -42,6 +43,10 @@ class Deployment(Lab):
 
     def cli(self, *arguments: str, ok: bool = True) -> Ran:
         return cli(self.home, *arguments, ok=ok)
+
+    def start_all(self) -> None:
+        with patch.dict(os.environ, self._environment), acting_with(CredentialStore(self.home)):
+            up(self.home, UpOptions(), Output(as_json=True))
 
     def repository(self, label: str) -> str:
         return self.create(f"acme/{label}-{next(self._numbers)}")
@@ -101,9 +106,10 @@ def deployment(
     cluster = init(home, nodes=nodes, base_port=free_port_range(nodes), name="regions", regions=REGIONS)
     try:
         with acting_with(CredentialStore(home)):
-            with patch.dict(os.environ, _own_clocks(folder, cluster.nodes) if clocks else {}):
+            environment = _own_clocks(folder, cluster.nodes) if clocks else {}
+            with patch.dict(os.environ, environment):
                 up(home, UpOptions(broker=broker, admin="ada", delay=delay, bandwidth=bandwidth), output)
-            made = Deployment(home)
+            made = Deployment(home, environment)
             made.wait_well()
             yield made
             keep = made.keep

@@ -36,13 +36,13 @@ def recovery(cluster: Deployment, load_s: float = 10.0, new_nodes: int = 3) -> R
             cli(new.home, "restore", str(backup))
             tips = _tips(new, cluster.headers, chains)  # the old token works: the accounts have come along
             _compare(result, chains, kept, tips)
-            cluster.cli("up")
+            cluster.start_all()
             for chain, tip in zip(chains, _tips(cluster, cluster.headers, chains), strict=True):
                 result.require(chain.position(tip) >= len(chain.oids) - 1, f"the old nodes have lost a push to {chain}")
             result.require(asyncio.run(_push_once(cluster, chains[0])), "the old nodes took no push after their return")
             result.require(_tips(new, cluster.headers, chains) == tips, "the old nodes have changed the new cluster")
     finally:
-        cluster.cli("up")
+        cluster.start_all()
     return result
 
 
