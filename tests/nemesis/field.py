@@ -137,6 +137,8 @@ class Field:
     """With five nodes, the lists enabled, and three copies of each repository."""
     regions: bool = False
     """With two more nodes in a second region. They are members like the others, for clients and for faults."""
+    settings: Mapping[str, str] = field(default_factory=dict)
+    """Environment of every node, besides ``MAINTENANCE``."""
 
     def __post_init__(self) -> None:
         self.folder.mkdir(parents=True, exist_ok=True)
@@ -349,7 +351,7 @@ class Field:
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 cwd=node.place.folder,
-                env={**node_environment(kept), **MAINTENANCE, **self._clock_environment(node), **env},
+                env={**node_environment(kept), **MAINTENANCE, **self.settings, **self._clock_environment(node), **env},
                 start_new_session=True,
             )
 

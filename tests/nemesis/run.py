@@ -37,7 +37,9 @@ MAINTENANCE = {
     "taking a snapshot": 600,
     "old history compressed": 600,
 }
-"""What must have happened in a run of so many seconds."""
+"""What must have happened in a run of so many seconds, at the usual pace."""
+FEWER_BITMAPS = {"GITQUORUM_BITMAP_OBJECTS": "900"}
+"""For a slower pace. Otherwise nearly every push renews a bitmap on every copy."""
 OUTPOSTS = {"outposts/always": ("always", "last-writer-wins"), "outposts/cut-off": ("cut-off", "keep-both")}
 Say = Callable[[str], None]
 
@@ -120,7 +122,8 @@ class Wish:
 
 async def run(wish: Wish, say: Say) -> Summary:
     """Do it; everything that was started is ended when this returns, or raises."""
-    place = Field(wish.folder, closed=bool(wish.ssh_users), placed=wish.placement, regions=wish.regions)
+    settings = FEWER_BITMAPS if wish.pace > 1 else {}
+    place = Field(wish.folder, closed=bool(wish.ssh_users), placed=wish.placement, regions=wish.regions, settings=settings)
     kinds, impossible = chosen(wish.faults, place)
     summary = Summary(wish.seed, _git_commit(), faults_not_possible=impossible)
     for each in impossible:
@@ -175,7 +178,8 @@ async def run(wish: Wish, say: Say) -> Summary:
                 summary.bad += [f"node-{number} logged: {line[:400]}"] if _is_ours(line) else []
     said = "".join(node.log() for node in place.nodes.values())
     summary.upkeep = {event: said.count(f'"{event}"') for event in MAINTENANCE}
-    summary.bad += [f"never: {event}" for event, s in MAINTENANCE.items() if wish.seconds >= s and not summary.upkeep[event]]
+    due = [event for event, seconds in MAINTENANCE.items() if wish.seconds >= seconds * max(1.0, wish.pace)]
+    summary.bad += [f"never: {event}" for event in due if not summary.upkeep[event]]
     return summary
 
 
