@@ -3,6 +3,7 @@
 import pytest
 
 from node.protocol import outposts
+from node.protocol.outpost_refs import common_ref
 from node.protocol.outposts import Ends
 from tests.simulation.outposts import model
 from tests.simulation.outposts.model import Bound, Broken, Explorer
@@ -17,12 +18,22 @@ def test_no_commit_is_lost_no_move_is_repeated_and_the_ends_converge(policy, cou
     assert min(counts["conflicts"], counts["rejected"], counts["quiet"]) > 0
 
 
+def test_a_record_from_an_old_read_names_the_common_value_that_seems_to_stay():
+    """H8. The search needs three moves and two jobs to find this."""
+    explorer = Explorer(Bound(LAST, 1, 2, 0))
+    home, outpost = explorer._first().ends
+    ends = explorer._ends(1, outpost.refs, home.refs)
+    assert [ref for ref, *_ in ends.receipt.taken] == [model.BRANCH]
+    assert common_ref(model.BRANCH) in [each.ref for each in ends.record().updates]
+
+
 def _unconditional(picks):
     """A push whose updates that ``picks`` names are made whatever their old value is."""
     return rewritten(model, "_written", ("for each in updates):", f"for each in updates if not ({picks})):"))
 
 
 AT_HOME = "not any(ref.startswith('refs/home/3') for ref in (*refs, *(u.ref for u in updates)))"
+AHEAD = "home != outpost and values.has_ancestry and contains(outpost, home)"
 BUGS = {
     "H1 home is overwritten": ("loss", Bound("keep-both", 1, 1, 2), _unconditional(f"each.ref == BRANCH and {AT_HOME}")),
     "H2 the outpost is overwritten": (
@@ -44,7 +55,7 @@ BUGS = {
             "compare",
             (
                 "if outpost in (common, home):",
-                "if home != outpost and values.has_ancestry and contains(outpost, home):\n        return Verdict.SEND\n    if outpost in (common, home):",
+                f"if {AHEAD}: return Verdict.SEND\n    if outpost in (common, home):",
             ),
         ),
     ),
