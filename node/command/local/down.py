@@ -29,12 +29,10 @@ def down(home: Home, output: Output, *, purge: bool = False) -> dict[str, Any]:
     with home.locked():
         cluster = home.load()
         how = _stop(home, cluster, output)
-        if cluster.regions:
+        if link.place_of(home).config.is_file():
             how["link"] = link.stop(home)
             output.progress(f"link: {how['link']}")
         if purge:
-            if cluster.regions:
-                shutil.rmtree(link.place_of(home).folder, ignore_errors=True)
             _remove(home)
             output.progress(f"removed the cluster's data in {home.folder}")
     return {**how, "purged": purge}
@@ -70,6 +68,8 @@ def _stop(home: Home, cluster: Cluster, output: Output) -> dict[str, Any]:
 
 
 def _remove(home: Home) -> None:
+    if (place := link.place_of(home)).config.is_file():
+        shutil.rmtree(place.folder)
     for folder in [*home.node_folders, home.broker_folder]:
         if folder.is_dir():
             shutil.rmtree(folder)
