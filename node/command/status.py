@@ -13,7 +13,7 @@ from rich.text import Text
 from broker.topology import OPERATOR
 from node.command import outposts
 from node.command.client import NodeSilent, at_once, get
-from node.command.local import brokers, processes
+from node.command.local import brokers, link, processes
 from node.command.local.home import Cluster, Home, NodePlace
 from node.command.output import Output, table
 from node.command.remote.cluster import RemoteHome
@@ -153,6 +153,8 @@ def _human(state: dict[str, Any]) -> Group:
     if lost and not down:
         down = f"  NOT WORKING for {', '.join(lost)}"
     parts.append(f"broker: {broker['title']}{down}")
+    if "link" in state:
+        parts.append(link.summary(state["link"]))
     if broker["management_url"]:
         parts.append(f"management: {broker['management_url']}  user {OPERATOR}, password in {broker['passwords']}")
     if state["repositories"]:
