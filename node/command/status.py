@@ -43,6 +43,8 @@ def status(home: Home, output: Output, *, repositories_max: int = REPOSITORIES_M
         "more_repositories": more,
         "outposts": outposts.survey([node for node in nodes if node["serving"]], repositories_max),
     }
+    if shown := link.status(home, cluster):
+        state["link"] = shown
     output.result(state, None if output.as_json else _human(state))
     return state
 

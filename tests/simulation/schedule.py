@@ -439,7 +439,7 @@ class Schedule:
 
     def _sleep(self, name: NodeId) -> None:
         node, seconds = self.world.nodes[name], self._rng.uniform(0.2, 1.5)
-        if node.awake and name not in self._stepped:
+        if node.awake and name not in self._stepped and not self.weather.calm:
             self._slept.add(name)
             self._strained.add(name)
             node.paused_until = self.world.now + seconds
