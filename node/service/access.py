@@ -97,7 +97,6 @@ class Access:
         """With a tag that has pointed to it."""
         self._catalog = context.catalog
         context.catalog.source = self
-        self.nearest = context.outposts.nearest
 
     async def close(self) -> None:
         await self._tasks.end()
@@ -155,6 +154,10 @@ class Access:
         confirmed = not allowed or catalog.lists.holder(name.key) or await self._ask_briefly()
         found = catalog.lists.resolve(name)
         return found if confirmed else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
+
+    def nearest(self, name: RepositoryName) -> RepositoryName:
+        """See ``ports.AccessControl``."""
+        return self._context.outposts.nearest(name)
 
     async def require(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Who:
         """Who it is. Raises ``AccessRefused``."""
