@@ -1,4 +1,4 @@
-"""Stops the local cluster: nodes first (they finish their work), then the broker if this cluster started it.
+"""Stops the local cluster: nodes first (they finish their work), then the broker if this cluster started it, and the link.
 
 ``--purge`` also removes the cluster's repositories, keys and broker data. Only names that this package creates are removed,
 never the whole folder: ``--directory`` may name a folder with other files in it.
@@ -8,7 +8,7 @@ import shutil
 from typing import Any
 
 from node.access.records import REGISTER
-from node.command.local import brokers, processes
+from node.command.local import brokers, link, processes
 from node.command.local.home import Cluster, Home
 from node.command.observability import programs
 from node.command.output import Output
@@ -29,6 +29,9 @@ def down(home: Home, output: Output, *, purge: bool = False) -> dict[str, Any]:
     with home.locked():
         cluster = home.load()
         how = _stop(home, cluster, output)
+        if link.place_of(home).config.is_file():
+            how["link"] = link.stop(home)
+            output.progress(f"link: {how['link']}")
         if purge:
             _remove(home)
             output.progress(f"removed the cluster's data in {home.folder}")
@@ -65,6 +68,8 @@ def _stop(home: Home, cluster: Cluster, output: Output) -> dict[str, Any]:
 
 
 def _remove(home: Home) -> None:
+    if (place := link.place_of(home)).config.is_file():
+        shutil.rmtree(place.folder)
     for folder in [*home.node_folders, home.broker_folder]:
         if folder.is_dir():
             shutil.rmtree(folder)
