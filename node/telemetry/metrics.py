@@ -55,6 +55,7 @@ REFUSALS = (
 GIT_COMMANDS = (
     "upload-pack",
     "index-pack",
+    "pack-objects",
     "multi-pack-index",
     "fsck",
     "merge-base",

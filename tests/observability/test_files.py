@@ -64,7 +64,7 @@ def test_no_graph_covers_another() -> None:
 
 @installed
 def test_prometheus_and_alertmanager_accept_their_files_for_compose(written: Path) -> None:
-    assert "28 rules found" in tool("promtool", "check", "config", written / "observability/prometheus/prometheus.yml").said
+    assert "30 rules found" in tool("promtool", "check", "config", written / "observability/prometheus/prometheus.yml").said
     tool("amtool", "check-config", written / "observability/alertmanager/alertmanager.yml")
 
 
