@@ -151,11 +151,13 @@ class Runtime:
         context.fence.components.append(self)
         self.read_repair = ReadRepair(context, registry, checker, self.integrity)
         self.anti_entropy = AntiEntropy(context, registry, self.membership, self._tasks)
-        self._lag_detector = LagDetector(peers, registry, journal.followed, clock, self._tasks)
         self._backfill = backfill = Backfill(context, registry)
         self._old_history = HistoryCompaction(context, registry)
         self._access = access = Access(context, registry, self.read_repair, access_stamp)
         self.hooks = sender = Sender(context, registry, access, access.changed, hooks)
+        copies = IncomingCopies(context, registry, sender.copy_marks, self._tasks)
+        read_replicas = ReadReplicas(context, registry, copies)
+        self._lag_detector = LagDetector(peers, registry, read_replicas, journal.followed, clock, self._tasks)
         hook_key = sender.delivery.key_fingerprint
         self.status = status = NodeStatus(
             context,
@@ -191,15 +193,11 @@ class Runtime:
             relays,
             bucket,
             self.membership.upgrade,
-            NodeService(context, self._node_list, disk, probe),
+            NodeService(context, self._node_list, disk, status, probe),
         )
         replacing = PackReplacement(context, registry, distributor)
         self._packing = packing = PackScheduler(context, registry, replacing, self.service.writes.limiter, self._tasks)
-        copies = IncomingCopies(context, registry, sender.copy_marks, self._tasks)
-        read_replicas = ReadReplicas(context, registry, copies)
-        self._lag_detector.defers = read_replicas.defers
         self.rebalancer = Rebalancer(context, registry, read_replicas)
-        transfers.behind_s = lambda: status.behind_s
         transfers.clients_wait = lambda: context.transactions.clients_wait
         self.serving = PeerService(
             context,
@@ -213,6 +211,7 @@ class Runtime:
             self.anti_entropy,
             sender,
             copies,
+            status,
             self._tasks,
             host_keys,
         )

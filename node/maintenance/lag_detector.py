@@ -9,20 +9,20 @@ A rejoin (R4) drops rows of the peer's journal and gives their numbers to others
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 
 import structlog
 
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
+from node.maintenance.read_replicas import ReadReplicas
 from node.peers.peers import Peers
 from node.ports.anti_entropy import Bookmark, Followed
 from node.ports.errors import NodeError, NotAMember
 from node.ports.system import Clock
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.messages import Pong, Summaries, Summary
-from node.replica.host import ReplicaHost
 from node.replica.registry import Registry
 
 GRACE_S = 0.3
@@ -58,9 +58,10 @@ class _Seen:
 class LagDetector:
     """Follows every peer's journal from the last position that was read."""
 
-    def __init__(self, peers: Peers, registry: Registry, followed: Followed, clock: Clock, tasks: Tasks) -> None:
-        self.defers: Callable[[ReplicaHost], bool] = lambda replica: False
-        """Whether another part makes the first copy of that repository."""
+    def __init__(
+        self, peers: Peers, registry: Registry, read_replicas: ReadReplicas, followed: Followed, clock: Clock, tasks: Tasks
+    ) -> None:
+        self._read_replicas = read_replicas
         self._followed = followed
         self._clock = clock
         self._peers = peers
@@ -158,7 +159,7 @@ class LagDetector:
         repository, since = summary.repository, seen.ahead[1] if seen.ahead else self._clock.now()
         try:
             replica = await self._registry.get(repository)
-            if self.defers(replica) or replica.departed_after(summary.position.version):
+            if self._read_replicas.defers(replica) or replica.departed_after(summary.position.version):
                 seen.missed.pop(repository, None)
                 return
             if replica.in_doubt and summary.position.version == replica.register.position.version + 1:

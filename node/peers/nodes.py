@@ -62,7 +62,7 @@ class Nodes:
         self.urls = {node: self.records[node].url for node in self.members}
         self.public_keys = {node: record.public_keys for node, record in self.records.items() if record.public_keys}
         self.retired_keys = {node: record.retired_keys for node, record in self.records.items()}
-        self.home, self.region_of = current.home, current.region_of
+        self.home = current.home
         self.region = current.region_of(self._config.me)
         self._candidates: dict[str, list[Candidate]] = {self.home: []}
         for node in current.having("active"):
@@ -73,6 +73,9 @@ class Nodes:
         """Those with an active node, the home region first."""
         self.copies = self._copies(self.home)
         """How many voters a repository of the home region should have."""
+
+    def region_of(self, node: NodeId) -> str:
+        return self.current.region_of(node)
 
     def _copies(self, region: str) -> int:
         active = len(self._candidates[region])

@@ -42,7 +42,7 @@ class Reader:
     """Answers reads for one node."""
 
     def __init__(self, context: Context) -> None:
-        self._keeps_read_replica = context.keeps_read_replica
+        self._context = context
         self._majority = context.majority
         self._peers = context.peers
         self._nodes = context.nodes
@@ -176,7 +176,7 @@ class _Linearizable(_Read):
             if replica.applied >= max(wall.applied, self._at_least) and wall.holds(asked, replica.applied_register.voters):
                 return replica.applied_register
             self._prefetch(wall, answers)
-            if not replica.votes and reader._keeps_read_replica(replica.repository):
+            if not replica.votes and reader._context.keeps_read_replica(replica.repository):
                 behind = replica.applied < wall.applied - wall.doubtful
                 self._timeout_s = max(reader._timeout_s, CATCH_UP_S * behind)
             if wall.doubtful and self._waited_s > reader._doubt_s:

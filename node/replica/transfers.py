@@ -41,7 +41,6 @@ class Transfers:
         self.changed = asyncio.Event()
         """Set when ``progress`` may be outdated."""
         self.clients_wait: Callable[[], bool] = lambda: False
-        self.behind_s: Callable[[], float] = lambda: 0.0
         self.handovers = self.received_bytes = 0
         """Since the start."""
         self._bytes_per_s = bytes_per_s

@@ -23,6 +23,7 @@ from node.protocol.levels import too_low
 from node.protocol.messages import Pong
 from node.replica.context import Context
 from node.service.disk import Disk
+from node.service.status import NodeStatus
 
 LEVEL = 2
 INVITATION_S = 30 * 60
@@ -35,12 +36,13 @@ Edit = Callable[[NodeList], NodeList]
 class NodeService:
     """``ports.NodeAdministration``."""
 
-    def __init__(self, context: Context, keeper: NodeListKeeper, disk: Disk, probe: Probe) -> None:
+    def __init__(self, context: Context, keeper: NodeListKeeper, disk: Disk, status: NodeStatus, probe: Probe) -> None:
         self._context = context
         self._config = context.config
         self._nodes = context.nodes
         self._keeper = keeper
         self._disk = disk
+        self._status = status
         self._probe = probe
 
     def report(self) -> ClusterReport:
@@ -54,7 +56,7 @@ class NodeService:
         nodes, me = self._nodes, self._config.me
         free = {node: pong.free_bytes for node, pong in pongs.items()} | {me: self._disk.free_bytes}
         told = {node: pong.progress for node, pong in pongs.items()} | {me: self._context.transfers.progress}
-        behind = {node: pong.behind_s or 0.0 for node, pong in pongs.items()} | {me: self._context.transfers.behind_s()}
+        behind = {node: pong.behind_s or 0.0 for node, pong in pongs.items()} | {me: self._status.behind_s}
         progress = {node: each for node, each in told.items() if each and each.version}
         reports = tuple(
             NodeReport(

@@ -62,6 +62,7 @@ from node.service.directory import Directory
 from node.service.disk import Disk
 from node.service.lfs import in_bucket
 from node.service.peer_history import PeerHistory
+from node.service.status import NodeStatus
 
 log = structlog.get_logger()
 
@@ -82,6 +83,7 @@ class PeerService:
         anti_entropy: AntiEntropy,
         hooks: Sender,
         copies: IncomingCopies,
+        status: NodeStatus,
         tasks: Tasks,
         host_keys: HostKeys | None,
     ) -> None:
@@ -98,6 +100,7 @@ class PeerService:
         self._directory = Directory(context, registry)
         self._history = PeerHistory(context, registry)
         self._copies = copies
+        self._status = status
         self._delegated = DelegatedWrites(context, registry, disk, tasks)
         self._distributor = distributor
         self._relays = relays
@@ -226,7 +229,7 @@ class PeerService:
             version=VERSION,
             http_fallback=self._peers.router.has_fallback,
             free_bytes=self._disk.free_bytes,
-            behind_s=self._context.transfers.behind_s() if len(self._context.nodes.regions) > 1 else UNSET,
+            behind_s=self._status.behind_s if len(self._context.nodes.regions) > 1 else UNSET,
             host_keys=self._host_keys.fingerprints if self._host_keys else (),
         )
 
