@@ -46,8 +46,9 @@ def freshness_of(consistency: Sequence[str], min_version: Sequence[str], config:
 
 
 def _consistency(given: Sequence[str], config: Config) -> ReadConsistency:
+    default = (request.consistency if (request := current()) else "") or config.consistency
     try:
-        (value,) = [check_consistency(each.strip().lower()) for each in given] or [config.consistency]
+        (value,) = [check_consistency(each.strip().lower()) for each in given] or [default]
     except ValueError:  # several values, or an unknown one
         raise problem("bad-header", f"{CONSISTENCY_HEADER} must be {CONSISTENCIES}, given once.") from None
     kind, _, seconds = value.partition("=")
@@ -68,7 +69,9 @@ def _version(given: Sequence[str]) -> int:
 
 
 def consistency_headers(consistency: ReadConsistency) -> dict[str, str]:
-    """How fresh an answer is. The age is rounded up."""
+    """How fresh an answer is. The age is rounded up. An outpost promises nothing about what home has."""
+    if (request := current()) and request.outpost:
+        consistency = Consistency.LOCAL
     if isinstance(consistency, Bounded):
         return {CONSISTENCY_HEADER: consistency.value, AGE_HEADER: f"{math.ceil(1000 * consistency.age_s) / 1000:.3f}"}
     return {CONSISTENCY_HEADER: consistency.value}

@@ -18,11 +18,11 @@ def has_outpost_route(path: str) -> bool:
 
 
 def nearest(access: AccessControl, name: RepositoryName, scope: Scope) -> RepositoryName:
-    """A request that itself asks for a linearizable read, or names a version, means home."""
+    """A request that itself asks for a linearizable or bounded read, or names a version, means home."""
     if not (isinstance(name, Resolved) and name.has_outposts):
         return name
     for header, value in scope["headers"]:
-        if header == _MIN_VERSION or (header == _CONSISTENCY and value.strip().lower() == b"linearizable"):
+        if header == _MIN_VERSION or (header == _CONSISTENCY and value.strip().lower() != b"local"):
             return name
     return access.nearest(name)
 

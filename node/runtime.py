@@ -211,6 +211,7 @@ class Runtime:
             self.anti_entropy,
             sender,
             copies,
+            read_replicas,
             status,
             self._tasks,
             host_keys,

@@ -47,6 +47,7 @@ class _Context(msgspec.Struct, frozen=True):
     host: str | None
     address: str
     repository: RepoId | None = None
+    consistency: str = ""
 
 
 class HttpForwarding:
@@ -84,7 +85,7 @@ class HttpForwarding:
         """The client's request, from one that a peer has forwarded. Raises ``Problem``."""
         request, signed = self._upstream.accept(scope)
         context = msgspec.json.decode(signed, type=_Context)
-        request.repository = context.repository
+        request.repository, request.consistency = context.repository, context.consistency
         headers = [pair for pair in scope["headers"] if pair[0] != b"host"]
         if context.host is not None:
             headers.append((b"host", context.host.encode("latin-1")))
@@ -187,7 +188,14 @@ class _Relay:
         dropped = _HOP_BY_HOP if has_body else _HOP_BY_HOP | {b"content-length"}
         headers = [(name.decode(), value.decode(errors="replace")) for name, value in scope["headers"] if name not in dropped]
         address = scope["client"][0] if scope.get("client") else ""
-        context = _Context(method, scope["scheme"], None if host is None else host.decode("latin-1"), address, repository)
+        context = _Context(
+            method,
+            scope["scheme"],
+            None if host is None else host.decode("latin-1"),
+            address,
+            repository,
+            self._config.consistency,
+        )
         query = quote_from_bytes(scope["query_string"], _PRINTABLE)
         return Outgoing(
             repository,

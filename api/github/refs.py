@@ -17,7 +17,7 @@ from node.pages.github.shapes import Json, escaped
 from node.pages.jobs import Made
 from node.pages.revisions import short_name
 from node.protocol.ids import RefName
-from node.protocol.names import check_deletable_ref, check_writable_ref
+from node.protocol.names import HIDDEN_PREFIX, check_deletable_ref, check_writable_ref
 from node.protocol.outpost_refs import visible
 
 REFS_PER_PAGE = 1000
@@ -66,7 +66,7 @@ async def tags(req: ApiRequest) -> Response:
 
 
 async def one(req: ApiRequest) -> Response:
-    if not (found := req.register.refs.get(_named(req))):
+    if not (found := req.register.refs.get(_named(req))) or _named(req).startswith(HIDDEN_PREFIX):
         raise problem("content-absent", "Not Found")
     return req.answer(await req.run("ref", refs=((_named(req), found.oid),)))
 

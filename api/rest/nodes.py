@@ -30,17 +30,19 @@ PATH = "/-/nodes"
 BODY_BYTES_MAX = 2048
 
 Body = TypeVar("Body")
+NodeBody = TypeVar("NodeBody", bound="InviteNode | UpdateNode")
 NodeName = Annotated[str, Path(description="The node's id.", examples=["node-4"])]
 
 
 class InviteNode(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """A new node. Copies are spread over zones, and in proportion to weight."""
+    """A new node. Copies are spread over zones, and in proportion to weight. A third region needs new_region."""
 
     node_id: str
     url: str
     zone: str = ""
     weight: float = 1.0
     region: str = ""
+    new_region: bool = False
 
 
 class AddNode(InviteNode, kw_only=True):
@@ -58,10 +60,11 @@ class UpdateNode(msgspec.Struct, forbid_unknown_fields=True):
     weight: float | None = None
     draining: bool | None = None
     region: str | None = None
+    new_region: bool = False
 
 
 class SetPlacement(msgspec.Struct, forbid_unknown_fields=True):
-    """Omitted values are kept. The name of another region moves the home there; a new name renames the home region."""
+    """Omitted values are kept. The name of another region moves the home there; until there is one, a name renames it."""
 
     replicas: int | Literal["all"] | None = None
     read_replicas: int | None = None
@@ -126,7 +129,7 @@ class NodeRoutes:
     async def add(self, request: Request) -> Response:
         """Add a node that runs with an empty data directory and existing_cluster = true. It becomes active once the other
         nodes reach it. Safe to repeat."""
-        body = await self._body(request, AddNode)
+        body = await self._node_body(request, AddNode)
         record = NodeRecord(body.url, (body.public_key,), zone=body.zone, weight=body.weight, region=body.region)
         with _refusals():
             await self._service.nodes.add(request.state.who.name, check_node_id(body.node_id), record)
@@ -134,7 +137,7 @@ class NodeRoutes:
 
     async def invite(self, request: Request) -> Response:
         """Make an invitation for gitquorum node join. It replaces an earlier one for that name."""
-        body = await self._body(request, InviteNode)
+        body = await self._node_body(request, InviteNode)
         record = NodeRecord(body.url, zone=body.zone, weight=body.weight, region=body.region)
         with _refusals():
             text, expires_at_s = await self._service.nodes.invite(request.state.who.name, check_node_id(body.node_id), record)
@@ -148,7 +151,8 @@ class NodeRoutes:
 
     async def update(self, request: Request, node: NodeName) -> Response:
         """Change a node, or start or stop draining it. It must answer at a new address, and with a new key."""
-        update = NodeUpdate(**msgspec.structs.asdict(await self._body(request, UpdateNode)))
+        body = await self._node_body(request, UpdateNode)
+        update = NodeUpdate(body.url, body.public_key, body.zone, body.weight, body.draining, body.region)
         with _refusals():
             await self._service.nodes.update(request.state.who.name, check_node_id(node), update)
         return await self._listed()
@@ -169,6 +173,13 @@ class NodeRoutes:
     async def _body(self, request: Request, shape: type[Body]) -> Body:
         check_media_type(request)
         return decode_json(await read_body(request, bytes_max=BODY_BYTES_MAX, timeout_s=self._config.body_timeout_s), shape)
+
+    async def _node_body(self, request: Request, shape: type[NodeBody]) -> NodeBody:
+        body = await self._body(request, shape)
+        if not body.new_region:
+            with _refusals():
+                self._service.nodes.check_region(body.region or "")
+        return body
 
     async def _listed(self, status: int = 200) -> Response:
         report = await self._service.nodes.survey()

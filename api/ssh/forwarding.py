@@ -45,6 +45,7 @@ class _Context(msgspec.Struct, frozen=True):
     address: str
     client_url: str
     read: bool
+    consistency: str
 
 
 async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, by: Credential, channel: Channel) -> None:
@@ -59,9 +60,9 @@ async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, 
             spoke |= packet.startswith(DATA)
             yield _frame(packet)
 
-    context = json.dumps(
-        msgspec.to_builtins(_Context(to.repository, command, by.key, channel.address, ssh_context.config.client_url, to.read))
-    )
+    config = ssh_context.config
+    signed = _Context(to.repository, command, by.key, channel.address, config.client_url, to.read, config.consistency)
+    context = json.dumps(msgspec.to_builtins(signed))
     ssh_context.requests += 1
     try:
         request = Outgoing(to.repository, "POST", "ssh?", context, write=not to.read, body=body)
@@ -115,7 +116,7 @@ class ForwardedCommands:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         request, signed = self._upstream.accept(scope)
         context = msgspec.json.decode(signed, type=_Context)
-        request.repository = context.repository
+        request.repository, request.consistency = context.repository, context.consistency
         with request:
             try:
                 await require_local(context.repository, read=context.read)

@@ -82,7 +82,8 @@ def deleted(access: Snapshot, repository: RepoId, step: Transition) -> Tags:
     before = _settled(access.lists, repository)
     if before.outposts and step.action == "erased":  # H11
         regions = ", ".join(each.region for each in before.outposts)
-        raise RecordRefused(f"its outposts ({regions}) may have pushes that are not home: remove them first")
+        undelete = "undelete it, and " * (before.state == "trash")
+        raise RecordRefused(f"its outposts ({regions}) may have pushes that are not home: {undelete}remove them first")
     before = replace(before, outposts=tuple(replace(each, state="removing") for each in before.outposts))
     if step.action == "trashed":
         until_ms = step.at_ms + access.lists.trash_days * DAY_MS

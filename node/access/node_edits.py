@@ -127,10 +127,11 @@ def set_read_replicas(nodes: NodeList, count: int) -> NodeList:
 
 
 def set_home(nodes: NodeList, region: str) -> NodeList:
-    """The name of another region moves the home there. A new name renames the home region."""
+    """The name of another region moves the home there. While there is no other, a new name renames the home region."""
     _check_region(region)
     if region == nodes.home:
         return nodes
+    check_known(nodes, region, "")
     members = nodes.within(nodes.home, "joining", "active", "draining", "gone")
     moves = any(record.region == region for record in nodes.nodes.values())
     active, needed = len(nodes.within(region, "active")), nodes.replicas or ACTIVE_MIN
@@ -138,6 +139,14 @@ def set_home(nodes: NodeList, region: str) -> NodeList:
         raise NodeChangeRefused(f"{region} has too few active nodes ({active}) for {needed} replicas: add a node there first")
     labeled = {node: replace(nodes.nodes[node], region=nodes.home if moves else "") for node in members}
     return replace(nodes, nodes={**nodes.nodes, **labeled}, home=region)
+
+
+def check_known(nodes: NodeList, region: str, advice: str) -> None:
+    """In a cluster that has several regions, a name that is none of them is probably mistyped."""
+    records = (*nodes.nodes.values(), *(each.record for each in nodes.invitations.values()))
+    known = {record.region or nodes.home for record in records}
+    if region and len(known) > 1 and region not in known:
+        raise RecordRefused(f"there is no region {region[:40]!r}; this cluster has: {', '.join(sorted(known))}{advice}")
 
 
 def _check_region(region: str) -> None:

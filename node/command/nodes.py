@@ -84,6 +84,15 @@ def set_home(url: str, region: str, output: Output, confirm: Callable[[str], Non
     show(listed, output)
 
 
+def warn_of_small_region(listed: Listed, drained: str, output: Output) -> None:
+    """Only the home region refuses to shrink below its number of replicas."""
+    region = next(each["region"] for each in listed["nodes"] if each["node_id"] == drained)
+    members = [each for each in listed["nodes"] if each["region"] == region]
+    left = len([each for each in members if each["state"] == "active"])
+    if region != listed["home"] and 0 < left < _copies(listed) and any(each["repositories"] for each in members):
+        output.warning(f"Repositories and outposts that {region} votes on will have only {counted(left, 'voter')}.")
+
+
 def set_placement(url: str, body: Mapping[str, Any]) -> Listed:
     return _call(url, "PATCH", PATH, "cannot change the placement", body)
 

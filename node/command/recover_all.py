@@ -4,7 +4,7 @@ While the home region has a majority, each repository that has none is recovered
 right can be written any more, so the copies are saved as a backup for a new cluster, which returning nodes cannot join.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -60,24 +60,37 @@ def recover_all(url: str, source: str, into: Path | None, output: Output, *, acc
     if REGISTER.key not in lost:
         if into is not None:
             raise CommandError("the home region works, so repositories are recovered in place: leave out --into", Exit.USAGE)
-        for each in lost.values() if accept_loss else ():
-            if each.copy.state == "live" and each.copy.position.version:
-                recovered(alive[each.node], each.copy.name, output, accept_loss=True)
+        problems = _in_place(lost.values(), alive, output, accept_loss=accept_loss)
     elif still := sorted(alive.keys() & rights.nodes):
         raise CommandError(
             f"{', '.join(still)} of the home region still answers, and may have more than the read replicas. Rebuild the home "
             "region from it with 'gitquorum rejoin --accept-loss', or switch it off for good and run this command again"
         )
     else:
-        lost, result["folder"] = best, str(into or "FOLDER")
+        lost, result["folder"], problems = best, str(into or "FOLDER"), []
         if accept_loss:
-            best = _save(best, alive, into, output)
+            best, problems = _save(best, alive, into, output)
     shown = [best[key] for key in sorted(lost) if best[key].copy.state == "live"]
     result["repositories"] = [
         {"repo_id": each.copy.name, "id": each.copy.id, "node_id": each.node, "version": each.copy.position.version}
         for each in shown
     ]
-    output.result(result, _text(result))
+    output.result(result | {"problems": problems}, _text(result))
+    if problems:
+        raise CommandError("\n".join(problems))
+
+
+def _in_place(lost: Iterable[Best], urls: Mapping[str, str], output: Output, *, accept_loss: bool) -> list[str]:
+    """Returns the refusals: one repository does not keep the others down. The trash goes by id, since its names are free."""
+    problems = []
+    for each in (each for each in lost if each.copy.state != "outpost"):
+        try:
+            recovered(
+                urls[each.node], each.copy.name if each.copy.state == "live" else each.copy.id, output, accept_loss=accept_loss
+            )
+        except (CommandError, NodeSilent) as error:
+            problems.append(str(error))
+    return problems
 
 
 def _answers(member: Mapping[str, Any]) -> bool:
@@ -103,8 +116,10 @@ def _newest(urls: Mapping[str, str]) -> dict[RepoId, Best]:
     return best
 
 
-def _save(best: Mapping[RepoId, Best], urls: Mapping[str, str], into: Path | None, output: Output) -> dict[RepoId, Best]:
-    """Returns the versions that the backup has."""
+def _save(
+    best: Mapping[RepoId, Best], urls: Mapping[str, str], into: Path | None, output: Output
+) -> tuple[dict[RepoId, Best], list[str]]:
+    """Returns the versions that the backup has, and what it lacks."""
     if into is None:
         raise CommandError("the home region is lost, so the copies go into a backup: add --into FOLDER", Exit.USAGE)
     kept = {key: urls[each.node] for key, each in best.items() if each.copy.position.version}
@@ -114,13 +129,14 @@ def _save(best: Mapping[RepoId, Best], urls: Mapping[str, str], into: Path | Non
         run = Run(source, folder, {}, output)
         made = run.everything()
         folder.add(made, source.level())
-    if made.missed:
-        names = ", ".join(best[key].copy.name for key in sorted(made.missed))
-        raise CommandError(f"the backup in {into} lacks {names}; save their refs with: gitquorum repo mirror --local")
+    problems = [f"the backup lacks {best[key].copy.name}; save it with: gitquorum repo mirror --local" for key in made.missed]
+    problems += [
+        f"large files of {best[key].copy.name} were not copied in time; push them again" for key in sorted(run.incomplete)
+    ]
     return {
         key: Best(each.node, replace(each.copy, position=made.repositories[key].position)) if key in made.repositories else each
         for key, each in best.items()
-    }
+    }, problems
 
 
 def _text(result: Mapping[str, Any]) -> Group:
@@ -129,7 +145,7 @@ def _text(result: Mapping[str, Any]) -> Group:
         for each in result["repositories"]
     ]
     lines = [
-        f"no answer from {', '.join(result['lost_nodes'])}; the copies are about {result['behind_s']:,.0f} s old",
+        f"no answer from {', '.join(result['lost_nodes'])}; the copies are at least {result['behind_s']:,.0f} s old",
         "lost: every push with a higher version, the record of past pushes, and LFS locks",
     ]
     if result["state"] == "planned":
@@ -138,6 +154,4 @@ def _text(result: Mapping[str, Any]) -> Group:
     elif result["folder"]:
         lines.append(f"next: set up a cluster with another name, and run: gitquorum restore {result['folder']}")
         lines.append(f"then repeat any change of rights after the version of {REGISTER} above")
-    else:
-        lines.append("done")
     return Group(table(("repository", "kept version", "from"), rows), "", *lines)

@@ -33,7 +33,7 @@ def verify(home: Home, name: str | None, output: Output) -> dict[str, Any]:
     if not alive:
         first_alive((node["url"] for node in nodes), local=home.exists)  # raises if none is reachable
         raise CommandError("; ".join(f"{node['id']}: {node['problem']}" for node in nodes), Exit.UNAVAILABLE)
-    replicas = _compare(alive[0]["url"], name)
+    replicas = _compare(alive[0]["url"], name, {node["id"] for node in alive})
     found = sum(len(node["reports"]) for node in nodes)
     silent = [node["id"] for node in nodes if node["problem"]]
     clean = not found and not silent and not any(node["skipped"] for node in nodes) and all(r["agree"] for r in replicas)
@@ -75,7 +75,7 @@ def _scrub(node: NodePlace, path: str, output: Output) -> dict[str, Any]:
     return {**result, "reports": reports, "repositories": state["repositories"], "skipped": state["skipped"]}
 
 
-def _compare(url: str, name: str | None) -> list[dict[str, Any]]:
+def _compare(url: str, name: str | None, answering: set[str]) -> list[dict[str, Any]]:
     """Every repository's position on each of its voters.
 
     While pushes run, the replicas may never be at the same version. So each must only reach the newest one of the first answer.
@@ -84,11 +84,16 @@ def _compare(url: str, name: str | None) -> list[dict[str, Any]]:
     found = dict(zip(names, at_once(partial(_replicas, url), names), strict=True))
     targets = {repo: max(each["version"] or 0 for each in replicas) for repo, replicas in found.items()}
 
+    def worth_asking_again(repo: str) -> bool:
+        """A busy voter may miss one question. One that has failed its scrub is down."""
+        silent = {each["node_id"] for each in found[repo] if each["version"] is None}
+        return _consistent(found[repo]) and not reached(repo) and silent <= answering
+
     def reached(repo: str) -> bool:
-        return all((each["applied"] or 0) >= targets[repo] for each in found[repo])
+        return all(each["version"] is not None and each["applied"] >= targets[repo] for each in found[repo])
 
     deadline = time.monotonic() + CATCH_UP_S
-    while time.monotonic() < deadline and (behind := [r for r in names if _consistent(found[r]) and not reached(r)]):
+    while time.monotonic() < deadline and (behind := list(filter(worth_asking_again, names))):
         time.sleep(POLL_S)
         found.update(zip(behind, at_once(partial(_replicas, url), behind), strict=True))
     return [{"repo_id": repo, "agree": _consistent(found[repo]) and reached(repo), "replicas": found[repo]} for repo in names]
@@ -102,9 +107,9 @@ def _replicas(url: str, repo: str) -> list[dict[str, Any]]:
 
 
 def _consistent(replicas: list[dict[str, Any]]) -> bool:
-    """Whether all answered, and no version has two digests."""
+    """Whether no version has two digests."""
     digests = {each["version"]: each["digest"] for each in replicas}
-    return None not in digests and all(digests[each["version"]] == each["digest"] for each in replicas)
+    return all(digests[each["version"]] == each["digest"] for each in replicas)
 
 
 def _verdict(nodes: list[dict[str, Any]], replicas: list[dict[str, Any]]) -> str:
@@ -114,7 +119,10 @@ def _verdict(nodes: list[dict[str, Any]], replicas: list[dict[str, Any]]) -> str
     if reports:
         parts.append(f"damage found: {len(reports)}, repaired: {len(reports) - len(unrepaired)}")
     parts += [f"{node['id']} could not check {node['skipped']}: try again" for node in nodes if node["skipped"]]
-    parts += [f"{each['repo_id']}: the replicas differ" for each in replicas if not each["agree"]]
+    for each in (each for each in replicas if not each["agree"]):
+        silent = ", ".join(replica["node_id"] for replica in each["replicas"] if replica["version"] is None)
+        unknown = silent and _consistent(each["replicas"])
+        parts.append(f"{each['repo_id']}: " + (f"not compared with {silent}" if unknown else "the replicas differ"))
     return "; ".join(parts)
 
 

@@ -81,14 +81,10 @@ class LagDetector:
 
     def stale_s(self, regions: Collection[str]) -> float:
         """How old this node's copies may be. One that is cut off knows of nothing that it lacks, so the time counts too for
-        which it has heard no majority of the home region, or no node of another of these regions."""
-        nodes, heartbeats = self._peers.nodes, self._peers.heartbeats
-        ages = [self.behind_s]
-        for region in {nodes.home, *regions}:
-            members = [node for node in nodes.members if nodes.region_of(node) == region]
-            needed = len(members) // 2 + (nodes.region != region) if region == nodes.home else 1
-            ages.append(heartbeats.unheard_s(needed, members))
-        return max(ages)
+        which it has heard no majority of the home region, or no node of one of these regions."""
+        peers = self._peers
+        unheard = (peers.heartbeats.unheard_s(1, peers.nodes.members_of(region)) for region in regions)
+        return max(self.behind_s, peers.without_home_s, *unheard)
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
         """Handles an answered heartbeat: asks for summaries if the peer's journal has grown or was replaced."""

@@ -31,7 +31,7 @@ class ReadReplicas:
 
     def defers(self, replica: ReplicaHost) -> bool:
         """Whether a repository that a peer announces is left to the rebalancer, which limits the rate of first copies."""
-        if replica.has_copy or replica.votes or not self._context.keeps_read_replica(replica.repository):
+        if replica.voter.abstains is None or replica.has_copy or not self._context.keeps_read_replica(replica.repository):
             return False
         self.uncreated.pop(replica.repository, None)
         self._context.transfers.changed.set()

@@ -139,9 +139,9 @@ class Heartbeats:
     def round_trip_s(self, node: NodeId) -> float:
         return min(self._table[node].round_trips_s, default=math.inf)
 
-    def unheard_s(self, count: int, among: Container[NodeId] | None = None) -> float:
+    def unheard_s(self, count: int, among: Container[NodeId]) -> float:
         """For how long fewer than ``count`` peers have been worth asking."""
-        now, peers = self._clock.now(), (peer for node, peer in self._table.items() if among is None or node in among)
+        now, peers = self._clock.now(), (peer for node, peer in self._table.items() if node in among)
         ages = sorted(0.0 if peer.answers else now - (peer.answered_at or self._started_at) for peer in peers)
         return max(ages[:count], default=0.0)
 

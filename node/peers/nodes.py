@@ -77,6 +77,9 @@ class Nodes:
     def region_of(self, node: NodeId) -> str:
         return self.current.region_of(node)
 
+    def members_of(self, region: str) -> tuple[NodeId, ...]:
+        return tuple(node for node in self.members if self.region_of(node) == region)
+
     def _copies(self, region: str) -> int:
         active = len(self._candidates[region])
         return min(self.replicas or active, active)

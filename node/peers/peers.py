@@ -175,6 +175,12 @@ class Peers:
         """Silent peers that do answer, but slowly: worth asking if the others do not answer either."""
         return self._breakers.open & self._breakers.late - self.heartbeats.unanswering
 
+    @property
+    def without_home_s(self) -> float:
+        """For how long this node has heard no majority of the home region."""
+        members = self.nodes.members_of(self.nodes.home)
+        return self.heartbeats.unheard_s(len(members) // 2 + (self._config.me not in members), members)
+
     def doubt(self, node: NodeId) -> None:
         """A request to ``node`` failed: ask it now whether it is alive."""
         self.heartbeats.doubt(node)

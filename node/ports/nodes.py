@@ -77,6 +77,10 @@ class NodeAdministration(Protocol):
         """Asks every member now."""
         ...
 
+    def check_region(self, region: str) -> None:
+        """Raises ``RecordRefused`` if the name is probably mistyped."""
+        ...
+
     async def add(self, actor: str, node: NodeId, record: NodeRecord) -> None:
         """Lists a running node as joining. It becomes active by itself."""
         ...

@@ -62,6 +62,8 @@ class RoutedRequest:
     """Why forwarding failed. The handler is run again and gets this error, which it reports in its own format."""
     repository: RepoId | None = None
     """The one for which it was forwarded: the first node chooses between home and an outpost."""
+    consistency: str = ""
+    """The default of the node that forwarded it, which is the one that the client has chosen."""
     outpost: str = ""
     """The region of the outpost that serves it."""
     pinned: set[tuple[RepoId, bool]] = field(default_factory=set)

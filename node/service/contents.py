@@ -28,7 +28,7 @@ class RepositoryContents:
 
     @property
     def alone_s(self) -> float:
-        return self._context.peers.heartbeats.unheard_s(len(self._context.nodes.members) // 2)
+        return self._context.peers.without_home_s
 
     async def folder(self, register: Register) -> Folder:
         replica = await self._registry.get(register.repository)

@@ -87,6 +87,9 @@ class NodeService:
 
     # ------------------------------------------------------------ new nodes
 
+    def check_region(self, region: str) -> None:
+        edits.check_known(self._nodes.current, region, "; to begin another one, add --new-region")
+
     async def add(self, actor: str, node: NodeId, record: NodeRecord) -> None:
         await self._begin()
         record = self._checked(node, record)

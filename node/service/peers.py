@@ -12,6 +12,7 @@ from node.hooks.sender import Sender
 from node.maintenance.anti_entropy import AntiEntropy
 from node.maintenance.incoming_copies import IncomingCopies
 from node.maintenance.pack_scheduler import PackScheduler
+from node.maintenance.read_replicas import ReadReplicas
 from node.membership.membership import Membership
 from node.membership.rejoin_source import RejoinSource
 from node.peers.fencing import UNRESTORED
@@ -24,6 +25,7 @@ from node.protocol.messages import (
     AcceptorRecords,
     AnyDownload,
     CheckCopy,
+    Commit,
     Delegate,
     DirectReply,
     DirectRequest,
@@ -54,6 +56,7 @@ from node.protocol.repack import size_of
 from node.protocol.unset import UNSET
 from node.replica.context import Context
 from node.replica.distribute import Distributor
+from node.replica.host import ReplicaHost
 from node.replica.records import Records
 from node.replica.registry import Registry
 from node.replica.relay import Relays
@@ -83,6 +86,7 @@ class PeerService:
         anti_entropy: AntiEntropy,
         hooks: Sender,
         copies: IncomingCopies,
+        read_replicas: ReadReplicas,
         status: NodeStatus,
         tasks: Tasks,
         host_keys: HostKeys | None,
@@ -100,6 +104,7 @@ class PeerService:
         self._directory = Directory(context, registry)
         self._history = PeerHistory(context, registry)
         self._copies = copies
+        self._read_replicas = read_replicas
         self._status = status
         self._delegated = DelegatedWrites(context, registry, disk, tasks)
         self._distributor = distributor
@@ -115,7 +120,7 @@ class PeerService:
     def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
         """Claim, prepare, abort, commit. A repository that is in memory needs no task."""
         if (replica := self._registry.at_hand(message.repository)) is not None:
-            replica.request(sender, number, message, self._obstacle(message))
+            self._pass_on(replica, sender, number, message)
         elif self._context.fence.unrestored(message.repository):
             self._context.fence.hasten(message.repository)
             self._peers.outbox.refuse(sender, number, message, UNRESTORED)
@@ -130,6 +135,11 @@ class PeerService:
             log.error("request failed", sender=sender, kind=type(message).__name__, error=str(error), exc_info=ours)
             self._peers.outbox.refuse(sender, number, message, str(error) or type(error).__name__)
         else:
+            self._pass_on(replica, sender, number, message)
+
+    def _pass_on(self, replica: ReplicaHost, sender: NodeId, number: str, message: TransportRequest) -> None:
+        """A commit begins a read replica only with the repository's creation. Any later copy is subject to limits."""
+        if not (type(message) is Commit and message.position.version > 1 and self._read_replicas.defers(replica)):
             replica.request(sender, number, message, self._obstacle(message))
 
     def on_reply(self, sender: NodeId, message: TransportReply) -> None:

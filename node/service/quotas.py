@@ -103,10 +103,17 @@ class QuotaService:
         return await self._sum(sorted(ids), exact=exact)
 
     async def _sum(self, ids: list[RepoId], *, exact: bool) -> int:
-        found = await self._context.locator.find_all(ids, sizes=True)
-        if exact and len(found) < len(ids):
+        """A repository counts as much as the largest of its home and its outposts, as far as they answer."""
+        catalog = self._context.catalog
+        outposts = [outpost.id for each in map(catalog.get, ids) if each for outpost in each.outposts]
+        found = await self._context.locator.find_all([*ids, *outposts], sizes=True)
+        if exact and not found.keys() >= set(ids):
             raise ReadUnavailable("the usage is unknown, because no voter of a repository answers")
-        return sum(each.size_bytes for each in found.values())
+        sizes = defaultdict[RepoId, int](int)
+        for key, each in found.items():
+            home = catalog.lists.home_id(key)
+            sizes[home] = max(sizes[home], each.size_bytes)
+        return sum(sizes.values())
 
     async def _count_here(self, name: str) -> int:
         """Until the list of repositories is complete, every node stores all of them."""

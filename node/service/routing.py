@@ -67,7 +67,8 @@ class NodeRouting:
         except NodeError:
             return not forwarded
         if read and not replica.votes and context.keeps_read_replica(repository):
-            return replica.has_copy and not replica.aside and repository not in context.transfers.incoming
+            stuck = self._disk.problem and not context.peers.silent.issuperset(replica.voters.nodes)
+            return replica.has_copy and not (replica.aside or stuck or repository in context.transfers.incoming)
         return replica.votes and not (forwarded and (replica.aside or self._overloaded(repository)))
 
     def _overloaded(self, repository: RepoId) -> bool:

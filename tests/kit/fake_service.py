@@ -90,6 +90,9 @@ class FakeNodes:
     async def _refuse(self, *_: object) -> None:
         raise NodeChangeRefused("the members are fixed")
 
+    def check_region(self, region):
+        pass
+
     add = invite = join = update = remove = set_placement = _refuse
 
 

@@ -16,6 +16,7 @@ URL = "The address at which the other nodes reach it."
 ZONE = "Its failure domain, such as a rack. The copies of a repository are spread over zones."
 REGION = "Its site, such as eu. Outside the home region, nodes keep read replicas."
 WEIGHT = "Its share of the repositories, relative to other nodes."
+NewRegion = Annotated[bool, typer.Option("--new-region", help="Confirm an unknown region, in a cluster that has several.")]
 Watch = Annotated[bool, typer.Option("--watch", help="Show progress until the repositories have moved.")]
 
 
@@ -34,6 +35,7 @@ def add(
     name: Annotated[str, typer.Argument(help="Id of the new node, such as node-4.")],
     url: Annotated[str, typer.Option(help=URL)],
     region: Annotated[str, typer.Option(help=REGION)] = "",
+    new_region: NewRegion = False,
     zone: Annotated[str, typer.Option(help=ZONE)] = "",
     weight: Annotated[float, typer.Option(help=WEIGHT)] = 1.0,
     key: Annotated[str | None, typer.Option(help="Public key of a node that is already running. Needs no invitation.")] = None,
@@ -44,7 +46,7 @@ def add(
     from node.command import nodes
 
     at, output = url_of(context, node), Output(as_json)
-    body = {"node_id": name, "url": url, "region": region, "zone": zone, "weight": weight}
+    body = {"node_id": name, "url": url, "region": region, "new_region": new_region, "zone": zone, "weight": weight}
     if key is None:
         nodes.invite(at, body, output)
     else:
@@ -80,6 +82,8 @@ def drain(
     url, output = _url_besides(context, node, name), Output(as_json)
     name = nodes.resolve(url, name)
     listed = nodes.update(url, name, {"draining": not stop})
+    if not stop:
+        nodes.warn_of_small_region(listed, name, output)
     nodes.show(nodes.watch(url, output) if watch else listed, output)
     if not stop:
         output.progress(f"next: gitquorum node remove {name}" if watch else "follow it with: gitquorum node list --watch")
@@ -107,6 +111,7 @@ def update(
     name: NodeName,
     url: Annotated[str | None, typer.Option(help=f"{URL} It must already answer there.")] = None,
     region: Annotated[str | None, typer.Option(help=REGION)] = None,
+    new_region: NewRegion = False,
     zone: Annotated[str | None, typer.Option(help=ZONE)] = None,
     weight: Annotated[float | None, typer.Option(help=WEIGHT)] = None,
     key: Annotated[str | None, typer.Option(help="The public key that it now runs with. Retires its other keys.")] = None,
@@ -120,7 +125,7 @@ def update(
     if all(value is None for value in body.values()):
         raise CommandError("nothing to change: give --url, --region, --zone, --weight or --key", Exit.USAGE)
     at = _url_besides(context, node, name)
-    nodes.show(nodes.update(at, nodes.resolve(at, name), body), Output(as_json))
+    nodes.show(nodes.update(at, nodes.resolve(at, name), body | {"new_region": new_region}), Output(as_json))
 
 
 @app.command()
@@ -153,7 +158,7 @@ def read_replicas(
 @app.command()
 def home(
     context: typer.Context,
-    region: Annotated[str, typer.Argument(help="A new name for the home region, or another region that becomes the home.")],
+    region: Annotated[str, typer.Argument(help="Another region; while there is none, a name for the home region.")],
     yes: Yes = False,
     node: At = None,
     as_json: Json = False,

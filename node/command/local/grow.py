@@ -82,7 +82,7 @@ def admit(home: Home, cluster: Cluster, new: list[NodePlace], url: str, output: 
         keys = next(each["public_keys"] for each in read_toml(node.config)["members"] if each["id"] == node.id)
         body = {"node_id": node.id, "url": node.url, "public_key": keys[0]}
         if node.region:  # the first region knows the others only from the list
-            body |= {"url": regions.url_from(cluster, cluster.regions[0], node), "region": node.region}
+            body |= {"url": regions.url_from(cluster, cluster.regions[0], node), "region": node.region, "new_region": True}
         try:
             nodes.add(url, body)
         except CommandError as error:

@@ -27,6 +27,9 @@ class Authors:
 
     async def admit(self, refs: Sequence[RefName]) -> None:
         """Refuses all of ``refs`` if one of the authors may not write. Raises ``AccessRefused`` if this node cannot tell."""
+        if not self._access.snapshot.lists.is_live(self._home.key):  # its grants and protection are not in force
+            self.refusals |= dict.fromkeys(refs, "the repository is in the trash")
+            return
         for actor in self._actors:
             decision = await self._access.decide(Credential(actor=actor), Right.WRITE, self._home.key)
             if decision.answer is Ruling.UNKNOWN:

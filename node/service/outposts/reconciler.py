@@ -6,6 +6,7 @@ it may stop anywhere. The work depends on the number of refs that differ, not on
 
 import asyncio
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 import msgspec
@@ -82,9 +83,20 @@ class Reconciler:
         self._page = PAGE
         self._failed: set[tuple[str, ...]] = set()
         """Authors whose last push failed. They wait for the others."""
+        self._refused: set[RefName] = set()
+        """Refs whose objects home has refused even alone. They wait for the others too."""
+        self._sending = False
+        """Between rounds: the last one has failed on the way to home."""
 
     async def run(self) -> bool:
-        """One round. Returns whether there is more to do."""
+        """Returns whether there is more to do. A failure in one direction does not hold up the other."""
+        if self._sending:
+            self._sending = False
+            with suppress(NodeError):
+                await self._round(send=False)
+        return await self._round(send=True)
+
+    async def _round(self, *, send: bool) -> bool:
         settings = self._context.catalog.lists.outpost(self._name.key)
         if settings is None or self._context.catalog.is_abandoned(self._home.key):
             return False
@@ -96,21 +108,26 @@ class Reconciler:
         if not ends.recorded:
             await self._write(ends.record(), home, outpost)
             return True
-        await self._files.to_outpost(home, outpost)
-        uploaded = await self._files.to_home(outpost, home, ends.receipt.files_version)
+        self._sending = send
+        uploaded = send and await self._files.to_home(outpost, home, ends.receipt.files_version)
         if not ends.claimed_by(self._job):
             if uploaded or moves or await self._to_follow(ends):
                 await self._claim(ends)
+                self._sending = False
                 return True
-        elif page := await self._to_send(ends, moves):
+        elif send and (page := await self._to_send(ends, moves)):
             ends = await self._send(ends, settings, {ref: moves[ref] for ref in page})
         elif uploaded:
             await self._write(ends.send({}, {}, (), self._verdicts.contains), outpost, home)
+            self._sending = False
             return True
+        self._sending = False
+        if settings.state != "removing":
+            await self._files.to_outpost(home, ends.outpost)
         if not (ends.recorded and await self._follow(ends, settings)):
             return True
         outpost = await self._local(self._name)
-        return bool(await self._survey(outpost)) or await self._advance(settings, home)
+        return bool(await self._survey(outpost)) or not send or await self._advance(settings, home)
 
     # ------------------------------------------------------------ reading
 
@@ -175,7 +192,8 @@ class Reconciler:
     async def _to_send(self, ends: Ends, moves: Mapping[RefName, Move]) -> list[RefName]:
         """The refs that the same accounts have moved, beginning with the oldest push."""
         groups: dict[tuple[str, ...], list[RefName]] = {}
-        for ref in sorted(moves, key=lambda ref: moves[ref].first_ms):
+        self._refused.intersection_update(moves)
+        for ref in sorted(moves.keys() - self._refused or moves, key=lambda ref: moves[ref].first_ms):
             groups.setdefault(moves[ref].actors, []).append(ref)
         if self._failed >= groups.keys():
             self._failed.clear()
@@ -197,7 +215,11 @@ class Reconciler:
         while refused != (refused := len(authors.refusals)):
             push = ends.send(pushed_ms, home_ms, authors.refusals, self._verdicts.contains)
             actor = SYSTEM if refused == len(moves) else actors[0]
-            outcome = await self._write(push, ends.outpost, ends.home, actor, authors)
+            try:
+                outcome = await self._write(push, ends.outpost, ends.home, actor, authors)
+            except PackRefused:
+                self._refused.update(moves if len(moves) == 1 else ())
+                raise
         self._failed.discard(actors)
         if outcome.kind is not OutcomeKind.COMMITTED:  # home has moved meanwhile
             return ends

@@ -87,6 +87,9 @@ async def test_reads_stay_in_the_region_and_writes_go_home(tmp_path):
         refs = f"/repos/{WEB}/refs"
         fresh = await call("GET", refs, X_Gitquorum_Consistency="bounded=600")
         assert (len(fresh.json["refs"]), fresh.headers["x-gitquorum-age"]) == (2, "0.000")
+        object.__setattr__(site.ssh_contexts[replica].config, "consistency", "local")
+        for node, consistency in ((replica, "local"), (neighbor, "linearizable")):
+            assert (await call("GET", refs, node=node)).headers["x-gitquorum-consistency"] == consistency
         await switch_off(site, HOME)
         for path in (refs, f"/{WEB}.git/info/refs?service=git-upload-pack"):
             old = await call("GET", path, X_Gitquorum_Consistency="bounded=600")

@@ -43,7 +43,7 @@ class Peer:
 async def test_a_peer_that_has_rejoined_is_followed_from_the_beginning() -> None:
     """[its journal dropped rows and gave their numbers to other changes: nothing seemed to have grown]"""
     peer, nobody_is_loaded = Peer(), None
-    lag_detector = LagDetector(peer, nobody_is_loaded, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
+    lag_detector = LagDetector(peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
     lag_detector.on_pong(A, peer.pong(1))
     await asyncio.sleep(10)
@@ -59,7 +59,7 @@ async def test_a_peer_that_has_rejoined_is_followed_from_the_beginning() -> None
 @simulated
 async def test_an_answer_of_the_old_life_is_not_taken_for_one_of_the_new_one() -> None:
     peer, nobody_is_loaded = Peer(), None
-    lag_detector = LagDetector(peer, nobody_is_loaded, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
+    lag_detector = LagDetector(peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
     lag_detector.on_pong(A, peer.pong(1))
     await asyncio.sleep(0.5)

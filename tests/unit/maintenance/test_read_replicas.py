@@ -129,6 +129,23 @@ async def test_read_replicas_come_and_go_with_their_number_their_nodes_and_their
 
 
 @simulated
+async def test_a_full_disk_takes_no_first_copy_even_after_a_push_and_sends_reads_home():
+    async with Regions() as cluster:
+        full = cluster[cluster.neighbor]
+        full.store.free_bytes = lambda: 0
+        await cluster.place(read_replicas=2)
+        await cluster.until(lambda: "no room" in cluster.progress(full.node).problem)
+        await cluster.advance(2)
+        await cluster.settle(5)
+        assert full.node not in cluster.holders()
+        cluster[cluster.replica].store.free_bytes = lambda: 0
+        assert not await cluster[cluster.replica].service.routing.pin(NAME.key, read=True)
+        cluster.linked = False
+        await cluster.settle(8)
+        assert await cluster[cluster.replica].service.routing.pin(NAME.key, read=True), "an old copy is better than none"
+
+
+@simulated
 async def test_a_read_replica_that_has_lost_its_disk_is_made_again():
     async with Regions() as cluster:
         await cluster[cluster.replica].crash()
@@ -171,6 +188,10 @@ async def test_a_wrong_region_is_refused_and_changes_nothing():
             await service.create(OTHER, by=Credential(), head=None, key=None, home="ue")
         with pytest.raises(RecordRefused, match="lower-case"):
             await service.nodes.update("operator", cluster.replica, NodeUpdate(region="EU West"))
+        with pytest.raises(RecordRefused, match="no region 'ue'; this cluster has: eu, us"):
+            await cluster.place(home="ue")
+        with pytest.raises(RecordRefused, match="add --new-region"):
+            service.nodes.check_region("ue")
         with pytest.raises(NodeChangeRefused, match="out of the home region"):
             await service.nodes.update("operator", A, NodeUpdate(region="eu"))
         with pytest.raises(NodeChangeRefused, match="eu has too few active nodes"):

@@ -1,6 +1,7 @@
 """The rules of outposts that are no pure decisions: H6 and H9 to H11, and the policies with real git."""
 
 import json
+import os
 import shlex
 from dataclasses import replace
 from hashlib import sha256
@@ -10,7 +11,7 @@ import pytest
 
 from node.access.records import RecordRefused
 from node.access.rules import Credential
-from node.ports.errors import AccessRefused, ReadUnavailable
+from node.ports.errors import AccessRefused, PackRefused, ReadUnavailable
 from node.ports.objects import EMPTY_PACK
 from node.ports.service import Command
 from node.protocol.change import ChangeKind
@@ -160,6 +161,55 @@ async def test_names_in_each_others_way_tags_pages_and_a_lost_answer(tmp_path):
             f"refs/conflicts/eu/tags/v1/{tag[:10]}": tag,
         }
         assert (lost[0].kind, w.register("eu").head) == (OutcomeKind.COMMITTED, "refs/heads/trunk")
+
+
+async def test_a_ref_that_home_cannot_take_holds_up_no_other_in_either_direction(tmp_path):
+    async with world(tmp_path) as w:
+        await w.add_outpost()
+        ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
+        push = Carrier.push
+
+        async def refusing(carrier, made, *rest):
+            if any(update.ref == "refs/heads/large" for update in made.updates):
+                raise PackRefused("too large")
+            return await push(carrier, made, *rest)
+
+        with patch.object(Carrier, "push", refusing), patch.object(reconciler, "PAGE", 2):
+            with w.paused():
+                await bob.push("main:large")
+                await bob.push("main:small")
+            await w.until(lambda: "refs/heads/small" in w.refs())
+            await ada.push("main:later")
+            await w.until(lambda: "refs/heads/later" in w.refs("eu"))
+            assert w.unsent() == {"refs/heads/large"}
+        assert "refs/heads/large" in await w.equal()
+
+
+async def test_an_outpost_promises_no_freshness_hides_its_refs_and_counts_for_quotas(tmp_path):
+    async with world(tmp_path) as w:
+        await w.add_outpost()
+        ada, bob, refs = await w.clone("ada", A), await w.clone("bob", w.leader()), f"/repos/{WEB}/refs"
+        with w.paused():
+            await ada.push("main:new")
+            near = await w.call(w.leader(), "GET", refs)
+            assert (len(near.json["refs"]), near.headers["x-gitquorum-consistency"]) == (1, "local")
+            assert len((await w.call(w.leader(), "GET", refs, X_Gitquorum_Consistency="bounded=1")).json["refs"]) == 2
+            assert (await w.call(w.leader(), "GET", f"/api/v3/repos/{WEB}/git/ref/home/3/heads/main")).status == 404
+            await bob.commit("random", os.urandom(20_000).hex())
+            await bob.push()
+            assert await w.site.service.quotas.count("acme") > 20_000
+
+
+async def test_what_reaches_a_repository_in_the_trash_moves_no_branch(tmp_path):
+    async with world(tmp_path) as w:
+        await w.add_outpost()
+        bob = await w.clone("bob", w.leader())
+        with w.paused():
+            tip = await bob.commit("eu")
+            await bob.push()
+            await w.site.service.delete(await resolved(w), by=OPERATOR, key=None)
+        await w.until(lambda: not w.lists.get(WEB).outposts)
+        assert w.refs() == {MAIN: w.first, kept("main", tip): tip}
 
 
 async def test_an_outpost_goes_only_when_it_takes_no_pushes_and_all_are_home(tmp_path):
