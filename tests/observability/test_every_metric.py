@@ -1,5 +1,6 @@
 """Debian's Prometheus scrapes three nodes under load, and every metric has a value that the test has caused."""
 
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -18,6 +19,9 @@ pytestmark = [installed, pytest.mark.cluster, pytest.mark.slow, pytest.mark.time
 CLIENTS, PUSHES = 4, 25
 PATIENT = {"GITQUORUM_PREPARE_TIMEOUT_S": "10"}
 """The figures are exact, so none of the hundred pushes may abort because the broker stood still."""
+
+COMMITTED, TIMED = 'writes_total{outcome="committed"}', "write_seconds_count"
+JUDGED, DECIDED = 'phase_seconds_count{phase="judge"}', 'phase_seconds_count{phase="decide"}'
 
 ELSEWHERE = {
     "tests/unit/telemetry/test_readings.py": """access_age_seconds alarms behind_seconds certificate_end_timestamp_seconds
@@ -47,12 +51,16 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
         yield started
 
 
+def total(watch: Watched, selector: str) -> float:
+    return sum(value for _, value in watch.prometheus.query(PREFIX + selector))
+
+
 def expect(watch: Watched, wanted: dict[str, float]) -> None:
     """Waits until the sum of each selector has its value."""
     found: dict[str, float] = {}
 
     def equal() -> bool:
-        found.update({each: sum(value for _, value in watch.prometheus.query(PREFIX + each)) for each in wanted})
+        found.update({each: total(watch, each) for each in wanted})
         return found == wanted
 
     try:
@@ -75,6 +83,10 @@ def damage(cluster: Cluster, node: int, name: str) -> None:
 def test_every_metric_has_a_value_that_was_caused(cluster: Cluster, tmp_path: Path) -> None:
     with watched(cluster, tmp_path, 15) as watch:
         names = [cluster.create() for _ in range(CLIENTS)]
+        created_at = time.time()
+        wait(lambda: total(watch, f"clock_seconds > bool {created_at + 1}") == 3, 60, "all nodes were scraped again")
+        # Founding and creating also write the list of repositories, with as many retries as the nodes' races take.
+        earlier = {each: total(watch, each) for each in (COMMITTED, TIMED, JUDGED, DECIDED)}
         works = [Work.init(tmp_path / f"work-{number}") for number in range(CLIENTS)]
         with ThreadPoolExecutor(CLIENTS) as pool:
             list(pool.map(push_all, [cluster] * CLIENTS, works, names))
@@ -87,7 +99,8 @@ def test_every_metric_has_a_value_that_was_caused(cluster: Cluster, tmp_path: Pa
 
         cluster.broker_kill()
         expect(watch, {"broker_up": 0, "ready": 6})
-        cluster.create()
+        works[0].commit()
+        works[0].git("push", cluster.url(1, names[0]), "main")
         cluster.pause(2)
         cluster.pause(3)
         wait(lambda: not cluster.get(1, "/readyz?role=write").ok, 60, "node-1 misses its peers")
@@ -97,22 +110,22 @@ def test_every_metric_has_a_value_that_was_caused(cluster: Cluster, tmp_path: Pa
         cluster.resume(2)
         cluster.resume(3)
 
-        writes = CLIENTS * PUSHES + CLIENTS + 1
+        writes = CLIENTS * PUSHES + 1
         expect(
             watch,
             {
-                'requests_total{route="push",told="ok",node="node-1"}': 100,
+                'requests_total{route="push",told="ok",node="node-1"}': writes,
                 'requests_total{route="push",told="refused"}': 3,
                 'requests_total{route="push",told="failed"}': 2,
-                'requests_total{route="push"}': 105,
-                'request_seconds_count{route="push"}': 105,
+                'requests_total{route="push"}': writes + 5,
+                'request_seconds_count{route="push"}': writes + 5,
                 'requests_total{route="clone",told="ok",node="node-2"}': 1,
                 'git_seconds_count{command="upload-pack"}': 1,
-                'writes_total{outcome="committed"}': writes,
+                COMMITTED: earlier[COMMITTED] + writes,
                 'writes_total{outcome="aborted"}': 2,
-                "write_seconds_count": writes + 2,
-                'phase_seconds_count{phase="judge"}': 102,
-                'phase_seconds_count{phase="decide"}': writes,
+                TIMED: earlier[TIMED] + writes + 2,
+                JUDGED: earlier[JUDGED] + writes + 2,
+                DECIDED: earlier[DECIDED] + writes,
                 'damage_total{result="repaired",node="node-3"}': 1,
                 'messages_refused_total{node="node-2",reason="malformed"}': 1,
             },
