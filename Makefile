@@ -30,8 +30,9 @@ PYTEST = $(PY) -m pytest -n $(WORKERS) --dist loadgroup --no-loadscope-reorder
 test: setup watchers browser clients ## set up, run the tests of every kind but the slow ones, in some minutes; it says what it left out
 	$(PYTEST) -m "not slow" $(TESTS)
 
+SLOW = slow
 test-slow: setup watchers browser backend all-clients ## set up, run the tests that make test leaves out
-	$(PYTEST) -m slow $(TESTS)
+	$(PYTEST) -m "$(SLOW)" $(TESTS)
 
 test-all: setup watchers browser backend all-clients ## set up, run every test
 	$(PYTEST) $(TESTS)

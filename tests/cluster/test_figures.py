@@ -15,7 +15,7 @@ import pytest
 from tests.cluster.harness import Work
 from tests.cluster.sources import sources
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.long]
 
 ROOT = Path(__file__).parents[2]
 

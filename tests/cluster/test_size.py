@@ -17,7 +17,7 @@ import pytest
 
 from tests.cluster.harness import GIT, NODES, Cluster, Work, git, git_environment, timed
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(1800)]
 
 MIB = 1024**2
 TIMEOUT_S = 900.0

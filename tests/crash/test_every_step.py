@@ -32,7 +32,10 @@ def steps(*arguments: str) -> tuple[int, list[dict[str, Any]]]:
 @needs_seccomp
 @pytest.mark.parametrize(
     "script",
-    [name if name in QUICK else pytest.param(name, marks=pytest.mark.slow) for name in map(attrgetter("name"), all_scripts())],
+    [
+        name if name in QUICK else pytest.param(name, marks=[pytest.mark.slow, pytest.mark.long])
+        for name in map(attrgetter("name"), all_scripts())
+    ],
 )
 def test_nothing_promised_is_lost_and_nothing_half_done_is_seen_wherever_it_breaks(script: str) -> None:
     code, reports = steps("--script", script, "--share", SHARE)

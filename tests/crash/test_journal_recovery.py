@@ -82,6 +82,7 @@ def recover(data, tell, made_room):
 
 
 @pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
 def test_a_recovery_that_is_killed_at_any_step_ends_in_rejoining(data):
     damaged, log = b"X" + (data / FILE).read_bytes()[1:], (data / f"{FILE}-wal").read_bytes()

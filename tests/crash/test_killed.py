@@ -7,6 +7,7 @@ from tests.crash.killed import run
 
 @pytest.mark.cluster
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_start_that_looks_only_at_marked_repositories_misses_nothing() -> None:
     result = run(pushes=100, kills=1, idle=20)
     assert (result["lost"], result["unfinished"]) == (0, 0)

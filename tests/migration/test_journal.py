@@ -155,5 +155,6 @@ def test_the_journal_of_another_node_is_not_migrated(data):
 
 @needs_seccomp
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_kill_or_a_full_disk_loses_nothing():
     subprocess.run([sys.executable, "-m", "tests.migration.steps", "7"], cwd=Path(__file__).parents[2], check=True)

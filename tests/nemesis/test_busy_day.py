@@ -9,6 +9,7 @@ from tests.nemesis.busy_day import Dose, busy_day
 
 @pytest.mark.cluster
 @pytest.mark.slow
+@pytest.mark.long
 def test_no_clone_fails_while_packs_are_joined_and_swept(tmp_path: Path) -> None:
     dose = Dose(
         pushes=120,

@@ -8,6 +8,7 @@ import pytest
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_revoked_token_pushes_nothing_after_ten_seconds() -> None:
     command = [sys.executable, "-m", "tests.nemesis.revocations", "--count", "40", "--json"]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=220)

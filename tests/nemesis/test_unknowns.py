@@ -8,6 +8,7 @@ import pytest
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_every_unknown_leads_to_a_true_answer_though_its_disk_is_lost() -> None:
     command = [sys.executable, "-m", "tests.nemesis.unknowns", "--count", "3", "--together", "2"]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=280)

@@ -35,6 +35,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small disk")
 def test_four_faults_reach_the_receiver_and_so_does_their_end(tmp_path: Path) -> None:
     night = wake(tmp_path, TIMES, one_in=2)

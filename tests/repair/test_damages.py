@@ -9,6 +9,7 @@ from tests.repair import damages, hostile
 
 @pytest.mark.cluster
 @pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.alone
 def test_what_is_damaged_under_clients_is_repaired_before_they_notice(tmp_path: Path) -> None:
@@ -17,6 +18,7 @@ def test_what_is_damaged_under_clients_is_repaired_before_they_notice(tmp_path: 
 
 
 @pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.cluster
 @pytest.mark.timeout(600)
 def test_what_only_looks_like_damage_keeps_no_node_busy(tmp_path: Path) -> None:

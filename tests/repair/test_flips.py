@@ -10,6 +10,7 @@ from tests.repair.flips import run
 @pytest.mark.cluster
 @pytest.mark.timeout(900)
 @pytest.mark.slow
+@pytest.mark.long
 def test_flipped_bytes_are_found_and_repaired(tmp_path: Path) -> None:
     result = run(count=6, seed=4, folder=tmp_path)
     assert not result["missed"], result

@@ -19,7 +19,7 @@ SECONDS_MAX = 40.0
 """A busy machine runs fewer schedules, but the same ones in the same order."""
 
 
-@pytest.mark.parametrize("schedules", [1000, pytest.param(3000, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("schedules", [1000, pytest.param(3000, marks=[pytest.mark.slow, pytest.mark.long])])
 def test_random_schedules_keep_the_laws(schedules: int) -> None:
     report = run(schedules, seconds_max=SECONDS_MAX)
     sys.stdout.write(f"{report.as_json()}\n")

@@ -27,6 +27,7 @@ QUICK = [bound for bound in BOUNDS.values() if bound.quick]
 
 
 @pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("bound", QUICK, ids=lambda bound: bound.name)
 def test_no_interleaving_within_a_quick_bound_breaks_a_law(bound: object) -> None:
     found = Search(bound).run(SECONDS_MAX, clock=time.process_time)  # type: ignore[arg-type]
