@@ -182,7 +182,7 @@ async def write_branches(place: Field, ledger: Ledger, seed: int, until: asyncio
     """Pushes to a repository with an outpost, as often in one region as in the other. Returns the answers with status 500."""
     rng = Random(f"{seed}/{ledger.repository}")
     async with GitSession(place.authorization, BRANCH_TIMEOUT_S) as session:
-        while not until.is_set():
+        while not (until.is_set() or asyncio.current_task().cancelling()):  # aiohttp may turn that into a timeout
             node = rng.choice(rng.choice((place.at_home, place.far)))
             await ledger.extend(session, place.urls[node], f"refs/heads/b{rng.randrange(BRANCHES)}")
             await asyncio.sleep(pace * rng.uniform(*BRANCH_PAUSE_S))
