@@ -90,18 +90,22 @@ def bytes_to_europe(regions):
     return sum(each["delivered_bytes"] for each in directions if each["to"] == FAR)
 
 
+@pytest.mark.long
 def test_no_read_in_europe_misses_a_push_at_home(regions):
     assert not pairs(regions, count=60, clients=12).bad
 
 
 @pytest.mark.skipif(compiler() is None, reason="the clocks need a C compiler")
+@pytest.mark.long
 def test_no_bounded_read_is_too_old_when_the_link_is_cut_and_the_clocks_jump(regions):
     assert not bounded(regions, bound_s=1, cut_s=3.0, rate=20, jump_s=0.1).bad
 
 
+@pytest.mark.long
 def test_every_policy_keeps_the_commits_of_both_ends(regions):
     assert not outposts(regions, "always", branches=2, cuts=1, cut_s=3.0, up_s=0.5, rate=4.0).bad
 
 
+@pytest.mark.long
 def test_recovery_names_the_pushes_that_were_lost_with_home(regions):
     assert not recovery(regions, load_s=1.0, new_nodes=1).bad

@@ -16,7 +16,7 @@ from tests.containers.containers import init_compose
 from tests.containers.engine import BUILD_TIMEOUT_S, ROOT, Engine, compose_commands, docker
 from tests.kit.ssh import new_key, ssh_command
 
-pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.xdist_group("containers")]
+pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.long, pytest.mark.xdist_group("containers")]
 
 COMMANDS = compose_commands()
 HEALTHY_S = 60.0

@@ -14,7 +14,7 @@ from tests.cluster.harness import NODES, Work, git, wait
 from tests.containers.containers import STOP_TIMEOUT_S, Containers
 from tests.kit.wire import PUSH_TYPE, ZERO, push_body, report_of
 
-pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.xdist_group("containers")]
+pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.long, pytest.mark.xdist_group("containers")]
 
 MAIN = "refs/heads/main"
 DRAIN_S = 10.0

@@ -13,7 +13,7 @@ import pytest
 from node.ports.objects import Stored
 from node.storage.git.spool import DiskSpool
 from node.storage.threads import Threads
-from tests.kit.front_end import QUICK, Client, Server, lifespan, serving
+from tests.kit.front_end import Client, Server, lifespan, serving
 
 CONTENT = os.urandom(3 * 1024**2 + 1)
 ASK = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
@@ -89,14 +89,23 @@ async def test_fast_and_slow_clients_get_all_of_it_and_may_ask_again(
 async def test_a_client_that_stops_reading_is_cut_off_and_the_others_do_not_notice(
     tmp_path: Path, file: IO[bytes], tls: bool
 ) -> None:
-    async with asyncio.timeout(30), serving(tmp_path, app=Sender(file), tls=tls) as server:
+    sender, answers_ended = Sender(file), asyncio.Semaphore(0)
+
+    async def app(scope, receive, send):
+        try:
+            await sender(scope, receive, send)
+        finally:
+            answers_ended.release()
+
+    async with asyncio.timeout(30), serving(tmp_path, app=app, tls=tls) as server:
         stuck, other = await slow(server), await server.connect()
         await stuck.send(ASK)
         await asyncio.sleep(0.2)
         await other.send(ASK)
         assert await body(other) == b"first" + CONTENT + b"last"
         other.writer.close()
-        await asyncio.sleep(2 * QUICK.write_stall_s)
+        for _ in (other, stuck):  # the kernel's buffers count as progress, so the cut may take several periods
+            await answers_ended.acquire()
         with pytest.raises(BROKEN_OFF):
             await body(stuck)
         stuck.writer.close()
