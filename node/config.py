@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Annotated, Literal, Self
 from urllib.parse import urlsplit
 
-from pydantic import AfterValidator, BaseModel, ConfigDict, Field, field_validator, model_validator
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field, JsonValue, WithJsonSchema, field_validator, model_validator
 from pydantic_settings import BaseSettings, PydanticBaseSettingsSource, SettingsConfigDict, TomlConfigSettingsSource
 
 from node.access.hooks import split_url
@@ -51,12 +51,16 @@ def _http_url(value: str) -> str:
 LONG_ACCESS_AGE_S = 60.0
 """Above this, ``access_max_age_s`` is meant for a region that works while it is cut off."""
 
-CONSISTENCY_PATTERN = r"^(linearizable|local|bounded=[0-9]{1,6}(\.[0-9]{1,3})?)$"
+_BOUNDED = r"bounded=[0-9]{1,6}(\.[0-9]{1,3})?"
+CONSISTENCY_SCHEMAS: list[JsonValue] = [
+    {"type": "string", "enum": ["linearizable", "local"]},
+    {"type": "string", "pattern": f"^{_BOUNDED}$"},
+]
 CONSISTENCIES = "linearizable or local, or bounded=SECONDS, such as bounded=10"
 
 
 def check_consistency(text: str) -> str:
-    if not re.fullmatch(CONSISTENCY_PATTERN, text):
+    if not re.fullmatch(f"linearizable|local|{_BOUNDED}", text):
         raise ValueError(f"must be {CONSISTENCIES}")
     return text
 
@@ -289,7 +293,7 @@ class Config(BaseSettings):
         " set. The same on all nodes.",
     )
 
-    consistency: Annotated[str, AfterValidator(check_consistency)] = Field(
+    consistency: Annotated[str, AfterValidator(check_consistency), WithJsonSchema({"anyOf": CONSISTENCY_SCHEMAS})] = Field(
         default="linearizable",
         description="Consistency of reads that do not ask for one: linearizable, bounded=SECONDS or local.",
     )

@@ -13,7 +13,7 @@ from fastapi import Depends, Header, Path, Query, Request
 from api.authorization import named
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, VERSION_MAX, Freshness, freshness_of
 from api.problems import problem
-from node.config import CONSISTENCY_PATTERN
+from node.config import CONSISTENCY_SCHEMAS
 from node.protocol.names import RepositoryName
 
 NAME_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"
@@ -48,7 +48,7 @@ ConsistencyHeader = Annotated[
     Header(
         alias=CONSISTENCY_HEADER,
         description="How fresh a read must be; the node's setting decides where it is not given.",
-        json_schema_extra={"pattern": CONSISTENCY_PATTERN, "example": "bounded=10"},
+        json_schema_extra={"anyOf": [*CONSISTENCY_SCHEMAS, {"type": "null"}]},
     ),
 ]
 

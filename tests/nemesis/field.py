@@ -50,7 +50,7 @@ MAINTENANCE = {
 
 NODES, PLACED_NODES = (1, 2, 3), (1, 2, 3, 4, 5)
 REPLICAS = 3
-HOME, FAR, FAR_NODES = "us", "eu", 2
+HOME, FAR, FAR_NODES = "us", "eu", 3
 NUMBERS_MAX = 60
 """Nodes in one run, including removed ones. Each keeps a dozen ports."""
 RECENT = 10

@@ -139,7 +139,7 @@ async def test_a_push_fails_over_until_its_body_is_sent_and_never_after(site, mo
     first, second, third = site.voters
     await push(site, [push_body("abandoned")[:-30]], then="hang up")
 
-    async def replaced(_):
+    async def replaced(*_, **__):
         return False
 
     with monkeypatch.context() as patch:

@@ -13,15 +13,19 @@ from tests.kit.answers import Server, answering
         pytest.param(["5a 5a 4a", "7a 7a 4a"], False, id="stuck"),
         pytest.param(["5a 4a 4b", "5a 5a 5a"], False, id="diverged"),
         pytest.param(["5a 5a -", "5a 5a 5a"], False, id="offline"),
+        pytest.param(["5a - 5a", "5a 5a 5a"], True, id="busy"),
     ],
 )
 def test_replicas_agree_once_all_have_the_version_seen_first(answers, agree, monkeypatch):
     def answer(_):
         digests = answers[min(len(server.asked), len(answers)) - 1].split()
         versions = [(None if digest == "-" else int(digest[0]), digest) for digest in digests]
-        return 200, {"replicas": [{"version": at, "applied": at, "digest": digest} for at, digest in versions]}, {}
+        replicas = [
+            {"node_id": node, "version": at, "applied": at, "digest": digest} for node, (at, digest) in enumerate(versions)
+        ]
+        return 200, {"replicas": replicas}, {}
 
     if not agree:
         monkeypatch.setattr(verify, "CATCH_UP_S", 0.1)
     with answering(Server(otherwise=answer)) as server:
-        assert [each["agree"] for each in verify._compare(server.url, "acme/web")] == [agree]
+        assert [each["agree"] for each in verify._compare(server.url, "acme/web", {0, 1})] == [agree]
