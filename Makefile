@@ -65,8 +65,8 @@ test-crash: setup ## a crash at every step, and power cuts (root); CUTS=500 SEED
 	$(PY) -m tests.crash.steps --workers 2
 	if [ "$$(id -u)" = 0 ]; then $(PY) -m tests.crash.powercut --cuts $(or $(CUTS),500) --seed $(or $(SEED),1); fi
 
-bench: setup backend ## pushes and clones against git http-backend, as one table
-	$(PY) -m bench.compare
+bench: setup backend clients ## stock git on a real history, against git http-backend and Gitea; REPOSITORY=PATH
+	$(PY) -m bench.real $(if $(REPOSITORY),--repository '$(REPOSITORY)')
 
 setup: system .venv/.installed ## git, rabbitmq-server if permitted, .venv with locked dependencies
 

@@ -14,6 +14,8 @@ from bench.stock_git import git
 from node.command.local.sockets import connects, free_ports
 from node.command.selfcheck import git_environment
 
+PASSWORD = "bench"
+
 NGINX = """
 {user}
 daemon off;
@@ -22,8 +24,12 @@ events {{ worker_connections 1024; }}
 http {{
   access_log off;
   client_body_temp_path tmp; fastcgi_temp_path tmp; proxy_temp_path tmp; scgi_temp_path tmp; uwsgi_temp_path tmp;
+  map $server_port $realm {{ default off; {password_port} git; }}
   server {{
     listen 127.0.0.1:{port};
+    listen 127.0.0.1:{password_port};
+    auth_basic $realm;
+    auth_basic_user_file {root}/passwords;
     client_max_body_size 0;
     location / {{
       fastcgi_pass unix:{root}/socket;
@@ -47,10 +53,11 @@ http {{
 
 @dataclass(frozen=True, slots=True)
 class Backend:
-    """It asks for no credential."""
-
     root: Path
     url: str
+    """Here it asks for no credential."""
+    password_url: str
+    """Here it asks for the user ``bench`` and ``PASSWORD``."""
 
     def create(self, name: str) -> str:
         """Returns the URL of the new repository."""
@@ -70,17 +77,20 @@ class Backend:
 def http_backend(root: Path, workers: int) -> Iterator[Backend]:
     """``workers``: how many requests it serves at once. ``root`` is made."""
     root.mkdir()
-    (port,) = free_ports(1)
+    port, password_port = free_ports(2)
     programs = subprocess.run(["git", "--exec-path"], check=True, capture_output=True, text=True).stdout.strip()
     user = "user root;" if os.geteuid() == 0 else ""
-    (root / "nginx.conf").write_text(NGINX.format(user=user, port=port, root=root, programs=programs))
+    (root / "nginx.conf").write_text(
+        NGINX.format(user=user, port=port, password_port=password_port, root=root, programs=programs)
+    )
+    (root / "passwords").write_text(f"bench:{{PLAIN}}{PASSWORD}\n")
     (root / ".gitconfig").write_text("[uploadpack]\n\tallowFilter = true\n")
     with (
         _running(root, "fcgiwrap", "-c", str(workers), "-s", f"unix:{root}/socket"),
         _running(root, "nginx", "-p", str(root), "-c", "nginx.conf", "-e", "stderr"),
     ):
         wait(lambda: (root / "socket").exists() and connects("127.0.0.1", port), 10, "nginx and fcgiwrap listen")
-        yield Backend(root, f"http://127.0.0.1:{port}")
+        yield Backend(root, f"http://127.0.0.1:{port}", f"http://127.0.0.1:{password_port}")
 
 
 @contextmanager

@@ -1,8 +1,7 @@
-"""gitquorum against one ``git http-backend``, in interleaved rounds on this machine. Prints one table.
+"""Synthetic workloads on gitquorum and on one ``git http-backend``, in interleaved rounds. Prints one table.
 
 Clusters have three nodes, access rights and default settings. A whole run takes half an hour, and 15 GB of temporary space.
 
-    make bench
     .venv/bin/python -m bench.compare --only push --servers direct --rounds 30 --json
 """
 

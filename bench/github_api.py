@@ -1,46 +1,26 @@
 """GitHub's API on three nodes beside one Gitea, request by request: ``python -m bench.github_api --gitea PATH``.
 
 Both get the same repository, a token and one connection. No read is repeated, so neither answers from a cache of responses.
-Gitea has SQLite and its default settings. It refuses to run as root, so root starts it as ``nobody``.
 """
 
 import argparse
-import os
-import shutil
 import statistics
-import subprocess
 import tempfile
 import time
 from collections import defaultdict
-from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import psutil
 import urllib3
 
-from bench.lab import lab, machine, tell, wait
+from bench.gitea import gitea
+from bench.lab import lab, machine, peak_mib, tell
 from node.command.client import request
 from node.command.local import processes
-from tests.cluster.harness import free_port_range, git
+from tests.cluster.harness import git
 from tests.kit.github import file
 
 WARM_UP, FOLDERS, COMMITS = 3, 50, 1000
-
-GITEA_INI = """
-[server]
-HTTP_ADDR = 127.0.0.1
-HTTP_PORT = {port}
-DISABLE_SSH = true
-OFFLINE_MODE = true
-[database]
-DB_TYPE = sqlite3
-[security]
-INSTALL_LOCK = true
-[cron.update_checker]
-ENABLED = false
-[log]
-LEVEL = Error
-"""
 
 
 class Server:
@@ -60,35 +40,6 @@ class Server:
         self.call("", "POST", "/user/repos", {"name": source.name, "private": True})
         header = f"http.extraHeader=Authorization: {self.authorization}"
         git("-c", header, "push", f"{self.url}/bench/{source.name}.git", "main", cwd=source)
-
-
-@contextmanager
-def gitea(program):
-    with tempfile.TemporaryDirectory() as folder:
-        port, ini = free_port_range(1), Path(folder, "app.ini")
-        ini.write_text(GITEA_INI.format(port=port))
-        user = "nobody" if os.getuid() == 0 else None
-        for path in (folder, ini) if user else ():
-            shutil.chown(path, user)
-        command = [program, "--work-path", folder, "--config", str(ini)]
-        options = {"user": user, "cwd": folder, "env": {"HOME": folder, "PATH": os.environ["PATH"]}, "text": True}
-        subprocess.check_output([*command, "migrate"], **options)
-        account = "admin user create --username bench --email bench@example.org --random-password --must-change-password=false"
-        subprocess.check_output(command + account.split(), **options)
-        words = "admin user generate-access-token --username bench --scopes all --raw"
-        token = subprocess.check_output(command + words.split(), **options).split()[-1]
-        server = Server(f"http://127.0.0.1:{port}", "/api/v1", token)
-
-        def serves():
-            with suppress(urllib3.exceptions.HTTPError):
-                return server.call("", "GET", "/version")
-
-        with subprocess.Popen([*command, "web"], stdout=subprocess.DEVNULL, **options) as process:
-            try:
-                wait(serves, 60, "Gitea serves")
-                yield server
-            finally:
-                process.terminate()
 
 
 def path_of(number, folders=FOLDERS):
@@ -137,10 +88,6 @@ def large_tree(server, node, folder, count):
     }
 
 
-def peak_mib(pid):
-    return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) // 1024
-
-
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--gitea", default="gitea", help="the program")
@@ -154,7 +101,8 @@ def main():
         assert request(url, "PATCH", "/access", body={"bench": {"kind": "user"}}).ok
         token = request(url, "POST", "/tokens", body={"for": "bench", "name": "bench", "may": "all"}).body["token"]
         ours = Server(url, "/api/v3", token)
-        with gitea(options.gitea) as theirs:
+        with gitea(options.gitea) as started:
+            theirs = Server(started.url, "/api/v1", started.token)
             version = theirs.call("", "GET", "/version")["version"]
             medians = compare([ours, theirs], Path(folder), options.rounds)
         tree = large_tree(ours, processes.running(cluster.node(1)).pid, Path(folder), options.files)

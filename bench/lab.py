@@ -167,6 +167,11 @@ def spread(values: Sequence[float]) -> dict[str, float]:
     return {name: round(value, 3) for name, value in named.items()}
 
 
+def peak_mib(pid: int) -> int:
+    """The most resident memory that the process has had."""
+    return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) // 1024
+
+
 def machine() -> dict[str, object]:
     """What a figure depends on."""
     return {"cores": os.cpu_count(), "load_average": [round(load, 2) for load in os.getloadavg()]}

@@ -16,7 +16,13 @@ def git(home: Path, folder: Path, *arguments: str) -> None:
     run(["git", *arguments], git_environment(home), subprocess.DEVNULL, folder)
 
 
-def run(command: list[str], environment: dict[str, str], out: IO[str] | int, folder: Path | None = None) -> None:
+def run(
+    command: list[str],
+    environment: dict[str, str],
+    out: IO[str] | int,
+    folder: Path | None = None,
+    timeout_s: float = TIMEOUT_S,
+) -> None:
     """Until it ends, and no longer: ``subprocess.run`` with a time limit looks for the end after 0.5, 1.5, 3.5, 7.5, 15.5, 31.5
     and 63.5 ms, then every 50 ms, and that is what a measurement would measure.
 
@@ -26,7 +32,7 @@ def run(command: list[str], environment: dict[str, str], out: IO[str] | int, fol
     with subprocess.Popen(
         command, cwd=folder, env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=subprocess.PIPE
     ) as process:
-        guard = threading.Timer(TIMEOUT_S, process.kill)
+        guard = threading.Timer(timeout_s, process.kill)
         guard.start()
         try:
             _, said = process.communicate()

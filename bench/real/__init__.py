@@ -1,0 +1,1 @@
+"""Stock git and a real history, against gitquorum and other servers."""

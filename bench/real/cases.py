@@ -1,0 +1,141 @@
+"""The rows of the table. All servers get the same commits, and take turns in an order that is drawn for each round."""
+
+import random
+import shutil
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from subprocess import CalledProcessError
+
+from bench.lab import peak_mib, spread
+from bench.real.history import History, edits
+from bench.real.meter import Meter
+from bench.real.servers import Server
+
+BLOCK = 10
+"""Commits that one server gets before the next has its turn."""
+PUSHERS, PUSHES_EACH = 16, 3
+FLEET_COMMITS = 5
+
+FIRST_PUSH, FIRST_CLONE = "first push", "first clone"
+PUSH, FETCH, SSH, PROTECTED = "push of the next commit", "fetch after a push", "push over SSH", "push to a protected branch"
+CROWD, SHALLOW = f"{PUSHERS} pushers, a branch each", "clone --depth 1"
+
+
+class Cases:
+    def __init__(self, history: History, servers: Mapping[str, Server]) -> None:
+        self._history = history
+        self._servers = servers
+        self._git = history.git
+        self._clones = {column: history.new_folder() for column in servers}
+        self.meter = Meter()
+
+    def first(self) -> None:
+        """The history up to the commits that the other rows need, with its tags."""
+        for column, server in self._in_turn():
+            self.meter.time(FIRST_PUSH, column, partial(self._push, next(server.http), self._history.base, "--follow-tags"))
+            self.meter.settle(FIRST_PUSH, column)
+            clone = partial(self._git, self._clones[column], "clone", "--quiet", "--bare", next(server.http), ".")
+            self.meter.time(FIRST_CLONE, column, clone)
+
+    def push_and_fetch(self, count: int) -> None:
+        for commits in self._blocks(count):
+            for column, server in self._in_turn():
+                for commit in commits:
+                    self.meter.time(PUSH, column, partial(self._push, next(server.http), commit))
+                    fetch = partial(self._git, self._clones[column], "fetch", "--quiet", next(server.http), "main:main")
+                    self.meter.time(FETCH, column, fetch)
+                self.meter.settle(PUSH, column)
+
+    def ssh(self, count: int) -> None:
+        self._pushes(SSH, count, lambda server: next(server.ssh))
+
+    def protected(self, count: int) -> None:
+        for server in self._servers.values():
+            server.protect()
+        self._pushes(PROTECTED, count, lambda server: next(server.http))
+
+    def shallow(self, rounds: int) -> None:
+        """Each after a push, so that no server has the answer in a cache."""
+        for commit in self._history.take(rounds):
+            for column, server in self._in_turn():
+                self._push(next(server.http), commit)
+                time.sleep(0.1)
+                self.meter.time(SHALLOW, column, partial(self._clone, next(server.http), self._history.new_folder()))
+
+    def pushers(self, rounds: int) -> None:
+        """Each pushes the same real changes, one at a time, as commits of its own."""
+        history = self._history
+        tips = {history.borrower(): history.tip for _ in range(PUSHERS)}
+
+        def push(client: Path, url: str, commits: Sequence[str]) -> None:
+            for commit in commits:
+                self._git(client, "push", "--quiet", url, f"{commit}:refs/heads/{client.name}")
+
+        for _ in range(rounds):
+            originals = history.take(PUSHES_EACH)
+            own = {client: history.recommit(client, tip, originals) for client, tip in tips.items()}
+            tips = {client: commits[-1] for client, commits in own.items()}
+            for column, server in self._in_turn():
+                works = [partial(push, client, next(server.http), commits) for client, commits in own.items()]
+                self.meter.time(CROWD, column, partial(_at_once, works))
+                self.meter.settle(CROWD, column)
+
+    def fleet(self, clients: int, columns: Sequence[str]) -> dict[str, dict[str, float]]:
+        """Each clones shallowly, and pushes its commits one at a time to a new branch. Returns more figures, by column."""
+        history, row, found = self._history, f"fleet of {clients}", {}
+        files = history.text_files()
+        streams = [edits(files, "refs/heads/main", f"{clients}/{number}", FLEET_COMMITS) for number in range(clients)]
+
+        def work(url: str, stream: bytes, seconds: list[float]) -> None:
+            client = history.new_folder()
+            self._clone(url, client, "--bare")
+            history.output(client, "fast-import", "--quiet", given=stream)
+            for back in reversed(range(FLEET_COMMITS)):
+                began = time.perf_counter()
+                try:
+                    self._git(client, "push", "--quiet", url, f"work~{back}:refs/heads/{client.name}")
+                except CalledProcessError:
+                    continue
+                seconds.append(time.perf_counter() - began)
+            shutil.rmtree(client)
+
+        for column, server in self._in_turn():
+            if column in columns:
+                seconds: list[float] = []
+                works = [partial(work, next(server.http), stream, seconds) for stream in streams]
+                self.meter.time(row, column, partial(_at_once, works))
+                self.meter.settle(row, column)
+                found[column] = {
+                    "pushes_per_s": round(len(seconds) / self.meter.cells[row][column].seconds[0], 1),
+                    "p99_s": spread(seconds or [0.0])["p99"],
+                    "refused": clients * FLEET_COMMITS - len(seconds),
+                    "node_mib": max(map(peak_mib, server.pids), default=0),
+                }
+        return found
+
+    def _pushes(self, row: str, count: int, url: Callable[[Server], str]) -> None:
+        for commits in self._blocks(count):
+            for column, server in self._in_turn():
+                for commit in commits:
+                    self.meter.time(row, column, partial(self._push, url(server), commit))
+                self.meter.settle(row, column)
+
+    def _push(self, url: str, commit: str, *options: str) -> None:
+        self._git(self._history.source, "push", "--quiet", *options, url, f"{commit}:refs/heads/main")
+
+    def _clone(self, url: str, into: Path, *options: str) -> None:
+        self._git(into, "clone", "--quiet", "--depth=1", *options, url, ".")
+
+    def _blocks(self, count: int) -> Iterator[list[str]]:
+        return (self._history.take(min(BLOCK, count - done)) for done in range(0, count, BLOCK))
+
+    def _in_turn(self) -> list[tuple[str, Server]]:
+        return random.sample(list(self._servers.items()), len(self._servers))
+
+
+def _at_once(works: Sequence[Callable[[], object]]) -> None:
+    with ThreadPoolExecutor(len(works)) as pool:
+        list(pool.map(lambda work: work(), works))

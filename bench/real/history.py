@@ -1,0 +1,80 @@
+"""The repository that is measured, and clients that replay its last commits."""
+
+import os
+import subprocess
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from random import Random
+
+from bench.stock_git import run
+from node.command.selfcheck import git_environment
+from tests.kit.ssh import ssh_command
+
+TIMEOUT_S = 1800
+FILES_MAX = 200
+FILE_BYTES_MAX = 200_000
+
+
+class History:
+    """``base`` is pushed first. ``take`` hands out the first-parent commits that follow it."""
+
+    def __init__(self, folder: Path, repository: Path, commits: int) -> None:
+        self.folder, self.source = folder, folder / "source"
+        ssh = f"{ssh_command(folder)} -o StrictHostKeyChecking=accept-new"
+        self._environment = git_environment(folder) | {"GIT_SSH_COMMAND": ssh}
+        self.git(folder, "clone", "--quiet", "--bare", "--single-branch", str(repository), "source")
+        line = self.output(self.source, "rev-list", "--first-parent", f"--max-count={commits + 1}", "HEAD").decode().split()
+        if len(line) <= commits:
+            raise SystemExit(f"{repository} has {len(line)} first-parent commits, and this run needs {commits + 1}")
+        self.base = self.tip = line.pop()
+        self._left = line
+
+    def take(self, count: int) -> list[str]:
+        taken = [self._left.pop() for _ in range(count)]
+        self.tip = taken[-1]
+        return taken
+
+    def git(self, folder: Path, *arguments: str) -> None:
+        run(["git", "-c", "gc.auto=0", *arguments], self._environment, subprocess.DEVNULL, folder, TIMEOUT_S)
+
+    def output(self, folder: Path, *arguments: str, given: bytes = b"") -> bytes:
+        return subprocess.check_output(["git", *arguments], cwd=folder, env=self._environment, input=given)
+
+    def new_folder(self) -> Path:
+        return Path(tempfile.mkdtemp(dir=self.folder))
+
+    def borrower(self) -> Path:
+        """A repository without refs that sees the objects of the source."""
+        made = self.new_folder()
+        self.git(made, "init", "--quiet", "--bare", "--template=")
+        (made / "objects/info/alternates").write_text(f"{self.source}/objects\n")
+        return made
+
+    def recommit(self, client: Path, parent: str, originals: Sequence[str]) -> list[str]:
+        """The same changes as commits that no other client has."""
+        made = [parent]
+        for original in originals:
+            message = os.urandom(8).hex()
+            made += self.output(client, "commit-tree", "-p", made[-1], "-m", message, f"{original}^{{tree}}").decode().split()
+        return made[1:]
+
+    def text_files(self) -> dict[bytes, bytes]:
+        """Some files of the tip, by path."""
+        rows = [row.split(None, 4) for row in self.output(self.source, "ls-tree", "-rlz", self.tip).split(b"\0") if row]
+        rows = [row for row in rows if row[0] == b"100644" and int(row[3]) < FILE_BYTES_MAX and row[4].isascii()]
+        chosen = Random(0).sample(rows, min(len(rows), FILES_MAX))
+        files = {path: self.output(self.source, "cat-file", "blob", oid.decode()) for _, _, oid, _, path in chosen}
+        return {path: content for path, content in files.items() if b"\0" not in content}
+
+
+def edits(files: dict[bytes, bytes], parent: str, seed: str, commits: int) -> bytes:
+    """For ``git fast-import``: commits on the branch ``work``, each of which adds a line to 1 to 10 files."""
+    random, files, stream = Random(seed), dict(files), []
+    for number in range(commits):
+        stream.append(b"commit refs/heads/work\ncommitter bench <bench@example.org> 1700000000 +0000\ndata 5\nWork\n")
+        stream += [] if number else [f"from {parent}\n".encode()]
+        for path in random.sample(sorted(files), min(random.randint(1, 10), len(files))):
+            files[path] += f"# {random.randbytes(16).hex()}\n".encode()
+            stream.append(b"M 644 inline %b\ndata %d\n%b\n" % (path, len(files[path]), files[path]))
+    return b"".join(stream)

@@ -1,0 +1,75 @@
+"""Times work, and splits the machine's processor time between clients and servers.
+
+Clients are this process and the programs that it waits for. The rest is the server's, including the broker and the kernel's
+writes, less what the machine uses while idle. So nothing else may run.
+"""
+
+import os
+import resource
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+import psutil
+
+IDLE_S = 4.0
+QUIET_S = 0.03
+"""Voters are still busy with a push when its client has the answer."""
+SETTLE_S, SETTLE_S_MAX = 1.2, 300.0
+"""A node syncs a second after a push."""
+SETTLED_CORES = 0.25
+
+
+@dataclass(slots=True)
+class Cell:
+    seconds: list[float] = field(default_factory=list)
+    client_cpu_s: float = 0.0
+    server_cpu_s: float = 0.0
+
+
+class Meter:
+    def __init__(self) -> None:
+        self.cells: dict[str, dict[str, Cell]] = defaultdict(lambda: defaultdict(Cell))
+        """By row and column."""
+        self._idle_cores = min(_cores_used(IDLE_S / 2), _cores_used(IDLE_S / 2))
+
+    def time(self, row: str, column: str, work: Callable[[], object]) -> None:
+        with self._counting(self.cells[row][column]) as cell:
+            began = time.perf_counter()
+            work()
+            cell.seconds.append(time.perf_counter() - began)
+            time.sleep(QUIET_S)
+
+    def settle(self, row: str, column: str) -> None:
+        """Waits for what a server does after its answers. That counts as its processor time, and delays no other server."""
+        with self._counting(self.cells[row][column]):
+            give_up_at = time.monotonic() + SETTLE_S_MAX
+            time.sleep(SETTLE_S - 0.3)
+            while _cores_used(0.3) > self._idle_cores + SETTLED_CORES and time.monotonic() < give_up_at:
+                pass
+
+    @contextmanager
+    def _counting(self, cell: Cell) -> Iterator[Cell]:
+        began, machine_s, clients_s = time.monotonic(), _machine_s(), _clients_s()
+        yield cell
+        clients_s = _clients_s() - clients_s
+        cell.client_cpu_s += clients_s
+        cell.server_cpu_s += _machine_s() - machine_s - clients_s - self._idle_cores * (time.monotonic() - began)
+
+
+def _cores_used(seconds: float) -> float:
+    before = _machine_s()
+    time.sleep(seconds)
+    return (_machine_s() - before) / seconds
+
+
+def _machine_s() -> float:
+    """Up to a constant. The kernel measures idle time exactly, and only samples the other kinds."""
+    times = psutil.cpu_times()
+    return time.monotonic() * (os.cpu_count() or 1) - float(times.idle + times.iowait + times.steal)
+
+
+def _clients_s() -> float:
+    return sum(sum(resource.getrusage(who)[:2]) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN))

@@ -1,0 +1,86 @@
+"""The columns of the table. Each has one private repository, and takes a token as the password."""
+
+import os
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from itertools import cycle
+from pathlib import Path
+from unittest.mock import patch
+
+import urllib3
+
+from bench.backend import PASSWORD, Backend
+from bench.gitea import Gitea
+from bench.lab import Lab, lab, wait
+from bench.stock_git import git
+from node.command.client import request
+from node.command.local import processes
+from node.command.local.home import SSH_ABOVE
+
+
+@dataclass(frozen=True, slots=True)
+class Server:
+    http: Iterator[str]
+    """The repository's URL for the next command."""
+    ssh: Iterator[str]
+    protect: Callable[[], object]
+    """Forbids force pushes to ``main``."""
+    pids: Sequence[int] = ()
+    """Of its nodes."""
+
+
+def of_backend(backend: Backend, *, password: bool) -> Server:
+    """It has no SSH server, so its time in that row is HTTP's."""
+    name = "bench/password" if password else "bench/plain"
+    url = backend.create(name)
+    url = _with_password(url.replace(backend.url, backend.password_url), PASSWORD) if password else url
+    bare = backend.root / f"{name}.git"
+    return Server(cycle([url]), cycle([url]), lambda: git(backend.root, bare, "config", "receive.denyNonFastForwards", "true"))
+
+
+def of_gitea(gitea: Gitea, public_key: str) -> Server:
+    def post(path: str, body: object) -> None:
+        headers = {"Authorization": f"token {gitea.token}"}
+        answer = urllib3.request("POST", f"{gitea.url}/api/v1{path}", json=body, headers=headers, timeout=60)
+        assert answer.status == 201, answer.data
+
+    post("/user/repos", {"name": "real", "private": True})
+    post("/user/keys", {"title": "bench", "key": public_key})
+    return Server(
+        cycle([_with_password(f"{gitea.url}/bench/real.git", gitea.token)]),
+        cycle([f"ssh://git@127.0.0.1:{gitea.ssh_port}/bench/real.git"]),
+        lambda: post("/repos/bench/real/branch_protections", {"rule_name": "main", "enable_push": True}),
+    )
+
+
+@contextmanager
+def cluster(broker: str, public_key: str, checkout: Path | None = None) -> Iterator[Callable[[int], Server]]:
+    """Three nodes, with the code of ``checkout`` if it is given. Yields the column for a number of nodes in use."""
+    with patch.dict(os.environ, {"PYTHONPATH": str(checkout)} if checkout else {}), lab(broker, access="tokens") as made:
+        os.environ.pop("PYTHONPATH", None)
+        url, record = made.node(1).url, {"kind": "user", "keys": {"desk": {"key": public_key}}}
+        assert request(url, "PATCH", "/access", body={"bench": record}).ok
+        token = request(url, "POST", "/tokens", body={"for": "bench", "name": "bench", "may": "all"}).body["token"]
+        wait(lambda: all(made.local(number, "/health").get("ssh") == "open" for number in (1, 2, 3)), 60, "SSH is open")
+        yield lambda count: _of_cluster(made, token, count)
+
+
+def _of_cluster(made: Lab, token: str, count: int) -> Server:
+    name, nodes, headers = f"bench/through-{count}", made.nodes[:count], {"Authorization": f"Bearer {token}"}
+
+    def call(method: str, path: str, body: dict[str, object]) -> None:
+        answer = request(nodes[0].url, method, path, body=body, headers=headers, unknown=True)
+        assert answer.ok, answer
+
+    call("POST", "/repos", {"repo_id": name})
+    return Server(
+        cycle([_with_password(f"{node.url}/{name}.git", token) for node in nodes]),
+        cycle([f"ssh://git@127.0.0.1:{node.port + SSH_ABOVE}/{name}.git" for node in nodes]),
+        lambda: call("PATCH", "/access", {name: {"protect": {"refs/heads/main": {"force": []}}}}),
+        [process.pid for node in made.nodes if (process := processes.running(node))],
+    )
+
+
+def _with_password(url: str, password: str) -> str:
+    return url.replace("://", f"://bench:{password}@")
