@@ -37,6 +37,13 @@ def test_a_pack_stays_if_it_is_twice_as_large_as_all_smaller_ones() -> None:
     assert sizes(*[2000] * 128, 512_000, 100 * MIB)[-1] == 2000
 
 
+def test_a_history_of_many_objects_stays_when_a_few_bulky_pushes_are_joined() -> None:
+    pushes = [replace(pack, index_size_bytes=1072 + 28 * 10) for pack in packs(*[60_000] * 128)]
+    (history,) = packs(12 * MIB, first=128)
+    assert len(chosen([*pushes, replace(history, index_size_bytes=1072 + 28 * 5120)], USUAL, quiet=False)) == 128
+    assert len(chosen([*pushes, replace(history, index_size_bytes=1072 + 28 * 5119)], USUAL, quiet=False)) == 129
+
+
 def test_a_join_is_bounded_in_number_and_size() -> None:
     assert len(sizes(*[2000] * 5000)) == REPLACED_MAX
     assert sizes(*[900 * MIB] * 30, quiet=True) == [900 * MIB] * 2
