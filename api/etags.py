@@ -13,6 +13,10 @@ def etag_of(body: bytes | memoryview) -> str:
 
 
 def is_kept(request: Request, etag: str) -> bool:
-    """Whether ``If-None-Match`` names it, by the weak comparison of RFC 9110 (13.1.2)."""
-    named = {tag.strip().removeprefix("W/") for line in request.headers.getlist("if-none-match") for tag in line.split(",")}
+    return names_etag(",".join(request.headers.getlist("if-none-match")), etag)
+
+
+def names_etag(if_none_match: str, etag: str) -> bool:
+    """By the weak comparison of RFC 9110 (13.1.2)."""
+    named = {tag.strip().removeprefix("W/") for tag in if_none_match.split(",")}
     return "*" in named or etag.removeprefix("W/") in named

@@ -357,9 +357,7 @@ class Config(BaseSettings):
         "memory of the machine or container.",
     )
     git_cpu_s_max: int = Field(default=600, ge=1, description="CPU time that one git process may use.")
-    plain_packs: bool = Field(
-        default=True, description="Whether a small pack of text is accepted without a git process (docs/git.md)."
-    )
+    plain_packs: bool = Field(default=True, description="Has no effect: git validates every pack.")
     inflated_bytes_max: int = Field(
         default=4 * 1024**3,
         ge=1024**2,
@@ -393,6 +391,14 @@ class Config(BaseSettings):
         default=50_000,
         ge=0,
         description="Object count at which a repository gets a reachability bitmap, which speeds up clones. 0: no new bitmaps.",
+    )
+    bundle_bytes_min: int = Field(
+        default=10 * 1024**2, ge=0, description="Size at which a repository offers a bundle for clones (docs/caching.md)."
+    )
+    bundles_bytes_max: int = Field(default=8 * 1024**3, ge=0, description="Disk space for all bundles of this node. 0: none.")
+    bundle_url: str | None = Field(
+        default=None,
+        description="URL of a cache or CDN that serves the bundles of public repositories. Unset: the URL of the clone.",
     )
     trash_days: int = Field(
         default=0,
@@ -482,7 +488,7 @@ class Config(BaseSettings):
         paths = {name: folder / path for name in PATHS if (path := getattr(config, name)) is not None}
         return Config(**{**config.model_dump(), **paths})
 
-    @field_validator("public_url", "lfs_endpoint")
+    @field_validator("public_url", "lfs_endpoint", "bundle_url")
     @classmethod
     def _public(cls, value: str | None) -> str | None:
         return value and _http_url(value)

@@ -56,10 +56,10 @@ def upload_pack_v0(register: Register, before: bytes = b"") -> Iterator[bytes]:
     return _pieces(first, register, visible(register.refs), _peeled_below, before, offered)
 
 
-def upload_pack_v2() -> bytes:
+def upload_pack_v2(*, bundles: bool = False) -> bytes:
     """The capabilities of protocol v2; refs are asked for by ``ls-refs``."""
     lines = b"".join(pkt(line + b"\n") for line in (b"version 2", AGENT, *UPLOAD_PACK_V2))
-    return lines + FLUSH_PKT
+    return lines + (pkt(b"bundle-uri\n") if bundles else b"") + FLUSH_PKT
 
 
 def receive_pack(register: Register, before: bytes = b"") -> Iterator[bytes]:

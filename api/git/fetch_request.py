@@ -7,7 +7,7 @@ Reference: gitprotocol-v2(5), gitprotocol-http(5).
 
 import re
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 from itertools import chain
@@ -43,6 +43,11 @@ class Nothing:
 
 
 @dataclass(frozen=True, slots=True)
+class BundleUri:
+    """The v2 command for the addresses of bundles."""
+
+
+@dataclass(frozen=True, slots=True)
 class LsRefs:
     """The v2 command for a ref advertisement."""
 
@@ -52,7 +57,7 @@ class LsRefs:
     prefixes: tuple[str, ...] = ()
     """Only refs that begin with one of these; empty means all. Invariant: sorted, and none begins with another one."""
 
-    def wanted(self, names: list[RefName]) -> list[RefName]:
+    def wanted(self, names: Sequence[RefName]) -> Sequence[RefName]:
         """Those of these sorted names that were asked for. By bisection: there may be 65,000 prefixes."""
         found: list[RefName] = []
         for prefix in self.prefixes:
@@ -74,7 +79,7 @@ class Objects:
     """Whether the client asked for no progress."""
 
 
-FetchRequest = Nothing | LsRefs | Objects
+FetchRequest = Nothing | BundleUri | LsRefs | Objects
 
 
 def read_request(body: bytes, version: int) -> FetchRequest:
@@ -113,7 +118,7 @@ def _v0(first: bytes | Special, lines: Iterator[bytes | Special]) -> Objects:
     return Objects(asked.digest(), pkt(b"NAK\n") if plain else None, b"no-progress" in capabilities)
 
 
-def _v2(first: bytes | Special, lines: Iterator[bytes | Special]) -> LsRefs | Objects:
+def _v2(first: bytes | Special, lines: Iterator[bytes | Special]) -> BundleUri | LsRefs | Objects:
     command, end = _v2_head(chain((first,), lines))
     arguments: list[bytes] = []
     if end is Special.DELIM:
@@ -125,6 +130,10 @@ def _v2(first: bytes | Special, lines: Iterator[bytes | Special]) -> LsRefs | Ob
             arguments.append(line)
     if end is not Special.FLUSH or next(lines, None) is not None:
         raise BadFetchRequest("a command ends with one flush packet")
+    if command == b"bundle-uri":
+        if arguments:
+            raise BadFetchRequest(f"unexpected line: {arguments[0][:100]!r}")
+        return BundleUri()
     return _ls_refs(arguments) if command == b"ls-refs" else _fetch(arguments)
 
 
@@ -158,7 +167,7 @@ def _v2_head(lines: Iterator[bytes | Special]) -> tuple[bytes, Special | None]:
             break
         key, _, value = line.partition(b"=")
         if key == b"command":
-            if command or value not in (b"ls-refs", b"fetch"):
+            if command or value not in (b"ls-refs", b"fetch", b"bundle-uri"):
                 raise BadFetchRequest(f"invalid command {value[:100]!r}")
             command = value
         elif key not in _V2_CAPABILITIES:

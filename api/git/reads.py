@@ -26,11 +26,12 @@ async def read(service: Service, exchange: GitExchange, name: RepositoryName, fr
     return register
 
 
-async def look(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> None:
+async def look(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
     """For the capabilities of v2, which show nothing of a repository but that it exists: refs are asked for by a request
     of their own, and that one asks the others. It is still refused here what would be refused there: git prints it best."""
     register = await service.look(name, fresh.consistency, client=exchange.client)
     exchange.position, exchange.consistency = register.position, Consistency.LOCAL
+    return register
 
 
 async def to_push(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:

@@ -4,6 +4,7 @@
     GET  info/refs?service=git-receive-pack    advertise.py      answered in process
     POST git-upload-pack                       upload_pack.py    ls-refs in process, objects from git
     POST git-receive-pack                      receive_pack.py   the quorum decides
+    GET  bundles/…                             bundles.py        files for caches
 
 This file knows paths and headers. It never touches disk or git: ``ports.Service`` does.
 Everything else under ``.git/`` is the dumb protocol, which is not served: it would show files of a repository that lags.
@@ -17,7 +18,7 @@ from urllib.parse import parse_qs
 from starlette.types import Receive, Scope, Send
 
 from api.authorization import GIT, admitted, client_of, note, secret_of
-from api.git import advertise, reads
+from api.git import advertise, bundles, reads
 from api.git.body import ClientGone
 from api.git.budget import Budget
 from api.git.exchange import ClientStalled, GitExchange
@@ -35,6 +36,7 @@ from node.config import Config
 from node.ports.errors import (
     ReadRefused,
 )
+from node.ports.routing import Elsewhere, require_first
 from node.ports.service import Service
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
@@ -97,8 +99,25 @@ class SmartHttp:
             _check_media_type(exchange, what)
             name, by = await self._admit(exchange, scope, name, what)
             await self._serve(exchange, scope, name, what, by)
+        elif bundle := bundles.PATH.fullmatch(what):
+            _check_method(exchange, "GET", "HEAD")
+            await self._serve_bundles(exchange, scope, name, bundle[1])
         else:
             raise git_problem("dumb-http")
+
+    async def _serve_bundles(self, exchange: GitExchange, scope: Scope, name: RepositoryName, sha256: str | None) -> None:
+        try:
+            name, _ = await self._admit(exchange, scope, name, "git-upload-pack", shows=bool(sha256))
+        except Elsewhere as elsewhere:
+            require_first(elsewhere.repository)
+            raise
+        require_first(name.key)
+        register = await reads.read(self._service, exchange, name, reads.freshness(exchange))
+        if sha256:
+            exchange.log_entry.route = "clone"
+            await exchange.until_gone(bundles.send_bundle(exchange, self._service, name, register, sha256))
+        else:
+            await bundles.send_list(exchange, self._service, name, register)
 
     async def _admit(
         self, exchange: GitExchange, scope: Scope, name: RepositoryName, service: str, *, shows: bool = True
@@ -125,8 +144,9 @@ class SmartHttp:
             self._service.check_push(name)
             pieces = advertise.receive_pack(await reads.to_push(self._service, exchange, name, fresh), head)
         elif _protocol_version(exchange) == 2:
-            await reads.look(self._service, exchange, name, fresh)
-            pieces = iter((head + advertise.upload_pack_v2(),))
+            register = await reads.look(self._service, exchange, name, fresh)
+            offered = bundles.offered(self._service, self._config, name, register)
+            pieces = iter((head + advertise.upload_pack_v2(bundles=offered),))
         else:
             pieces = advertise.upload_pack_v0(await reads.read(self._service, exchange, name, fresh), head)
         await send_pieces(exchange, f"application/x-{service}-advertisement".encode(), pieces)
@@ -141,7 +161,7 @@ class SmartHttp:
                 await self._service.access.require(await self._credential(scope), GIT[what], name)
                 return await reads.read(self._service, exchange, name, fresh)
 
-            await upload_pack(exchange, self._service, self._config, self.budget, version, read)
+            await upload_pack(exchange, self._service, self._config, self.budget, version, read, bundles.advertisement(name))
             return
         await reads.find(self._service, exchange, name)
         await receive_pack(exchange, self._service, self._config, self.budget, name, by)

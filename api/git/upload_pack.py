@@ -12,7 +12,8 @@ from api.git.advertise import ls_refs
 from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
 from api.git.fetch_answer import RESULT, FetchAnswer
-from api.git.fetch_request import FetchRequest, LsRefs, Nothing, Objects, read_request
+from api.git.fetch_request import BundleUri, FetchRequest, LsRefs, Nothing, Objects, read_request
+from api.git.pkt import FLUSH_PKT
 from api.request_log import RequestLogEntry, Told
 from node.config import Config
 from node.ports.errors import FetchBroke, FetchRefused, NodeError, RepositoryAbsent, TooSlow
@@ -31,26 +32,36 @@ async def upload_pack(
     budget: Budget,
     version: int,
     read: Callable[[], Awaitable[Register]],
+    bundles: bytes,
 ) -> None:
     """Answer ``POST …/git-upload-pack``; ``read`` brings the repository, at the consistency asked for."""
     with Share(budget, config.fetch_request_bytes_max) as share:
         body = await exchange.body.whole(config.fetch_request_bytes_max, "the fetch request", share)
-        answering = answer_fetch(exchange, service, share, version, body, read)
+        answering = answer_fetch(exchange, service, share, version, body, read, bundles)
         del body  # a crowd keeps one copy
         await answering
 
 
 async def answer_fetch(
-    exchange: GitExchange, service: Service, share: Share, version: int, body: bytes, read: Callable[[], Awaitable[Register]]
+    exchange: GitExchange,
+    service: Service,
+    share: Share,
+    version: int,
+    body: bytes,
+    read: Callable[[], Awaitable[Register]],
+    bundles: bytes = FLUSH_PKT,
 ) -> None:
-    """``share`` has paid for ``body``."""
+    """``share`` has paid for ``body``. ``bundles`` is the answer to ``bundle-uri``."""
     asked = await look_at(body, version)
     if not isinstance(asked, Objects):
         exchange.log_entry.route = "refs"
     register = await read()
     if isinstance(asked, Nothing):
         await exchange.answer(HTTPStatus.OK, RESULT, b"")
+    elif isinstance(asked, BundleUri):
+        await exchange.answer(HTTPStatus.OK, RESULT, bundles)
     elif isinstance(asked, LsRefs):
+        service.expect_fetch(register)
         await send_pieces(exchange, RESULT, ls_refs(register, asked))
     else:
         body = share.one_copy((register.repository, version, asked.same), body)

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from api.git import problems as git
 from api.problems import Problem, ProblemType, problem
+from api.ranges import BAD_RANGE
 from node.ports.errors import BucketUnavailable, DiskFull, FileRefused, FileTooLarge, QuotaExceeded, StorageError
 from node.protocol.names import BadIdentifier
 
@@ -18,7 +19,7 @@ LFS_KINDS = {
         ProblemType("file-absent", 404, "Large file does not exist", "the repository does not have this large file"),
         ProblemType("lock-absent", 404, "Lock does not exist", "there is no such lock: see git lfs locks"),
         ProblemType("length-required", 411, "Length required", "send the file with its Content-Length, and not encoded"),
-        ProblemType("bad-range", 416, "Range not satisfiable", "the range begins after the end of the file"),
+        BAD_RANGE,
         ProblemType("retry-later", 429, "Retry later", "this node cannot answer now; try again", 2),
         ProblemType("no-room", 507, "No room", "this node has no room for the file; tell an admin"),
     )

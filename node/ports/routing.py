@@ -29,6 +29,10 @@ class Routing(Protocol):
 
     def unpin(self, repository: RepoId) -> None: ...
 
+    def defers(self, repository: RepoId) -> bool:
+        """Whether another node should serve what only one node of a region keeps for the repository."""
+        ...
+
     def voters(self, repository: RepoId, *, write: bool) -> AsyncGenerator[NodeId, None]:
         """The nodes to try, best first: voters, and for a read also read replicas. Taking the next one means that the last one
         failed. Raises ``ReadUnavailable``."""
@@ -100,3 +104,10 @@ async def require_local(repository: RepoId, *, read: bool = False) -> None:
     if not await request.routing.pin(repository, read=read):
         raise Elsewhere(repository, read=read)
     request.pinned.add((repository, read))
+
+
+def require_first(repository: RepoId) -> None:
+    """As ``require_local``, but the request goes to the first voter, unless a read replica is nearer."""
+    request = current()
+    if request is not None and request.via is None and request.failure is None and request.routing.defers(repository):
+        raise Elsewhere(repository)

@@ -10,6 +10,7 @@ from node.access.log import RecordChange
 from node.access.rules import CLUSTER, Credential, Decision, Right, Target, Who
 from node.access.snapshot import Snapshot
 from node.access.tokens import Token
+from node.ports.bundles import Bundles
 from node.ports.contents import Contents
 from node.ports.hooks import Hooks
 from node.ports.journal import TransactionRecord
@@ -312,6 +313,9 @@ class Service(Protocol):
     def contents(self) -> Contents: ...
 
     @property
+    def bundles(self) -> Bundles: ...
+
+    @property
     def overview(self) -> Overview: ...
 
     @property
@@ -436,6 +440,10 @@ class Service(Protocol):
             RepositoryAbsent, Busy.
             ReadUnavailable: at once, if a read of this consistency would certainly be refused.
         """
+        ...
+
+    def expect_fetch(self, register: Register) -> None:
+        """A client has been shown these refs. Their files are written while it works out what to ask for."""
         ...
 
     def upload_pack(self, register: Register, wanted: Wanted, *, client: str = "") -> AsyncIterator[bytes | Stored | Waiting]:

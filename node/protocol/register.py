@@ -76,6 +76,10 @@ class Register:
         )
 
     @property
+    def pack_bytes(self) -> int:
+        return sum(each.pack.size_bytes for each in self.packs.values())
+
+    @property
     def marked_packs(self) -> tuple[str, ...]:
         """K3: the names of the packs that wait for the sweep, in order."""
         return tuple(sorted(name for name, each in self.packs.items() if each.version < self.marked)) if self.marked else ()

@@ -26,6 +26,7 @@ from node.replica.relay import Relays
 from node.service.access import Access
 from node.service.access_edits import AccessEdits
 from node.service.access_log import AccessLogReader
+from node.service.bundles import BundleCache
 from node.service.contents import RepositoryContents
 from node.service.directory import Directory
 from node.service.disk import Disk
@@ -79,6 +80,7 @@ class ClientService:
         self._read_repair = read_repair
         self._fetches = Fetches(config.fetches_max, context.clock, store, config.free_bytes_min)
         self.contents = RepositoryContents(context, registry, read_repair, self._fetches)
+        self.bundles = BundleCache(context, registry, self.contents)
         self.state = status.state
         self.overview = overview
         self.upgrade = upgrade
@@ -125,6 +127,7 @@ class ClientService:
     async def close(self) -> None:
         """When the front end has ended: nobody holds a fetch any more."""
         await self._fetches.close()
+        await self.bundles.close()
 
     async def replicas(self, name: RepositoryName) -> Sequence[ReplicaView]:
         """Every voter's copy, compared with the highest committed version that anybody names."""
@@ -180,6 +183,10 @@ class ClientService:
     async def _deleted_at(self, repository: RepoId) -> int:
         """The version of its last deletion: what came before is another repository's."""
         return (await self._registry.get(repository)).register.deleted_at_version
+
+    def expect_fetch(self, register: Register) -> None:
+        if (replica := self._registry.peek(register.repository)) is not None:
+            replica.place_soon()
 
     def upload_pack(self, register: Register, wanted: Wanted, *, client: str = "") -> AsyncIterator[bytes | Stored | Waiting]:
         repository = register.repository

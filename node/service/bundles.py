@@ -1,0 +1,239 @@
+"""``ports.Bundles``: a repository's default branch and tags as one file, named by its checksum.
+
+Bundles are a cache in nameless files, so a restart drops them and nothing needs cleaning up. A node builds one at a time.
+A bundle is withdrawn when the branch is rewound, one of its tags changes, a sweep begins, or the repository is deleted.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import aclosing, suppress
+from hashlib import sha256
+from heapq import nlargest
+
+import structlog
+
+from node.common.bounded_dict import BoundedDict
+from node.common.tasks import Tasks
+from node.ports.contents import Contents
+from node.ports.errors import DiskFull, DiskRefused, NodeError
+from node.ports.objects import Spool, Stored
+from node.protocol.ids import Oid, RefName, RepoId
+from node.protocol.register import Register
+from node.replica.context import Context
+from node.replica.registry import Registry
+
+DEMAND_S = 3600.0
+"""The second clone within this time starts a bundle, and a bundle that no clone has asked for in this time is dropped."""
+WAIT_S = 20.0
+"""How long a clone waits for a bundle that is being built."""
+GROWTH = 1.05
+"""A bundle is replaced when its repository's packs have grown by this factor."""
+AGAIN_S = 600.0
+"""After a failure."""
+CHECK_S = 60.0
+"""How soon a withdrawn bundle leaves the disk if no client asks for it."""
+TAGS_MAX = 1000
+"""A client writes a file for each ref of a bundle."""
+BUNDLES_MAX, REMEMBERED_MAX = 64, 4096
+WRITE_BYTES, READ_BYTES = 1024**2, 256 * 1024
+
+log = structlog.get_logger()
+
+
+class SpooledBundle:
+    """``ports.Bundle``. Its file is closed when it has been dropped and its last reader has left."""
+
+    def __init__(self, register: Register, refs: Mapping[RefName, Oid], spool: Spool) -> None:
+        self.repository, self.head, self.refs = register.repository, register.head, refs
+        self.pack_bytes = register.pack_bytes
+        self.era = _era(register)
+        self.checked_at = register.position
+        """Where the repository stood when its refs last reached the whole bundle."""
+        self.checking = asyncio.Lock()
+        self.size_bytes = 0
+        self.asked_at = 0.0
+        self._spool = spool
+        self._hash = sha256()
+        self._readers = 0
+        self._dropped = False
+
+    @property
+    def sha256(self) -> str:
+        return self._hash.hexdigest()
+
+    async def append(self, content: bytes) -> None:
+        await self._spool.append(content)
+        await asyncio.to_thread(self._hash.update, content)
+        self.size_bytes += len(content)
+
+    async def read(self, first: int, end: int) -> AsyncGenerator[bytes | Stored, None]:
+        if self._dropped:
+            raise DiskRefused("this bundle has just been withdrawn")
+        self._readers += 1
+        try:
+            for at in range(first, end, READ_BYTES):
+                yield await self._spool.read(at, min(READ_BYTES, end - at))
+        finally:
+            self._readers -= 1
+            self._close_if_unused()
+
+    def drop(self) -> None:
+        self._dropped = True
+        self._close_if_unused()
+
+    def _close_if_unused(self) -> None:
+        if self._dropped and not self._readers:
+            self._spool.close()
+
+
+class BundleCache:
+    """One node's bundles; ended by ``close``."""
+
+    def __init__(self, context: Context, registry: Registry, contents: Contents) -> None:
+        self._context = context
+        self._clock = context.clock
+        self._registry = registry
+        self._contents = contents
+        self._tasks = Tasks()
+        self._bundles: list[SpooledBundle] = []
+        """The oldest first. A replaced one stays until it expires, for clients and caches that have its address."""
+        self._building: tuple[RepoId, asyncio.Task[None]] | None = None
+        self._expiring: asyncio.Task[None] | None = None
+        self._cloned_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
+        self._again_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
+
+    async def for_clone(self, repository: RepoId) -> SpooledBundle | None:
+        now = self._clock.now()
+        often = now - self._cloned_at.get(repository, now - DEMAND_S) < DEMAND_S
+        self._cloned_at[repository] = now
+        bundle, register = await self._newest(repository), await self._register(repository)
+        due = bundle is None or (register.pack_bytes > GROWTH * bundle.pack_bytes and _refs_of(register) != bundle.refs)
+        if due and often and self._building is None and now >= self._again_at.get(repository, now):
+            self._building = repository, self._tasks.spawn(self._build(register))
+        if bundle is None and self._building is not None and self._building[0] == repository:
+            await asyncio.wait([self._building[1]], timeout=WAIT_S)
+            bundle = await self._newest(repository)
+        if bundle is not None:
+            bundle.asked_at = now
+        return bundle
+
+    async def find(self, repository: RepoId, sha256: str) -> SpooledBundle | None:
+        for bundle in self._of(repository):
+            if bundle.sha256 == sha256 and await self._holds(bundle):
+                return bundle
+        return None
+
+    async def close(self) -> None:
+        await self._tasks.end()
+        for bundle in list(self._bundles):
+            self._drop(bundle)
+
+    def _of(self, repository: RepoId) -> list[SpooledBundle]:
+        return [bundle for bundle in reversed(self._bundles) if bundle.repository == repository]
+
+    async def _newest(self, repository: RepoId) -> SpooledBundle | None:
+        for bundle in self._of(repository):
+            if await self._holds(bundle):
+                return bundle
+        return None
+
+    async def _register(self, repository: RepoId) -> Register:
+        return (await self._registry.get(repository)).applied_register
+
+    async def _holds(self, bundle: SpooledBundle) -> bool:
+        """Drops the bundle if it has been withdrawn."""
+        async with bundle.checking:
+            register = await self._register(bundle.repository)
+            if bundle in self._bundles and register.position != bundle.checked_at:
+                if _era(register) == bundle.era and await self._reaches(register, bundle):
+                    bundle.checked_at = register.position
+                else:
+                    log.info("bundle withdrawn", repository=bundle.repository, sha256=bundle.sha256)
+                    self._drop(bundle)
+            return bundle in self._bundles
+
+    async def _reaches(self, register: Register, bundle: SpooledBundle) -> bool:
+        moved = {name: ref for name, oid in bundle.refs.items() if not (ref := register.refs.get(name)) or ref.oid != oid}
+        if not moved:
+            return True
+        if (tip := moved.pop(bundle.head, None)) is None or moved:
+            return False
+        await self._contents.folder(register)
+        return await self._context.store.reader.contains(register.name, register.name, tip.oid, bundle.refs[bundle.head])
+
+    async def _build(self, register: Register) -> None:
+        began_at = self._clock.now()
+        bundle = SpooledBundle(register, _refs_of(register), self._context.store.spool())
+        try:
+            if bundle.refs:
+                await self._write(register, bundle)
+                bundle.asked_at = self._clock.now()
+                self._bundles.append(bundle)
+                if self._expiring is None or self._expiring.done():
+                    self._expiring = self._tasks.spawn(self._expire())
+                took_ms = round((self._clock.now() - began_at) * 1000)
+                log.info("bundle made", repository=register.repository, bytes=bundle.size_bytes, ms=took_ms)
+        except NodeError as error:
+            self._again_at[register.repository] = self._clock.now() + AGAIN_S
+            log.warning("bundle not made", repository=register.repository, reason=str(error))
+        finally:
+            self._building = None
+            if bundle not in self._bundles:
+                bundle.drop()
+
+    async def _write(self, register: Register, bundle: SpooledBundle) -> None:
+        """The format is that of gitformat-bundle(5)."""
+        await self._contents.folder(register)
+        lines = ["# v2 git bundle", *(f"{oid} {name}" for name, oid in bundle.refs.items()), "", ""]
+        held = bytearray("\n".join(lines).encode())
+        pack = self._context.store.reader.pack_between(register.name, register.name, list(bundle.refs.values()), ())
+        async with aclosing(pack):
+            async for piece in pack:
+                held += piece
+                if len(held) >= WRITE_BYTES:
+                    await self._append(bundle, held)
+        await self._append(bundle, held)
+
+    async def _append(self, bundle: SpooledBundle, held: bytearray) -> None:
+        """Makes room by dropping the bundles that were asked for least recently."""
+        config, size_bytes = self._context.config, bundle.size_bytes + len(held)
+        if size_bytes > config.bundles_bytes_max or self._disk_is_short():
+            raise DiskFull("it exceeds bundles_bytes_max, or the disk is short of space")
+        while (
+            len(self._bundles) >= BUNDLES_MAX
+            or size_bytes + sum(each.size_bytes for each in self._bundles) > config.bundles_bytes_max
+        ):
+            self._drop(min(self._bundles, key=lambda each: each.asked_at))
+        await bundle.append(bytes(held))
+        held.clear()
+
+    def _disk_is_short(self) -> bool:
+        """Bundles give way before pushes are refused."""
+        config = self._context.config
+        return self._context.store.free_bytes() < config.free_bytes_min + config.pack_bytes_max
+
+    async def _expire(self) -> None:
+        while self._bundles:
+            await asyncio.sleep(CHECK_S)
+            for bundle in list(self._bundles):
+                if self._clock.now() - bundle.asked_at > DEMAND_S or self._disk_is_short():
+                    self._drop(bundle)
+                else:
+                    with suppress(NodeError):
+                        await self._holds(bundle)
+
+    def _drop(self, bundle: SpooledBundle) -> None:
+        if bundle in self._bundles:
+            self._bundles.remove(bundle)
+            bundle.drop()
+
+
+def _era(register: Register) -> tuple[bool, int, int]:
+    """Changes with a deletion or a sweep."""
+    return register.exists, register.deleted_at_version, register.marked
+
+
+def _refs_of(register: Register) -> dict[RefName, Oid]:
+    """Other branches are left out: they are deleted and rewound too often."""
+    tags = nlargest(TAGS_MAX, (name for name in register.refs if name.startswith("refs/tags/")))
+    return {name: ref.oid for name in (register.head, *sorted(tags)) if (ref := register.refs.get(name))}
