@@ -17,7 +17,7 @@ ROWS = {
     "may this client?": "node.access",
     "git judges": """
         node.storage.git.quarantine node.storage.git.index_pack node.storage.git.ref_targets node.storage.git.process
-        node.storage.git.pack_validator node.storage.git.plain node.storage.git.small_pack subprocess""",
+        node.storage.git.pack_validator node.storage.git.small_pack subprocess""",
     "protocol core, names": "node.protocol enum dataclasses typing",
     "envelopes, keys, broker": "broker node.crypto.keys pika nacl base64 json secrets logging",
     "journal": "node.storage.journal",

@@ -361,5 +361,4 @@ def _limits(config: Config) -> GitLimits:
         free_bytes_min=config.free_bytes_min,
         pushes_max=config.pushes_max,
         fetches_max=config.fetches_max,
-        plain=config.plain_packs,
     )

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
-from typing import IO, NamedTuple, Protocol
+from typing import IO, Protocol
 
 from node.ports.large_files import FileStore
 from node.ports.object_checker import IntegrityChecker
@@ -23,20 +23,12 @@ EMPTY_PACK = bytes.fromhex("5041434b0000000200000000029d08823bd8a8eab510ad6ac75c
 """What git sends with a push of objects that are here already; it stands for the pack of a push that only deletes, too."""
 
 
-async def _placed() -> None:
-    """Nothing waits."""
+Place = Callable[[], Awaitable[None]]
+"""F2: awaited before git reads the repository's objects for a push."""
 
 
-class PushBase(NamedTuple):
-    """What a push stands on."""
-
-    recent: Sequence[Digest] = ()
-    """The sha256 of the packs of its last changes, the newest first. None is from before a deletion or a mark."""
-    place: Callable[[], Awaitable[None]] = _placed
-    """F2: awaited before the repository's objects are read from its files."""
-
-
-EMPTY_BASE = PushBase()
+async def placed() -> None:
+    """The ``Place`` of a repository whose objects are all on disk."""
 
 
 class Quarantine(Protocol):
@@ -140,7 +132,7 @@ class ObjectStore(Protocol):
         shallow: Sequence[Oid] = (),
         *,
         urgent: bool = False,
-        push_base: PushBase = EMPTY_BASE,
+        place: Place = placed,
     ) -> Quarantine:
         """Have git index and check the pack of a push. ``head`` is all of a small pack; ``rest`` is what follows it of a large
         one, and streams in with bounded memory. An exception of ``rest`` is passed on. ``urgent``: what is left of the disk may

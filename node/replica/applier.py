@@ -26,8 +26,8 @@ from node.common.tasks import Tasks
 from node.ports.errors import DiskFailed, DiskFull, NodeError, OutOfResources, PermissionDenied, StorageError
 from node.ports.journal import Loaded
 from node.protocol.acceptor import AcceptorRecord, WriteVerdict
-from node.protocol.change import ADMINISTRATIVE, LFS, REPLACING, Change, ChangeKind
-from node.protocol.ids import Digest, RepoId
+from node.protocol.change import ADMINISTRATIVE, REPLACING, Change, ChangeKind
+from node.protocol.ids import RepoId
 from node.protocol.register import Register
 from node.protocol.set_aside import Cause, SetAside
 from node.protocol.table import SMALL_MAX
@@ -39,8 +39,6 @@ log = structlog.get_logger()
 
 RUN_MAX = 128
 """The most changes that are placed together."""
-
-RECENT_MAX = 128
 
 SYNC_DELAY_S, SYNC_PAUSE_S_MAX = 1.0, 60.0
 """Changes are placed and synced after this delay. It doubles while syncs fail."""
@@ -86,8 +84,6 @@ class Applier:
         """Whether part of the loaded value may not be on stable storage. A replica that is set aside is repaired instead."""
         self.deleted_at_version = 0
         """Version of the last known deletion: packs of changes up to it are gone everywhere, and not needed."""
-        self.recent: deque[Digest] = deque(maxlen=RECENT_MAX)
-        """Packs of the last changes, the newest first; none from before a deletion or a mark."""
         self._context = context
         self._repository = replica.repository
         self._packs = packs
@@ -142,10 +138,6 @@ class Applier:
         """``change`` is committed and leads to ``after``. Called in order. It waits for company, unless it is history from
         another node, a deletion, or has a large pack or many refs: these take much room."""
         self._waiting.append((change, after))
-        if change.kind is ChangeKind.UPDATE:
-            self.recent.extendleft([pack.sha256 for pack in change.packs])
-        elif change.kind not in REPLACING | LFS | ADMINISTRATIVE:
-            self.recent.clear()
         version = after.position.version
         accepted_here = self._unwritten and self._unwritten[-1][0] == version
         small = change.kind is not ChangeKind.DELETE and len(self._context.store.inline(change.packs)) == len(change.packs)
@@ -158,7 +150,6 @@ class Applier:
     def skip_to(self, after: Register) -> None:
         """``after`` is in the journal. All up to it becomes a gap: the changes that wait may name packs that are gone."""
         self._gap, self._loaded = True, after
-        self.recent.clear()
         self._show()
         self._want(0)
 
@@ -193,6 +184,10 @@ class Applier:
                 lambda: self._placed >= version or not self.busy or (self._refusals > 0 and not patient), timeout_s
             )
         return self._placed >= version
+
+    def place_soon(self) -> None:
+        """F2: starts placing the changes that wait, for a git that will probably need them."""
+        self._want(self.applied)
 
     async def place_objects(self, timeout_s: float) -> int:
         """F2: places the objects of all changes that wait. They are decided, so that needs no commit in the journal (F1).

@@ -12,7 +12,7 @@ caller that needs a version waits until it is applied, git until it is placed (`
 import asyncio
 import math
 from collections import deque
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 
@@ -58,7 +58,7 @@ from node.protocol.events import (
     Suspected,
     Tick,
 )
-from node.protocol.ids import Digest, NodeId, Oid, Position, RepoId, TxnId
+from node.protocol.ids import NodeId, Oid, Position, RepoId, TxnId
 from node.protocol.messages import Commit, Moved, Promise, Refused, Status, TransportReply, TransportRequest, refused
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.quorum import VoterSet
@@ -333,10 +333,8 @@ class ReplicaHost:
         """``Packs.is_swept``."""
         return await self.packs.is_swept(self.placed_register, lambda: self.register)
 
-    @property
-    def recent_packs(self) -> Sequence[Digest]:
-        """``Applier.recent``, for a plain pack (G4)."""
-        return self._applier.recent
+    def place_soon(self) -> None:
+        self._applier.place_soon()
 
     async def place(self, version: int | None = None, timeout_s: float = PLACE_S, *, patient: bool = False) -> bool:
         """``Applier.place``, for git (F2). Without a version: all that is committed."""

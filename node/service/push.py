@@ -25,7 +25,7 @@ from node.access.rules import Credential
 from node.maintenance.gc_roots import STORED_PREFIX
 from node.maintenance.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused, QuotaExceeded
-from node.ports.objects import EMPTY_PACK, PushBase, Quarantine
+from node.ports.objects import EMPTY_PACK, Quarantine
 from node.ports.routing import current
 from node.ports.service import Command
 from node.ports.system import Clock
@@ -170,12 +170,7 @@ class Pushes:
             raise
         async with quarantine:
             await pusher.admit()
-            try:
-                await self._examine(push, quarantine)
-            except PackRefused as error:  # git has seen a plain pack only now
-                if not await revalidation.helped(str(error)):
-                    raise
-                await self._examine(push, quarantine)
+            await self._examine(push, quarantine)
             if not (push.updates or request.stores) or (request.atomic and push.refusals):
                 return _rejected(txn, push.refusals)
             if client and self._quotas.limits(request.name.key):
@@ -214,11 +209,10 @@ class Pushes:
         register = replica.register
         push.deleted_at_version = register.deleted_at_version
         push.checked_against(register)
-        push_base = PushBase(replica.recent_packs, partial(self._place, push))
         if replica.register.exists:
             name = RepositoryName.parse(replica.register.name)  # the folder has the case that the creator chose
         return await self._context.store.receive(
-            name, push.txn, start, rest, shallow, urgent=name == REGISTER, push_base=push_base
+            name, push.txn, start, rest, shallow, urgent=name == REGISTER, place=partial(self._place, push)
         )
 
     async def _place(self, push: _Push) -> None:
@@ -232,7 +226,7 @@ class Pushes:
             push.unswept = True
 
     async def _examine(self, push: _Push, quarantine: Quarantine) -> None:
-        """Refuses updates with a bad target or a protected ref. If it raises, it has refused none and may be repeated."""
+        """Refuses updates with a bad target or a protected ref."""
         fitting, faults = await quarantine.examine(push.updates)
         if faults and await push.revalidation.helped("; ".join(faults.values())):
             fitting, faults = await quarantine.examine(push.updates)

@@ -14,7 +14,12 @@ from tests.compatibility.fixtures import RELEASES, unpack
 
 ROOT = Path(__file__).parents[2]
 
-OBSOLETE_EVENTS = {"not noted as applied", "the process of a slow fetch did not end well"}
+OBSOLETE_EVENTS = {
+    "not noted as applied",
+    "the process of a slow fetch did not end well",
+    "git judges every pack from now on",
+    "git refused a plain pack",
+}
 """Failures of steps that no longer exist."""
 
 pytestmark = pytest.mark.parametrize("release", RELEASES)

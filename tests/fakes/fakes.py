@@ -23,7 +23,7 @@ from node.ports.epochs import Origin, Origins
 from node.ports.errors import DiskRefused, NoAnswer, NodeError, PackRefused, PeerUnreachable, RepositoryAbsent, TransportError
 from node.ports.object_checker import Finding, Spend, Suspicion
 from node.ports.object_reader import Export, Log, RemoteArchive
-from node.ports.objects import EMPTY_BASE, EMPTY_PACK, PushBase
+from node.ports.objects import EMPTY_PACK, Place, placed
 from node.ports.transport import Answers, Mailbox, TaggedMessage
 from node.protocol.change import Change, ChangeKind, Needs, PackRef, RefUpdate
 from node.protocol.ids import Digest, NodeId, Oid, RefName, RepoId, TxnId
@@ -411,9 +411,9 @@ class FakeObjects:
         shallow: Sequence[Oid] = (),
         *,
         urgent: bool = False,
-        push_base: PushBase = EMPTY_BASE,
+        place: Place = placed,
     ) -> FakeQuarantine:
-        await push_base.place()
+        await place()
         self.check("receive")
         content = head if rest is None else head + b"".join([chunk async for chunk in rest])
         return FakeQuarantine(self, str(repository), b"" if content == EMPTY_PACK else content)

@@ -18,6 +18,7 @@ import shutil
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import IO
 
 from node.ports.errors import DiskFull, DiskRefused, PackRefused
 from node.protocol.change import PackRef
@@ -64,8 +65,6 @@ _SKELETON = {
 HOME_PARTS = ("refs", "objects", *_SKELETON)
 
 _SETTINGS = {
-    # Each thread holds a file, what it is a delta of, and the delta: two would need twice the memory for two large files.
-    "pack.threads": "1",
     # Small packs live in the journal; large ones are synced when they are promoted.
     "core.fsync": "none",
     "core.createObject": "rename",
@@ -78,8 +77,8 @@ _SETTINGS = {
 class Indexed:
     """A pack that is good."""
 
-    folder: str | None
-    """Where git has put it. A plain pack is in memory only."""
+    folder: str
+    """Where git has put it."""
     ref: PackRef
     inline: InlinePack | None
     """Its content, if it is small."""
@@ -87,11 +86,17 @@ class Indexed:
     """Of those of its commits that were read on the way."""
 
 
+class OutOfMemory(PackRefused):
+    """git needs more memory for this pack than it may use."""
+
+
 class IndexPack:
     """One process and the folder that it writes to. G1: it validates one pack, for one repository."""
 
-    def __init__(self, git: Git, folder: str) -> None:
+    def __init__(self, git: Git, folder: str, threads: int = 1) -> None:
+        """Each of its ``threads`` holds a file, what that is a delta of, and the delta."""
         self.folder = folder
+        self._threads = threads
         self._interrupted = False
         self.timeout_s = git.limits.cpu_s_max * 2.0
         self._git = git
@@ -118,7 +123,8 @@ class IndexPack:
         else:
             os.makedirs(f"{self.folder}/{_STAND_IN}/objects")
             name_alternate(self.folder, Path(self.folder, _STAND_IN))
-        arguments = ["index-pack", "--stdin", "--fix-thin", _STRICT, f"--max-input-size={git.limits.pack_bytes_max}"]
+        limits = f"--max-input-size={git.limits.pack_bytes_max}", f"--threads={self._threads}"
+        arguments = ["index-pack", "--stdin", "--fix-thin", _STRICT, *limits]
         environment = git.environment(_SETTINGS, {"GIT_DIR": str(git.home), "GIT_OBJECT_DIRECTORY": self.folder})
         self._spawned = git.spawn(arguments, environment, git.home)
         self._spawned.reads_in(repository or Path(self.folder))
@@ -176,6 +182,11 @@ class IndexPack:
         except (ValueError, MalformedPack) as error:  # another folder was put in the place of this one
             raise DiskRefused("what git wrote is not on this node's disk any more") from error
 
+    def received(self) -> IO[bytes] | None:
+        """What a git that has failed had read of the pack, without the checksum at its end. It outlasts ``discard``."""
+        found = next(Path(self.folder, "pack").glob("tmp_pack_*"), None)
+        return None if found is None else found.open("rb", buffering=0)
+
     def discard(self) -> None:
         """Ends the process, and removes the folder."""
         if self._spawned is not None:
@@ -186,8 +197,8 @@ class IndexPack:
         if "No space left on device" in errors or "Disk quota exceeded" in errors:
             return DiskFull("disk full")
         words = git_words(errors)
-        if "ut of memory" in words:
-            return PackRefused(f"{words}; {WHOLE_FILES}")
+        if "ut of memory" in words or "unable to create thread" in words:
+            return OutOfMemory(f"{words}; {WHOLE_FILES}")
         if code < 0:
             limit = f"index-pack was stopped by signal {-code}: more than {self._git.limits.cpu_s_max} s of CPU time?"
             return PackRefused(f"{words}; {limit}" if words else limit)

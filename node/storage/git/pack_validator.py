@@ -21,7 +21,7 @@ from node.storage.git.packfile import scan
 from node.storage.git.process import Git
 
 PREPARE_AFTER_S = 0.02
-"""The next process starts when the push that used the last one is likely answered."""
+"""Time for the answer to reach the client."""
 
 _LACKS = re.compile("did not receive expected object|unresolved delta")
 
@@ -50,10 +50,13 @@ class PackValidator:
             indexed = await self._by(waiting, pack, repository)
         indexed = indexed or await self._by(IndexPack(self._git, f"{self._quarantine}/{txn}"), pack, repository)
         assert indexed is not None
+        return indexed
+
+    def replenish(self) -> None:
+        """Starts a process for the next push. Call it when a push has ended: during its vote, that would delay it."""
         if not self._closed and len(self._warm) + self._coming < self._git.limits.warm_max:
             self._coming += 1
             self._tasks.spawn(self._warm_up())
-        return indexed
 
     async def close(self) -> None:
         """The waiting processes have ended once the threads have."""

@@ -68,8 +68,6 @@ class GitLimits:
     free_bytes_min: int = 256 * 1024**2
     pushes_max: int = 8
     fetches_max: int = 16
-    plain: bool = True
-    """Whether plain packs are accepted without git."""
     warm_max: int = 4
     """Processes of ``git index-pack`` that wait for the next small push; 0 turns this off."""
     warm_idle_s: float = 20.0

@@ -1,23 +1,25 @@
 """Receiving one push: git validates the pack in an isolated folder; then it is promoted, or gone.
 
-A small pack comes whole (``pack_validator.py``) and ends up in memory, to ride in messages and in the journal; a plain one
-needs no git (``plain.py``). A larger one is fed to git while it streams, with the loop's back-pressure, bounded in size and by
-free disk; ``promote`` makes it durable in the stage. Small and large packs take turns (``pushes_max``) apart from each other:
-large ones keep a pace while others wait.
+A small pack comes whole (``pack_validator.py``) and ends up in memory, to ride in messages and in the journal. A larger one
+is fed to git while it streams, with the loop's back-pressure, bounded in size and by free disk; ``promote`` makes it durable in
+the stage. Small and large packs take turns (``pushes_max``) apart from each other: large ones keep a pace while others wait.
 """
 
 import asyncio
+import os
 import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
+from hashlib import sha1
 from pathlib import Path
 from types import TracebackType
+from typing import IO
 
 from node.common.counts import Load
-from node.ports.errors import Busy, DiskFull, PackRefused
-from node.ports.objects import EMPTY_PACK, PushBase
+from node.ports.errors import Busy, DiskFull, PackRefused, ShortOfMemory
+from node.ports.objects import EMPTY_PACK, Place
 from node.protocol.change import PackRef, RefUpdate
 from node.protocol.ids import Digest, Oid, RefName, TxnId
 from node.protocol.messages import InlinePack
@@ -26,15 +28,15 @@ from node.storage.git import pointers
 from node.storage.git.ancestry import descends, leads_to
 from node.storage.git.completion import completed
 from node.storage.git.hook import run_pre_receive
-from node.storage.git.index_pack import OUTPUT_BYTES_MAX, Indexed, IndexPack, remove
+from node.storage.git.index_pack import OUTPUT_BYTES_MAX, Indexed, IndexPack, OutOfMemory, remove
 from node.storage.git.pack_validator import PackValidator
 from node.storage.git.placed import pack_base
-from node.storage.git.plain import PlainPacks
-from node.storage.git.process import Git, GitProcess
+from node.storage.git.process import READ_BYTES, Git, GitProcess
 from node.storage.git.ref_targets import ObjectLookup
 from node.storage.git.refs import storable
 from node.storage.git.scratch_repository import ScratchRepository, in_scratch
 from node.storage.git.stage import DiskStage
+from node.storage.threads import Threads
 
 TURN_WAIT_S = 15.0
 """How long a push waits for its turn before it is told to come back."""
@@ -42,6 +44,9 @@ TURN_WAIT_S = 15.0
 PACE_BYTES_PER_S = 32 * 1024
 PACE_GRACE_S = 5.0
 """While others wait, a large pack must come this fast, from this long after its turn began."""
+
+INDEX_THREADS = min(os.cpu_count() or 1, 4)
+"""For the deltas of a large pack."""
 
 DISK_CHECK_BYTES = 16 * 1024**2
 """Free disk is looked at again after so many bytes."""
@@ -56,7 +61,6 @@ class IntakeTurns:
         self.validator = PackValidator(quarantine, git)
         self.stage = stage
         self.limits = limits = git.limits
-        self.plain = PlainPacks(limits.pack_bytes_max if limits.plain else 0)
         self.threads = git.threads
         self.spare_bytes = spare_bytes
         self._small = asyncio.Semaphore(limits.pushes_max)
@@ -99,43 +103,29 @@ class IntakeTurns:
 class Intake:
     """Receives one pack for the repository at ``repository``, which need not exist."""
 
-    def __init__(self, shared: IntakeTurns, repository: Path, txn: TxnId, shallow: Sequence[Oid], push_base: PushBase) -> None:
+    def __init__(self, shared: IntakeTurns, repository: Path, txn: TxnId, shallow: Sequence[Oid], place: Place) -> None:
         self.shared = shared
         self.repository = repository
-        self.push_base = push_base
+        self.place = place
+        self.small = False
+        """Whether the pack came whole, and has used a waiting process."""
         self._txn = txn
         self._shallow = tuple(shallow)
 
     async def receive(self, head: bytes, rest: AsyncIterator[bytes] | None, *, urgent: bool) -> "ReceivedObjects":
         """See ``ports.ObjectStore``."""
-        plain = self.shared.plain
         if not urgent and self.shared.spare_bytes() <= 0:
             raise DiskFull("disk full")
         if rest is None and head == EMPTY_PACK:
             return ReceivedObjects(self, None)
-        if rest is None and (indexed := plain.accept(head, self.push_base.recent)):
-            return ReceivedObjects(self, await self.again_by_git(indexed) if plain.check_due else indexed)
-        indexed = await self._by_git(head, rest)
-        if indexed.inline is not None:
-            plain.remember(indexed.inline)
-        return ReceivedObjects(self, indexed)
-
-    async def again_by_git(self, plain: Indexed) -> Indexed:
-        """G4: git has the last word on a plain pack, and puts it into a folder."""
-        assert plain.inline is not None
-        try:
-            indexed = await self._by_git(plain.inline.pack, None)
-        except PackRefused as refused:
-            self.shared.plain.compare(plain, str(refused), self.push_base.recent)
-            raise
-        self.shared.plain.compare(plain, indexed, self.push_base.recent)
-        return indexed
+        return ReceivedObjects(self, await self._by_git(head, rest))
 
     async def _by_git(self, head: bytes, rest: AsyncIterator[bytes] | None) -> Indexed:
-        await self.push_base.place()
+        await self.place()
         try:
             async with self.shared.turn(small=rest is None):
                 if rest is None:
+                    self.small = True
                     return await self.shared.validator.validate(head, self.repository, self._txn)
                 return await self._streamed(head, rest)
         except PackRefused as refused:
@@ -145,17 +135,30 @@ class Intake:
             raise
 
     async def _streamed(self, head: bytes, rest: AsyncIterator[bytes]) -> Indexed:
-        shared = self.shared
-        index_pack = IndexPack(shared.git, f"{shared.quarantine}/{self._txn}")
+        """Several threads need more memory than one, so one thread tries again before a pack is refused for that."""
+        threads, folder = self.shared.threads, f"{self.shared.quarantine}/{self._txn}"
+        index_pack = IndexPack(self.shared.git, folder, INDEX_THREADS)
         try:
-            async with await shared.git.start(index_pack.start, self.repository) as process:
-                await self._feed(process, head, rest)
-                output = await _output(process, index_pack)
-                process.release()
-                return await shared.threads.finish(index_pack.verdict, output)
+            try:
+                return await self._index(index_pack, head, rest)
+            except (OutOfMemory, ShortOfMemory):
+                if INDEX_THREADS == 1 or (received := await threads.finish(index_pack.received)) is None:
+                    raise
+                with received, suppress(PackRefused):
+                    await threads.finish(index_pack.discard)
+                    index_pack = IndexPack(self.shared.git, f"{folder}-again")
+                    return await self._index(index_pack, b"", _sealed(received, threads))
+                raise
         except BaseException:
-            await shared.threads.finish(index_pack.discard)
+            await threads.finish(index_pack.discard)
             raise
+
+    async def _index(self, index_pack: IndexPack, head: bytes, rest: AsyncIterator[bytes]) -> Indexed:
+        async with await self.shared.git.start(index_pack.start, self.repository) as process:
+            await self._feed(process, head, rest)
+            output = await _output(process, index_pack)
+            process.release()
+            return await self.shared.threads.finish(index_pack.verdict, output)
 
     async def _feed(self, process: GitProcess, head: bytes, rest: AsyncIterator[bytes]) -> None:
         """Give git the pack. When it stops reading it has something to say: what is left is not looked at."""
@@ -193,23 +196,15 @@ class ReceivedObjects:
         self._take(indexed)
 
     def _take(self, indexed: Indexed | None) -> None:
-        self._plain = indexed if indexed and indexed.folder is None else None
         self._folder = indexed.folder if indexed else None
         self._parents = indexed.parents if indexed else {}
         self.packs: tuple[PackRef, ...] = (indexed.ref,) if indexed else ()
         self.inline: tuple[InlinePack, ...] = (indexed.inline,) if indexed and indexed.inline else ()
 
-    async def _on_disk(self) -> None:
-        """F2: before anything reads the objects of the push or of the repository from files."""
-        if self._plain is not None:
-            self._take(await self._intake.again_by_git(self._plain))
-        else:
-            await self._intake.push_base.place()
-
     async def examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
         if all(update.new in self._parents and update.peeled is None and storable(update.ref) for update in updates):
             return tuple(updates), {}  # any ref may point at a commit
-        await self._on_disk()
+        await self._intake.place()
         return await self._shared.threads.run(self._examine, updates)
 
     def _examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
@@ -221,14 +216,14 @@ class ReceivedObjects:
     async def descends(self, old: Oid, new: Oid) -> bool | None:
         if leads_to(self._parents, old, new):
             return True
-        await self._on_disk()
+        await self._intake.place()
         async with self._shared.turn(small=True):
             return await descends(self._shared.git, self._repository, self._folder, old, new)
 
     async def run_pre_receive(
         self, program: Path, updates: Sequence[RefUpdate], environment: Mapping[str, str], say: Callable[[str], None]
     ) -> str:
-        await self._on_disk()
+        await self._intake.place()
         return await run_pre_receive(self._shared.git, program, self._repository, self._folder, updates, environment, say)
 
     @property
@@ -257,7 +252,7 @@ class ReceivedObjects:
             with ObjectLookup([], [Path(pack_base(self._repository, pack)) for pack in packs]) as objects:
                 return {oid for oid in oids if objects.kind(oid)}
 
-        await self._intake.push_base.place()
+        await self._intake.place()
         return await self._shared.threads.run(look)
 
     async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:
@@ -277,8 +272,6 @@ class ReceivedObjects:
         self._staged = False
         if indexed and indexed.ref.size_bytes > shared.limits.pack_bytes_max:
             raise PackRefused(f"pack exceeds maximum allowed size ({shared.limits.pack_bytes_max} bytes)")
-        for inline in self.inline:
-            shared.plain.remember(inline)
 
     async def promote(self) -> None:
         large = [pack for pack in self.packs if pack.sha256 not in {inline.sha256 for inline in self.inline}]
@@ -309,6 +302,8 @@ class ReceivedObjects:
         folder, self._folder = self._folder, None
         if folder is not None:
             self._shared.threads.submit(remove, folder)
+        if self._intake.small:
+            self._shared.validator.replenish()
 
     def __repr__(self) -> str:
         where = "staged" if self._staged else "in quarantine" if self._folder else "empty"
@@ -325,3 +320,12 @@ async def _output(process: GitProcess, index_pack: IndexPack) -> bytes:
     except TimeoutError as error:
         raise index_pack.too_slow() from error
     return output
+
+
+async def _sealed(received: IO[bytes], threads: Threads) -> AsyncIterator[bytes]:
+    """The pack again, with its checksum."""
+    checksum = sha1(usedforsecurity=False)
+    while piece := await threads.finish(received.read, READ_BYTES):
+        checksum.update(piece)
+        yield piece
+    yield checksum.digest()

@@ -1,13 +1,10 @@
-"""A very small pack in memory: reads its objects, and completes and indexes it as ``git index-pack --fix-thin`` does.
+"""Reads the objects of a very small pack in memory (gitformat-pack(5)), after git has accepted it.
 
-This module knows the format (gitformat-pack(5)), and nothing about what objects may contain: see ``plain.py``. It is stricter
-than git wherever that is simpler, and its work is bounded, because it runs on the event loop (G3).
+Its work is bounded, because it runs on the event loop (G3). The caller gives git whatever this module cannot read.
 """
 
-import struct
 import zlib
-from bisect import bisect_right
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from hashlib import sha1
 from typing import NamedTuple
 
@@ -15,15 +12,12 @@ from node.storage.git.packfile import EntryKind, MalformedPack, PackEntry, delta
 
 OBJECTS_MAX = 64
 BYTES_MAX = 128 * 1024
-"""Of all that is inflated: objects, deltas, and the sources of deltas."""
-TREES_BYTES_MAX = 48 * 1024
-"""Trees cost more than other objects: each entry is looked at."""
+"""Of all that is inflated: objects and deltas."""
 INSTRUCTIONS_MAX = 1024
 """Of all deltas together."""
 
 _WORDS = {EntryKind.COMMIT: b"commit", EntryKind.TREE: b"tree", EntryKind.BLOB: b"blob", EntryKind.TAG: b"tag"}
 _BEGINNING = b"PACK\0\0\0\2"
-_FAN_OUT = [bytes([first]) + b"\xff" * 19 for first in range(256)]
 
 
 class Object(NamedTuple):
@@ -32,17 +26,16 @@ class Object(NamedTuple):
 
 
 class SmallPack:
-    """``objects`` by their binary names. ``sources`` are those that its deltas need from outside.
+    """``objects`` by their binary names.
 
     Raises:
-        MalformedPack: it is not a pack, is too large, has an object twice, or needs a source that ``outside`` lacks.
+        MalformedPack: it is not a pack, is too large, has an object twice, or has a delta before its source.
     """
 
-    def __init__(self, pack: bytes, outside: Callable[[bytes], Object | None] = lambda name: None) -> None:
+    def __init__(self, pack: bytes) -> None:
         self.objects: dict[bytes, Object] = {}
-        self.sources: dict[bytes, Object] = {}
         self._body = body = pack[:-20]
-        self._left, self._trees_left = BYTES_MAX, TREES_BYTES_MAX
+        self._left = BYTES_MAX
         self._names: dict[int, bytes] = {}
         """By offset."""
         count = int.from_bytes(body[8:12], "big")
@@ -60,26 +53,10 @@ class SmallPack:
         if at != len(body):
             raise MalformedPack("junk at the end")
         steps = iter(range(INSTRUCTIONS_MAX))
-        for at, base, delta in deltas:  # in their order: git may refuse one whose source is a later delta
-            source = self._source(at, base, outside)
+        for at, base, delta in deltas:
+            source = self._source(at, base)
             self._spend(delta_sizes(delta)[1])
             self._add(at, Object(source.kind, _patched(source.content, delta, steps)))
-
-    def completed(self) -> tuple[bytes, bytes]:
-        """The pack with its sources, and the index (version 2) of that."""
-        body, names = bytearray(self._body), dict(self._names)
-        for name, source in self.sources.items():
-            names[len(body)] = name
-            body += _entry_header(source.kind, len(source.content)) + zlib.compress(source.content)
-        body[8:12] = len(names).to_bytes(4, "big")
-        offsets = sorted(names)
-        ends = [*offsets[1:], len(body)]
-        rows = sorted([(names[at], zlib.crc32(body[at:end]), at) for at, end in zip(offsets, ends, strict=True)])
-        ordered, sums, places = zip(*rows, strict=True)
-        checksum = sha1(body).digest()
-        counts = struct.pack(">256L", *[bisect_right(ordered, last) for last in _FAN_OUT])
-        index = b"".join((b"\xfftOc\0\0\0\2", counts, *ordered, struct.pack(f">{2 * len(rows)}L", *sums, *places), checksum))
-        return bytes(body) + checksum, index + sha1(index).digest()
 
     def _inflate(self, entry: PackEntry) -> tuple[bytes, int]:
         """The content of an entry, and where the next one begins."""
@@ -93,27 +70,19 @@ class SmallPack:
             raise MalformedPack("declared size is wrong")
         return content, len(self._body) - len(stream.unused_data)
 
-    def _source(self, at: int, base: int | str, outside: Callable[[bytes], Object | None]) -> Object:
+    def _source(self, at: int, base: int | str) -> Object:
         if isinstance(base, int):
             if base >= at or base not in self._names:
                 raise MalformedPack("no entry at the offset of a source")
             return self.objects[self._names[base]]
-        name = bytes.fromhex(base)
-        if known := self.objects.get(name) or self.sources.get(name):
-            return known
-        if (source := outside(name)) is None:
+        if (source := self.objects.get(bytes.fromhex(base))) is None:
             raise MalformedPack("unresolved delta")
-        self._spend(len(source.content))
-        self.sources[name] = source
         return source
 
     def _add(self, at: int, found: Object) -> None:
         name = sha1(b"%b %d\0%b" % (_WORDS[found.kind], len(found.content), found.content)).digest()
-        if name in self.objects or name in self.sources:
+        if name in self.objects:
             raise MalformedPack("an object appears twice")
-        self._trees_left -= len(found.content) if found.kind is EntryKind.TREE else 0
-        if self._trees_left < 0:
-            raise MalformedPack("too large")
         self.objects[name], self._names[at] = found, name
 
     def _spend(self, size: int) -> None:
@@ -154,12 +123,3 @@ def _patched(source: bytes, delta: bytes, steps: Iterator[int]) -> bytes:
     except IndexError as error:
         raise MalformedPack("bad delta") from error
     raise MalformedPack("bad delta")
-
-
-def _entry_header(kind: EntryKind, size: int) -> bytes:
-    header, size = bytearray([kind << 4 | size & 15]), size >> 4
-    while size:
-        header[-1] |= 128
-        header.append(size & 127)
-        size >>= 7
-    return bytes(header)

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from node.common.counts import Histogram, Load
 from node.ports.errors import StorageError
-from node.ports.objects import EMPTY_BASE, PushBase
+from node.ports.objects import Place, placed
 from node.ports.packing import GIT_VERSION_MIN
 from node.protocol.change import Change, ChangeKind, Needs, PackRef
 from node.protocol.ids import Oid, TxnId
@@ -107,11 +107,9 @@ class DiskObjects:
         shallow: Sequence[Oid] = (),
         *,
         urgent: bool = False,
-        push_base: PushBase = EMPTY_BASE,
+        place: Place = placed,
     ) -> ReceivedObjects:
-        return await Intake(self._shared, self.path(str(repository)), txn, shallow, push_base).receive(
-            head, rest, urgent=urgent
-        )
+        return await Intake(self._shared, self.path(str(repository)), txn, shallow, place).receive(head, rest, urgent=urgent)
 
     async def missing(self, change: Change | Needs) -> tuple[PackRef, ...]:
         """Returns the packs that are absent. The others count as needed by ``change`` until it is applied or discarded."""

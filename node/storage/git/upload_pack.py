@@ -46,6 +46,12 @@ SETTINGS = {
 }
 """With a sparse filter any reader can make pack-objects die, which looks like damage."""
 
+SNAPSHOT_SETTINGS = {"pack.window": "0"}
+"""For ``clone --depth 1`` of one branch. The search for new deltas among the files of one commit takes two fifths of the
+processor time, and saves at most 4% of the bytes."""
+_WANT = re.compile(rb"want ([0-9a-f]{40})")
+_DEPTH_1 = re.compile(rb"000cdeepen 1|000ddeepen 1\n")
+
 
 def safe_protocol(text: str) -> str:
     """The client's ``Git-Protocol`` header if it is valid, else an empty string: it becomes an environment variable."""
@@ -59,7 +65,9 @@ def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request: byte
         folder = find()
         extra = {"GIT_PROTOCOL": protocol} if protocol else {}
         arguments = ["upload-pack", "--stateless-rpc", "--strict", str(folder)]
-        spawned = git.spawn(arguments, git.environment(SETTINGS, extra), folder, nice=NICE)
+        snapshot = _DEPTH_1.search(request) and b"have " not in request and len(set(_WANT.findall(request))) == 1
+        settings = SETTINGS | (SNAPSHOT_SETTINGS if snapshot else {})
+        spawned = git.spawn(arguments, git.environment(settings, extra), folder, nice=NICE)
         git.memory.add(spawned)
         return spawned
 

@@ -179,8 +179,7 @@ async def test_a_push_that_stands_on_marked_objects_brings_them_along(tmp_path: 
         assert await swept(cluster) == names(*main, *gone[:3], *new)
 
 
-async def test_a_plain_push_does_not_stand_on_packs_from_before_the_mark(tmp_path: Path) -> None:
-    """G4 remembers the objects of the last pushes, and asks no git."""
+async def test_a_small_push_does_not_stand_on_packs_from_before_the_mark(tmp_path: Path) -> None:
     async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         await mark(cluster)

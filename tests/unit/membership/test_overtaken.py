@@ -69,8 +69,9 @@ async def test_what_is_kept_aside_has_the_pushes_that_only_the_journal_had() -> 
         await cluster.create(A)
         await cluster.settle(2)
         box = cluster[B]
-        assert (await cluster.push(B, 1, content=b"only in the journal")).kind is COMMITTED
-        (pack,), base = (replica := await box.replica()).recent_packs, replica.register.position
+        outcome = await cluster.push(B, 1, content=b"only in the journal")
+        assert outcome.kind is COMMITTED
+        pack, base = outcome.change.packs[0].sha256, outcome.position
         assert not box.store.repositories[str(NAME)].packs
         await cluster.settle(0.1)
         cluster.network.rule = lambda sender, to, message: None if B in (sender, to) else 0.001

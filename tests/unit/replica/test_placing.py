@@ -148,6 +148,16 @@ async def test_f2_a_fetch_right_after_a_push_finds_its_files_on_every_node() -> 
 
 
 @simulated
+async def test_f2_files_are_written_while_a_client_looks_at_the_refs() -> None:
+    async with Cluster() as cluster:
+        await created(cluster)
+        await cluster.push(A, 1, content=b"first")
+        cluster[B].service.expect_fetch(await cluster.read(B))
+        await cluster.settle(SYNC_DELAY_S / 10)
+        assert (on_disk(cluster, B), on_disk(cluster, C)) == (oid(1), None)
+
+
+@simulated
 async def test_f2_a_fetch_whose_files_cannot_be_written_is_refused() -> None:
     async with Cluster() as cluster:
         await created(cluster)
@@ -185,7 +195,6 @@ async def test_f1_objects_of_a_change_in_doubt_are_not_placed() -> None:
         await replica.place_objects()
         assert replica.in_doubt
         assert not cluster[B].store.repositories[str(NAME)].packs
-        assert not replica.recent_packs
 
 
 @simulated
@@ -234,7 +243,6 @@ async def test_a_pack_that_was_judged_in_a_deleted_repository_does_not_get_into_
         store.receive = slow
         outcome = await cluster.push(A, 2, content=b"stands on the first")
         assert (outcome.kind, "created again" in outcome.reason) == (OutcomeKind.REJECTED, True)
-        assert not (await cluster[A].replica()).recent_packs
 
 
 @simulated

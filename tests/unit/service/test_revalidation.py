@@ -10,7 +10,7 @@ import pytest
 
 from api.git.pkt import pkt
 from api.git.smart_http import SmartHttp
-from node.ports.errors import PackRefused, ReadUnavailable
+from node.ports.errors import ReadUnavailable
 from node.ports.objects import EMPTY_PACK
 from node.ports.service import Consistency
 from node.protocol.ids import ZERO_OID, NodeId
@@ -20,7 +20,6 @@ from node.protocol.register import Register
 from node.replica.applier import SYNC_DELAY_S
 from node.service import revalidation
 from node.service.revalidation import Revalidation
-from node.storage.git.quarantine import ReceivedObjects
 from tests.kit.asgi import Answer, ask
 from tests.kit.git_node import GitNode, git
 from tests.kit.insides import transactions
@@ -118,27 +117,6 @@ async def test_a_push_that_misses_what_this_node_has_lost_is_judged_again_after_
     monkeypatch.setattr(node.cluster[C].runtime.read_repair, "failed", repaired)
     assert TAKEN in (await node.push(*node.thin_pack())).body
     assert node.questions == 0, "the push itself asks nobody"
-
-
-async def test_a_plain_pack_that_git_refuses_late_is_judged_again_after_the_repair(
-    node: Behind, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """[git sees a plain pack only if a tag, a hook or a protected ref needs files; that refusal had no revalidation]"""
-    examine, refusals = ReceivedObjects.examine, [PackRefused(f"did not receive expected object {node.seen}")]
-
-    async def late(self: ReceivedObjects, updates: Any) -> Any:
-        if refusals:
-            raise refusals.pop()
-        return await examine(self, updates)
-
-    async def repaired(register: Register, said: str, repairs: int) -> bool:
-        return True
-
-    await node.read(NAME, Consistency.LINEARIZABLE)
-    monkeypatch.setattr(ReceivedObjects, "examine", late)
-    monkeypatch.setattr(node.cluster[C].runtime.read_repair, "failed", repaired)
-    assert TAKEN in (await node.push(*node.thin_pack())).body
-    assert not refusals
 
 
 async def test_a_push_to_a_node_that_is_being_repaired_hears_so(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -410,7 +410,7 @@ async def test_tags_of_tags_end_somewhere(objects: DiskObjects) -> None:
 
 
 async def test_a_warm_process_sees_what_was_applied_after_it_started(tmp_path: Path) -> None:
-    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0))
+    store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     register = await created(store)
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
@@ -432,7 +432,7 @@ async def test_a_warm_process_sees_what_was_applied_after_it_started(tmp_path: P
 
 async def test_a_warm_process_serves_any_repository_and_sees_only_that_one(tmp_path: Path) -> None:
     """G1: a link to another repository's objects is as missing as one to nowhere."""
-    store, other = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0)), RepositoryName("alice", "other")
+    store, other = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0)), RepositoryName("alice", "other")
     register = await created(store)
     await created(store, other)
     things = history()
@@ -450,7 +450,7 @@ async def test_a_warm_process_serves_any_repository_and_sees_only_that_one(tmp_p
 
 
 async def test_a_warm_process_whose_folder_was_removed_is_not_used(tmp_path: Path) -> None:
-    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0))
+    store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     register = await created(store)
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
@@ -465,7 +465,7 @@ async def test_a_warm_process_whose_folder_was_removed_is_not_used(tmp_path: Pat
 
 @pytest.mark.parametrize("blind", [False, True])
 async def test_a_push_needs_a_second_git_only_if_the_warm_one_missed_objects(tmp_path, monkeypatch, blind):
-    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0))
+    store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     register = await created(store)
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
@@ -487,7 +487,7 @@ async def test_a_push_needs_a_second_git_only_if_the_warm_one_missed_objects(tmp
 
 
 async def test_warm_processes_are_few_end_when_idle_and_leave_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0, warm_idle_s=100, warm_max=1))
+    store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0, warm_idle_s=100, warm_max=1))
     before = len(_children())
     register = await created(store)
     things = history()
@@ -501,7 +501,7 @@ async def test_warm_processes_are_few_end_when_idle_and_leave_nothing(tmp_path: 
 
 
 async def test_close_ends_what_is_warm(tmp_path: Path) -> None:
-    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0))
+    store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     before = len(_children())
     register = await created(store)
     things = history()
@@ -513,7 +513,7 @@ async def test_close_ends_what_is_warm(tmp_path: Path) -> None:
 
 
 async def test_a_warm_process_that_died_is_not_used(tmp_path: Path) -> None:
-    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0))
+    store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     register = await created(store)
     things = history()
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
@@ -552,8 +552,9 @@ async def test_only_what_git_takes_for_a_parent_is_one(objects: DiskObjects) -> 
 
 @pytest.mark.parametrize("cancelled", [False, True])
 async def test_a_git_that_hangs_on_a_small_pack_is_ended(tmp_path: Path, cancelled: bool) -> None:
-    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, free_bytes_min=0))
-    await (await receive(store, pack_of(*history()))).discard()
+    store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
+    async with await receive(store, pack_of(*history())) as first:
+        await first.discard()
     await _until_warm(store)
     (waiting,) = warm_processes(store)
     waiting._spawned.process.send_signal(signal.SIGSTOP)

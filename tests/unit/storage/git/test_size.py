@@ -8,6 +8,8 @@ from dulwich.protocol import pkt_line
 
 from node.ports.errors import PackRefused
 from node.protocol.ids import Oid
+from node.storage.git import quarantine
+from node.storage.git.index_pack import IndexPack
 from node.storage.git.multi_pack_index import write_index
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
@@ -86,3 +88,20 @@ async def test_a_changed_large_file_needs_twice_its_size_and_the_refusal_names_a
             async with await receive(objects, pack_of(*after, new, level=0)) as received:
                 assert received.packs
         await objects.close()
+
+
+async def test_a_pack_for_which_several_threads_lack_memory_is_indexed_by_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    olds = [blob(bytes([number]) * 20 * MIB) for number in range(4)]
+    pack = pack_of(*olds, extra=[ref_delta(old, changed(old)[1]) for old in olds], level=1)
+    started, start = [], IndexPack.start
+    monkeypatch.setattr(IndexPack, "start", lambda self, repository: started.append(self) or start(self, repository))
+    monkeypatch.setattr(quarantine, "INDEX_THREADS", 4)
+    objects = store(tmp_path, 75)
+    await created(objects)
+    async with await receive(objects, pack) as received:
+        assert received.packs[0].name == f"pack-{pack[-20:].hex()}"
+    await objects.close()
+    assert len(started) == 2, "the first process was to run out of memory"
+    assert not list((tmp_path / "data/.quarantine").iterdir())

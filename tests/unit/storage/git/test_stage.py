@@ -28,7 +28,7 @@ from tests.kit.storage import MAIN, NAME, chunked, created, history, moved, pack
 
 @pytest.fixture
 async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
-    store = DiskObjects(tmp_path / "data", GitLimits(plain=False, warm_max=0, free_bytes_min=0))
+    store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
     yield store
     await store.close()
 
@@ -350,6 +350,11 @@ async def test_a_discarded_pack_can_be_claimed_again_for_a_while(objects: DiskOb
     await objects.stage_downloaded(pack, holder.read)
     await objects.discard(moved(value, {}, [pack], "first"))
     assert await objects.missing(moved(value, {}, [pack], "again")) == ()
+
+
+async def test_open_pack_of_a_repository_whose_creation_has_not_arrived_finds_nothing(objects: DiskObjects) -> None:
+    pack = PackRef(f"pack-{'0' * 40}", Digest("0" * 64), 32, Digest("0" * 64), 32)
+    assert await objects.reader.open_pack("", pack, False, 0) is None
 
 
 async def test_open_pack_knows_what_is_not_here(objects: DiskObjects, source: DiskObjects) -> None:

@@ -1,0 +1,34 @@
+"""G3: reading a pack on the event loop is bounded."""
+
+import pytest
+
+from node.storage.git.packfile import MalformedPack
+from node.storage.git.small_pack import SmallPack
+from tests.kit.storage import blob, pack_of, ref_delta, varint
+
+SOURCE = blob(b"0123456789")
+
+
+def repeated(count):
+    """A delta that copies one byte so many times."""
+    return ref_delta(SOURCE, varint(10) + varint(count) + b"\x90\x01" * count)
+
+
+def test_objects_and_deltas_are_read():
+    objects = SmallPack(pack_of(SOURCE, extra=[repeated(3)])).objects
+    assert {name: each.content for name, each in objects.items()} == {SOURCE.raw: SOURCE.content, blob(b"000").raw: b"000"}
+
+
+def test_a_bomb_is_not_inflated():
+    source = blob(b"a" * 65_536)
+    bomb = ref_delta(source, varint(65_536) + varint(65_536 * 20_000) + b"\x80" * 20_000)
+    for pack in (pack_of(blob(bytes(10**6))), pack_of(source, extra=[bomb])):
+        with pytest.raises(MalformedPack, match="too large"):
+            SmallPack(pack)
+
+
+def test_instructions_are_bounded_for_the_whole_pack():
+    deltas = [repeated(count) for count in (449, 450, 451)]
+    assert len(SmallPack(pack_of(SOURCE, extra=deltas[:2])).objects) == 3
+    with pytest.raises(MalformedPack, match="bad delta"):
+        SmallPack(pack_of(SOURCE, extra=deltas))
