@@ -82,7 +82,7 @@ backend: system
 clients: system
 	@tools/clients
 
-all-clients: system
+all-clients: system .venv/.installed
 	@tools/clients all
 
 browser: system

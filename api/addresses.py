@@ -1,10 +1,19 @@
 """Addresses that git, REST and the pages must agree on."""
 
+from starlette.types import Scope
+
 from node.access.records import RESERVED, SYSTEM
+from node.config import Config
 from node.protocol.outcome import Outcome
 
 REST_ROOTS = RESERVED - {SYSTEM, "operator", "anonymous", "everybody", "all", "read", "write", "admin"}
 """First path segments that never name an owner. Repositories from before accounts existed may have the other reserved names."""
+
+
+def base_url(config: Config, scope: Scope) -> str:
+    """L7: where the client has reached the cluster. ``check_host`` has accepted the header."""
+    host = dict(scope["headers"]).get(b"host", b"").decode("latin-1")
+    return config.public_url or (f"{scope['scheme']}://{host}" if host else config.client_url)
 
 
 def transaction_path(outcome: Outcome) -> str:

@@ -74,8 +74,8 @@ class HttpForwarding:
                     raise problem("not-a-voter") from None
                 if body.lost:
                     raise problem("body-too-large", f"This request may have at most {KEPT_BYTES_MAX} bytes.") from None
-                repository, read = elsewhere.repository, elsewhere.read
-            if failure := await _Relay(self._upstream, self._config, scope, body, send).run(repository, read=read):
+                to = elsewhere.with_traceback(None)
+            if failure := await _Relay(self._upstream, self._config, scope, body, send).run(to):
                 with RoutedRequest(request.routing, failure=failure):
                     await app(scope, body.replay, send)
 
@@ -153,9 +153,9 @@ class _Relay:
         self._sent = asyncio.Event()
         """Set when the client's body has been read to its end, or the client has gone."""
 
-    async def run(self, repository: RepoId, *, read: bool) -> Problem | ReadUnavailable | None:
+    async def run(self, to: Elsewhere) -> Problem | ReadUnavailable | None:
         """Returns the error to report, unless the client has been answered."""
-        relaying = asyncio.create_task(self._relay(self._outgoing(repository, read)))
+        relaying = asyncio.create_task(self._relay(self._outgoing(to)))
         watching = asyncio.create_task(self._client_gone())
         try:
             await asyncio.wait((relaying, watching), return_when=asyncio.FIRST_COMPLETED)
@@ -177,7 +177,7 @@ class _Relay:
             await self._finish()
         return None
 
-    def _outgoing(self, repository: RepoId, read: bool) -> Outgoing:
+    def _outgoing(self, to: Elsewhere) -> Outgoing:
         scope, given = self._scope, dict(self._scope["headers"])
         method, host = scope["method"], given.get(b"host")
         safe = method in ("GET", "HEAD")
@@ -193,19 +193,20 @@ class _Relay:
             scope["scheme"],
             None if host is None else host.decode("latin-1"),
             address,
-            repository,
+            to.repository,
             self._config.consistency,
         )
         query = quote_from_bytes(scope["query_string"], _PRINTABLE)
         return Outgoing(
-            repository,
+            to.repository,
             method if safe else "POST",
             f"http{quote(scope['path'])}?{query}",
             json.dumps(msgspec.to_builtins(context)),
-            write=not read,
+            write=not to.read,
             headers=[*headers, ("x-request-id", self._log_entry.request_id)],
             body=self._pieces if has_body else None,
             buffered=self._body.ended,
+            node=to.node,
         )
 
     async def _pieces(self) -> AsyncIterator[bytes]:

@@ -6,7 +6,7 @@ next one can be tried. Once a body has been sent, the outcome is the voter's ans
 
 import asyncio
 import ssl
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -62,6 +62,8 @@ class Outgoing:
     body: Callable[[], AsyncIterator[bytes]] | None = None
     buffered: bool = False
     """Whether ``body`` can be read again, for a voter that says that it has not acted on it."""
+    node: NodeId | None = None
+    """The only one to try."""
 
 
 class Upstream:
@@ -85,7 +87,8 @@ class Upstream:
             VoterLost: also while the response is read.
         """
         failures: list[str] = []
-        async with aclosing(self.routing.voters(request.repository, write=request.write)) as voters:
+        nodes = _only(request.node) if request.node else self.routing.voters(request.repository, write=request.write)
+        async with aclosing(nodes) as voters:
             async for node in voters:
                 attempt = _Attempt(self.routing, node, request)
                 tls = self._tls(node) if self.routing.url(node).startswith("https:") else None
@@ -123,6 +126,10 @@ class Upstream:
             read_bufsize=PIECE_BYTES,
         )
         return self._session
+
+
+async def _only(node: NodeId) -> AsyncGenerator[NodeId, None]:
+    yield node
 
 
 class _Request(aiohttp.ClientRequest):

@@ -1,15 +1,14 @@
 """Bundle URIs (git's ``Documentation/technical/bundle-uri``): a clone downloads most objects as a file that caches may keep.
 
-    command=bundle-uri           names the list, without looking for a bundle
-    GET bundles/list             names the newest bundle, if there is one
-    GET bundles/SHA256.bundle    its bytes
+    command=bundle-uri                   names the newest bundle, if there is one
+    GET bundles/KEEPER-SHA256.bundle     its bytes, from the node that keeps it
 
-Every node passes both GETs to the same voter, so a cluster has one address for one bundle. After a failure, git warns and
-clones as usual.
+Voters pass the command to the first of them, so a cluster normally has one address for a repository. If the download fails, git
+warns and clones as usual; an error in the command would end the clone.
 """
 
 import re
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from http import HTTPStatus
 
 from api.etags import names_etag
@@ -18,15 +17,16 @@ from api.git.pkt import FLUSH_PKT, pkt_lines
 from api.git.problems import git_problem
 from api.outposts import region_of
 from api.ranges import file_headers, range_of
-from node.access.lists import asked_of
 from node.access.rules import Credential, Right, Ruling
 from node.config import Config
 from node.ports.bundles import Bundle
+from node.ports.errors import NodeError
+from node.ports.routing import require_first
 from node.ports.service import Service
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
 
-PATH = re.compile(r"bundles/(?:list|([0-9a-f]{64})\.bundle)")
+PATH = re.compile(r"bundles/([0-9a-f]{8})-([0-9a-f]{64})\.bundle")
 
 CACHED_S = 300
 """How long a shared cache may serve a bundle before it asks whether that is still public, and not withdrawn."""
@@ -37,22 +37,21 @@ _PRIVATE: Header = (b"cache-control", b"private, no-store")
 
 def offered(service: Service, config: Config, name: RepositoryName, register: Register) -> bool:
     """Below level 2, nodes do not forward requests."""
-    large = config.bundle_bytes_min <= register.pack_bytes and config.bundles_bytes_max > 0
-    return large and service.access.snapshot.lists.enabled and not region_of(name)
+    fits = config.bundle_bytes_min <= register.pack_bytes < config.bundles_bytes_max
+    return fits and service.access.snapshot.lists.enabled and not region_of(name)
 
 
-def advertisement(name: RepositoryName) -> bytes:
-    """The address is relative to the clone's URL, whose host, path and credentials it keeps."""
-    uri = f"../{str(asked_of(name)).partition('/')[2]}.git/bundles/list"
-    return pkt_lines(["bundle.version=1", "bundle.mode=all", f"bundle.list.uri={uri}"]) + FLUSH_PKT
-
-
-async def send_list(exchange: GitExchange, service: Service, name: RepositoryName, register: Register) -> None:
-    config, lines = exchange.config, ["[bundle]", "version = 1", "mode = all"]
-    if offered(service, config, name, register) and (bundle := await service.bundles.for_clone(register.repository)):
-        base = f"{config.bundle_url}/{name}.git/bundles/" if config.bundle_url and await _is_public(service, name) else ""
-        lines += ['[bundle "all"]', f'uri = "{base}{bundle.sha256}.bundle"']
-    await exchange.answer(HTTPStatus.OK, b"text/plain; charset=utf-8", "\n".join([*lines, ""]).encode(), [_PRIVATE])
+async def bundle_list(service: Service, config: Config, name: RepositoryName, base_url: str, register: Register) -> bytes:
+    """The answer to ``bundle-uri``. A relative address would inherit the clone's password, which git prints after a failure."""
+    lines = ["bundle.version=1", "bundle.mode=all"]
+    if offered(service, config, name, register):
+        require_first(register.repository)
+        with suppress(NodeError):
+            if bundle := await service.bundles.for_clone(register.repository):
+                base_url = config.bundle_url if config.bundle_url and await _is_public(service, name) else base_url
+                file = f"{service.bundles.keeper_tag(register.repository)}-{bundle.sha256}.bundle"
+                lines.append(f"bundle.all.uri={base_url}/{name}.git/bundles/{file}")
+    return pkt_lines(lines) + FLUSH_PKT
 
 
 async def send_bundle(exchange: GitExchange, service: Service, name: RepositoryName, register: Register, sha256: str) -> None:

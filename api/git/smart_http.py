@@ -12,11 +12,12 @@ References: gitprotocol-http(5), git-http-backend(1).
 """
 
 import re
-from functools import lru_cache
+from functools import lru_cache, partial
 from urllib.parse import parse_qs
 
 from starlette.types import Receive, Scope, Send
 
+from api.addresses import base_url
 from api.authorization import GIT, admitted, client_of, note, secret_of
 from api.git import advertise, bundles, reads
 from api.git.body import ClientGone
@@ -36,8 +37,9 @@ from node.config import Config
 from node.ports.errors import (
     ReadRefused,
 )
-from node.ports.routing import Elsewhere, require_first
+from node.ports.routing import Elsewhere, require_node
 from node.ports.service import Service
+from node.protocol.ids import RepoId
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
 
@@ -101,23 +103,24 @@ class SmartHttp:
             await self._serve(exchange, scope, name, what, by)
         elif bundle := bundles.PATH.fullmatch(what):
             _check_method(exchange, "GET", "HEAD")
-            await self._serve_bundles(exchange, scope, name, bundle[1])
+            exchange.log_entry.route = "clone"
+            await self._serve_bundle(exchange, scope, name, bundle[1], bundle[2])
         else:
             raise git_problem("dumb-http")
 
-    async def _serve_bundles(self, exchange: GitExchange, scope: Scope, name: RepositoryName, sha256: str | None) -> None:
+    async def _serve_bundle(self, exchange: GitExchange, scope: Scope, name: RepositoryName, tag: str, sha256: str) -> None:
         try:
-            name, _ = await self._admit(exchange, scope, name, "git-upload-pack", shows=bool(sha256))
+            name, _ = await self._admit(exchange, scope, name, "git-upload-pack")
         except Elsewhere as elsewhere:
-            require_first(elsewhere.repository)
+            self._require_keeper(elsewhere.repository, tag)
             raise
-        require_first(name.key)
+        self._require_keeper(name.key, tag)
         register = await reads.read(self._service, exchange, name, reads.freshness(exchange))
-        if sha256:
-            exchange.log_entry.route = "clone"
-            await exchange.until_gone(bundles.send_bundle(exchange, self._service, name, register, sha256))
-        else:
-            await bundles.send_list(exchange, self._service, name, register)
+        await exchange.until_gone(bundles.send_bundle(exchange, self._service, name, register, sha256))
+
+    def _require_keeper(self, repository: RepoId, tag: str) -> None:
+        if (keeper := self._service.bundles.keeper(repository, tag)) is not None:
+            require_node(repository, keeper)
 
     async def _admit(
         self, exchange: GitExchange, scope: Scope, name: RepositoryName, service: str, *, shows: bool = True
@@ -161,7 +164,8 @@ class SmartHttp:
                 await self._service.access.require(await self._credential(scope), GIT[what], name)
                 return await reads.read(self._service, exchange, name, fresh)
 
-            await upload_pack(exchange, self._service, self._config, self.budget, version, read, bundles.advertisement(name))
+            bundle_list = partial(bundles.bundle_list, self._service, self._config, name, base_url(self._config, scope))
+            await upload_pack(exchange, self._service, self._config, self.budget, version, read, bundle_list)
             return
         await reads.find(self._service, exchange, name)
         await receive_pack(exchange, self._service, self._config, self.budget, name, by)

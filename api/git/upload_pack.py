@@ -21,6 +21,9 @@ from node.ports.objects import Stored
 from node.ports.service import Service, Waiting, Wanted
 from node.protocol.register import Register
 
+BundleList = Callable[[Register], Awaitable[bytes]]
+"""Makes the answer to ``bundle-uri``."""
+
 THREAD_ABOVE_BYTES = 256 * 1024
 """A longer request is checked on a thread: 16 MiB of haves take a quarter of a second."""
 
@@ -32,12 +35,12 @@ async def upload_pack(
     budget: Budget,
     version: int,
     read: Callable[[], Awaitable[Register]],
-    bundles: bytes,
+    bundle_list: BundleList,
 ) -> None:
     """Answer ``POST …/git-upload-pack``; ``read`` brings the repository, at the consistency asked for."""
     with Share(budget, config.fetch_request_bytes_max) as share:
         body = await exchange.body.whole(config.fetch_request_bytes_max, "the fetch request", share)
-        answering = answer_fetch(exchange, service, share, version, body, read, bundles)
+        answering = answer_fetch(exchange, service, share, version, body, read, bundle_list)
         del body  # a crowd keeps one copy
         await answering
 
@@ -49,9 +52,9 @@ async def answer_fetch(
     version: int,
     body: bytes,
     read: Callable[[], Awaitable[Register]],
-    bundles: bytes = FLUSH_PKT,
+    bundle_list: BundleList | None = None,
 ) -> None:
-    """``share`` has paid for ``body``. ``bundles`` is the answer to ``bundle-uri``."""
+    """``share`` has paid for ``body``."""
     asked = await look_at(body, version)
     if not isinstance(asked, Objects):
         exchange.log_entry.route = "refs"
@@ -59,7 +62,7 @@ async def answer_fetch(
     if isinstance(asked, Nothing):
         await exchange.answer(HTTPStatus.OK, RESULT, b"")
     elif isinstance(asked, BundleUri):
-        await exchange.answer(HTTPStatus.OK, RESULT, bundles)
+        await exchange.answer(HTTPStatus.OK, RESULT, await bundle_list(register) if bundle_list else FLUSH_PKT)
     elif isinstance(asked, LsRefs):
         service.expect_fetch(register)
         await send_pieces(exchange, RESULT, ls_refs(register, asked))

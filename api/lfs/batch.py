@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
+from api.addresses import base_url
 from api.lfs.call import Call, shown
 from api.lfs.links import RIGHTS, action
 from api.lfs.problems import problem_of
@@ -39,7 +40,9 @@ async def batch(call: Call) -> None:
     if asked.transfers and "basic" not in asked.transfers:
         raise problem("invalid-request", "the only transfer here is basic")
     register, files = await call.register(), [LargeFile(Digest(each.oid), each.size) for each in asked.objects]
-    link = action(call.service.access, call.by, call.name, asked.operation, _url(call), *shown(call.scope))
+    link = action(
+        call.service.access, call.by, call.name, asked.operation, base_url(call.config, call.scope), *shown(call.scope)
+    )
     refusals = (
         await _uploads(call, register, files)
         if asked.operation == "upload"
@@ -66,9 +69,3 @@ async def _uploads(call: Call, register: Register, files: list[LargeFile]) -> di
 def _downloads(name: str, register: Register, files: list[LargeFile]) -> dict[LargeFile, tuple[int, str] | None]:
     absent = 404, f"{name} does not have this large file: whoever has it can run git lfs push --all origin"
     return {file: None if file.sha256 in register.files else absent for file in files}
-
-
-def _url(call: Call) -> str:
-    """L7. ``hosts.py`` has checked the name."""
-    host = call.exchange.headers.get(b"host", b"").decode("latin-1")
-    return call.config.public_url or (f"{call.scope['scheme']}://{host}" if host else call.config.client_url)

@@ -304,15 +304,16 @@ class Connection(HttpToolsProtocol):
             self.transport.abort()
 
     async def _send_file(self, file: IO[bytes], at: int, size: int) -> None:
-        """One chunk of an answer. Without TLS the socket takes what it has room for straight from the file. The write that
+        """One piece of an answer. Without TLS the socket takes what it has room for straight from the file. The write that
         follows waits until there is room again, under the same limits as every other.
 
         A file that is closed meanwhile breaks the answer off."""
         assert size, "an empty chunk would end the answer"
-        assert self.cycle.chunked_encoding
         async with self._connections.sending:
             await asyncio.sleep(0)
-        end, frame = at + size, b"%x\r\n" % size
+        chunked, begun = self.cycle.chunked_encoding, False
+        end, frame = at + size, b"%x\r\n" % size if chunked else b""
+        self.cycle.expected_content_length -= 0 if chunked else size
         plug_bytes = TLS_PLUG_BYTES if self._encrypted else PLUG_BYTES
         while at < end:
             await self.flow.drain()
@@ -321,16 +322,17 @@ class Connection(HttpToolsProtocol):
             if file.closed:
                 self.transport.abort()
                 return
-            if not frame and not self._encrypted:
+            if begun and not self._encrypted:
                 with suppress(OSError):  # no room, or no client: the write meets that as well
                     connected = self.transport.get_extra_info("socket")
                     at += os.sendfile(connected.fileno(), file.fileno(), at, end - at)
             plug = os.pread(file.fileno(), min(plug_bytes, end - at), at)
             assert plug or at == end, "the file is shorter than was said"
             self.transport.write(frame + plug)
-            at, frame = at + len(plug), b""
-        self.transport.cork()  # the end of the chunk goes with what follows
-        self.transport.write(b"\r\n")
+            at, frame, begun = at + len(plug), b"", True
+        if chunked:
+            self.transport.cork()  # the end of the chunk goes with what follows
+            self.transport.write(b"\r\n")
 
     # ------------------------------------------------------------ saying no
 

@@ -96,7 +96,11 @@ def _report(cells: Mapping[str, Mapping[str, Cell]], fleets: Mapping[int, Mappin
         lines.append(line(name, ratios | {PLAIN: f"{1000 * median(row[PLAIN].seconds):,.0f} ms"}))
     lines += ["\nProcessor time of clients + servers (mean, ms)", head]
     lines += [line(name, {column: _processor(cell) for column, cell in row.items()}) for name, row in cells.items()]
-    for what, key in (("Pushes a second", "pushes_per_s"), ("p99 of a push, s", "p99_s"), ("Refused pushes", "refused")):
+    for what, key in (
+        ("Pushes a second, including the clones", "pushes_per_s"),
+        ("p99 of a push, s", "p99_s"),
+        ("Refused pushes", "refused"),
+    ):
         lines += [f"\n{what}"] if fleets else []
         for clients, found in fleets.items():
             lines.append(line(f"fleet of {clients}", {column: f"{figures[key]:g}" for column, figures in found.items()}))

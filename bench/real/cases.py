@@ -5,6 +5,7 @@ import shutil
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from subprocess import CalledProcessError
@@ -30,6 +31,7 @@ class Cases:
         self._servers = servers
         self._git = history.git
         self._clones = {column: history.new_folder() for column in servers}
+        self._main = history.base
         self.meter = Meter()
 
     def first(self) -> None:
@@ -60,9 +62,10 @@ class Cases:
     def shallow(self, rounds: int) -> None:
         """Each after a push, so that no server has the answer in a cache."""
         for commit in self._history.take(rounds):
-            for column, server in self._in_turn():
+            for server in self._servers.values():
                 self._push(next(server.http), commit)
-                time.sleep(0.1)
+            self.meter.wait_idle()
+            for column, server in self._in_turn():
                 self.meter.time(SHALLOW, column, partial(self._clone, next(server.http), self._history.new_folder()))
 
     def pushers(self, rounds: int) -> None:
@@ -86,20 +89,18 @@ class Cases:
     def fleet(self, clients: int, columns: Sequence[str]) -> dict[str, dict[str, float]]:
         """Each clones shallowly, and pushes its commits one at a time to a new branch. Returns more figures, by column."""
         history, row, found = self._history, f"fleet of {clients}", {}
-        files = history.text_files()
+        files = history.text_files(self._main)
         streams = [edits(files, "refs/heads/main", f"{clients}/{number}", FLEET_COMMITS) for number in range(clients)]
 
         def work(url: str, stream: bytes, seconds: list[float]) -> None:
             client = history.new_folder()
-            self._clone(url, client, "--bare")
-            history.output(client, "fast-import", "--quiet", given=stream)
-            for back in reversed(range(FLEET_COMMITS)):
-                began = time.perf_counter()
-                try:
+            with suppress(CalledProcessError):  # its remaining pushes count as refused
+                self._clone(url, client, "--bare")
+                history.output(client, "fast-import", "--quiet", given=stream)
+                for back in reversed(range(FLEET_COMMITS)):
+                    began = time.perf_counter()
                     self._git(client, "push", "--quiet", url, f"work~{back}:refs/heads/{client.name}")
-                except CalledProcessError:
-                    continue
-                seconds.append(time.perf_counter() - began)
+                    seconds.append(time.perf_counter() - began)
             shutil.rmtree(client)
 
         for column, server in self._in_turn():
@@ -124,6 +125,7 @@ class Cases:
                 self.meter.settle(row, column)
 
     def _push(self, url: str, commit: str, *options: str) -> None:
+        self._main = commit
         self._git(self._history.source, "push", "--quiet", *options, url, f"{commit}:refs/heads/main")
 
     def _clone(self, url: str, into: Path, *options: str) -> None:

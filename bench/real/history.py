@@ -59,9 +59,9 @@ class History:
             made += self.output(client, "commit-tree", "-p", made[-1], "-m", message, f"{original}^{{tree}}").decode().split()
         return made[1:]
 
-    def text_files(self) -> dict[bytes, bytes]:
-        """Some files of the tip, by path."""
-        rows = [row.split(None, 4) for row in self.output(self.source, "ls-tree", "-rlz", self.tip).split(b"\0") if row]
+    def text_files(self, commit: str) -> dict[bytes, bytes]:
+        """Some of its files, by path."""
+        rows = [row.split(None, 4) for row in self.output(self.source, "ls-tree", "-rlz", commit).split(b"\0") if row]
         rows = [row for row in rows if row[0] == b"100644" and int(row[3]) < FILE_BYTES_MAX and row[4].isascii()]
         chosen = Random(0).sample(rows, min(len(rows), FILES_MAX))
         files = {path: self.output(self.source, "cat-file", "blob", oid.decode()) for _, _, oid, _, path in chosen}

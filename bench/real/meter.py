@@ -45,10 +45,13 @@ class Meter:
     def settle(self, row: str, column: str) -> None:
         """Waits for what a server does after its answers. That counts as its processor time, and delays no other server."""
         with self._counting(self.cells[row][column]):
-            give_up_at = time.monotonic() + SETTLE_S_MAX
-            time.sleep(SETTLE_S - 0.3)
-            while _cores_used(0.3) > self._idle_cores + SETTLED_CORES and time.monotonic() < give_up_at:
-                pass
+            self.wait_idle()
+
+    def wait_idle(self) -> None:
+        give_up_at = time.monotonic() + SETTLE_S_MAX
+        time.sleep(SETTLE_S - 0.3)
+        while _cores_used(0.3) > self._idle_cores + SETTLED_CORES and time.monotonic() < give_up_at:
+            pass
 
     @contextmanager
     def _counting(self, cell: Cell) -> Iterator[Cell]:

@@ -4,7 +4,7 @@ from collections.abc import AsyncGenerator
 from typing import Protocol
 
 from node.ports.objects import Stored
-from node.protocol.ids import RepoId
+from node.protocol.ids import NodeId, RepoId
 
 
 class Bundle(Protocol):
@@ -17,12 +17,20 @@ class Bundle(Protocol):
     def size_bytes(self) -> int: ...
 
     def read(self, first: int, end: int) -> AsyncGenerator[bytes | Stored, None]:
-        """Raises ``StorageError``, also if the bundle was withdrawn before the first piece."""
+        """Raises ``StorageError``, also as soon as the bundle has been dropped."""
         ...
 
 
 class Bundles(Protocol):
-    """Both methods raise ``ReadRefused``, and return only a bundle whose objects the repository's refs all reach."""
+    """Returns only a bundle whose objects the repository's refs all reach. Checking that may raise ``NodeError``."""
+
+    def keeper_tag(self, repository: RepoId) -> str:
+        """Stands for this node in an address. Anonymous clients are not told the names of nodes."""
+        ...
+
+    def keeper(self, repository: RepoId, tag: str) -> NodeId | None:
+        """The other node with this tag."""
+        ...
 
     async def for_clone(self, repository: RepoId) -> Bundle | None:
         """Counts a clone. That may start a new bundle, for which it waits a limited time."""

@@ -12,10 +12,11 @@ class Elsewhere(Exception):
     """This node does not serve the repository. The front end catches this and forwards the whole request, so whatever the
     handler has done so far must be safe to repeat. It is not a ``NodeError``, which handlers turn into refusals."""
 
-    def __init__(self, repository: RepoId, *, read: bool = False) -> None:
-        """``read``: a read replica can serve the request."""
+    def __init__(self, repository: RepoId, *, read: bool = False, node: NodeId | None = None) -> None:
+        """``read``: a read replica can serve the request. ``node``: only that one can."""
         super().__init__(f"this node has no copy of {repository}")
         self.read = read
+        self.node = node
         self.repository = repository
 
 
@@ -30,7 +31,7 @@ class Routing(Protocol):
     def unpin(self, repository: RepoId) -> None: ...
 
     def defers(self, repository: RepoId) -> bool:
-        """Whether another node should serve what only one node of a region keeps for the repository."""
+        """Whether this node votes on the repository, and another live voter is ranked before it."""
         ...
 
     def voters(self, repository: RepoId, *, write: bool) -> AsyncGenerator[NodeId, None]:
@@ -107,7 +108,14 @@ async def require_local(repository: RepoId, *, read: bool = False) -> None:
 
 
 def require_first(repository: RepoId) -> None:
-    """As ``require_local``, but the request goes to the first voter, unless a read replica is nearer."""
+    """After ``require_local``: raises ``Elsewhere`` for what one voter should do for all."""
     request = current()
     if request is not None and request.via is None and request.failure is None and request.routing.defers(repository):
         raise Elsewhere(repository)
+
+
+def require_node(repository: RepoId, node: NodeId) -> None:
+    """After the client's rights were checked: raises ``Elsewhere`` for what only another node has."""
+    request = current()
+    if request is not None and request.via is None:
+        raise request.failure or Elsewhere(repository, read=True, node=node)

@@ -1,7 +1,8 @@
 """``ports.Bundles``: a repository's default branch and tags as one file, named by its checksum.
 
 Bundles are a cache in nameless files, so a restart drops them and nothing needs cleaning up. A node builds one at a time.
-A bundle is withdrawn when the branch is rewound, one of its tags changes, a sweep begins, or the repository is deleted.
+A bundle is withdrawn when the branch is rewound, one of its tags changes, a sweep begins, or the repository is repaired or
+deleted.
 """
 
 import asyncio
@@ -14,10 +15,11 @@ import structlog
 
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
+from node.maintenance.read_repair import ReadRepair
 from node.ports.contents import Contents
 from node.ports.errors import DiskFull, DiskRefused, NodeError
 from node.ports.objects import Spool, Stored
-from node.protocol.ids import Oid, RefName, RepoId
+from node.protocol.ids import NodeId, Oid, RefName, RepoId
 from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.registry import Registry
@@ -27,9 +29,11 @@ DEMAND_S = 3600.0
 WAIT_S = 20.0
 """How long a clone waits for a bundle that is being built."""
 GROWTH = 1.05
-"""A bundle is replaced when its repository's packs have grown by this factor."""
+"""A bundle is replaced when its repository's packs have grown by this factor …"""
+AGE_S = 86_400.0
+"""… or at this age, if its refs have moved."""
 AGAIN_S = 600.0
-"""After a failure."""
+"""The pause after a failure or a withdrawal: a tag may move with every build."""
 CHECK_S = 60.0
 """How soon a withdrawn bundle leaves the disk if no client asks for it."""
 TAGS_MAX = 1000
@@ -43,15 +47,15 @@ log = structlog.get_logger()
 class SpooledBundle:
     """``ports.Bundle``. Its file is closed when it has been dropped and its last reader has left."""
 
-    def __init__(self, register: Register, refs: Mapping[RefName, Oid], spool: Spool) -> None:
+    def __init__(self, register: Register, refs: Mapping[RefName, Oid], spool: Spool, era: object, now: float) -> None:
         self.repository, self.head, self.refs = register.repository, register.head, refs
         self.pack_bytes = register.pack_bytes
-        self.era = _era(register)
+        self.era = era
         self.checked_at = register.position
         """Where the repository stood when its refs last reached the whole bundle."""
         self.checking = asyncio.Lock()
         self.size_bytes = 0
-        self.asked_at = 0.0
+        self.made_at = self.asked_at = now
         self._spool = spool
         self._hash = sha256()
         self._readers = 0
@@ -61,17 +65,21 @@ class SpooledBundle:
     def sha256(self) -> str:
         return self._hash.hexdigest()
 
+    def is_outdated(self, register: Register, now: float) -> bool:
+        due = register.pack_bytes > GROWTH * self.pack_bytes or now - self.made_at > AGE_S or register.head != self.head
+        return due and _refs_of(register) != self.refs
+
     async def append(self, content: bytes) -> None:
         await self._spool.append(content)
         await asyncio.to_thread(self._hash.update, content)
         self.size_bytes += len(content)
 
     async def read(self, first: int, end: int) -> AsyncGenerator[bytes | Stored, None]:
-        if self._dropped:
-            raise DiskRefused("this bundle has just been withdrawn")
         self._readers += 1
         try:
             for at in range(first, end, READ_BYTES):
+                if self._dropped:
+                    raise DiskRefused("this bundle has just been withdrawn")
                 yield await self._spool.read(at, min(READ_BYTES, end - at))
         finally:
             self._readers -= 1
@@ -89,11 +97,12 @@ class SpooledBundle:
 class BundleCache:
     """One node's bundles; ended by ``close``."""
 
-    def __init__(self, context: Context, registry: Registry, contents: Contents) -> None:
+    def __init__(self, context: Context, registry: Registry, contents: Contents, read_repair: ReadRepair) -> None:
         self._context = context
         self._clock = context.clock
         self._registry = registry
         self._contents = contents
+        self._read_repair = read_repair
         self._tasks = Tasks()
         self._bundles: list[SpooledBundle] = []
         """The oldest first. A replaced one stays until it expires, for clients and caches that have its address."""
@@ -102,12 +111,18 @@ class BundleCache:
         self._cloned_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
         self._again_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
 
+    def keeper_tag(self, repository: RepoId) -> str:
+        return _tag(repository, self._context.config.me)
+
+    def keeper(self, repository: RepoId, tag: str) -> NodeId | None:
+        return next((node for node in self._context.nodes.others if _tag(repository, node) == tag), None)
+
     async def for_clone(self, repository: RepoId) -> SpooledBundle | None:
         now = self._clock.now()
         often = now - self._cloned_at.get(repository, now - DEMAND_S) < DEMAND_S
         self._cloned_at[repository] = now
         bundle, register = await self._newest(repository), await self._register(repository)
-        due = bundle is None or (register.pack_bytes > GROWTH * bundle.pack_bytes and _refs_of(register) != bundle.refs)
+        due = bundle is None or bundle.is_outdated(register, now)
         if due and often and self._building is None and now >= self._again_at.get(repository, now):
             self._building = repository, self._tasks.spawn(self._build(register))
         if bundle is None and self._building is not None and self._building[0] == repository:
@@ -144,15 +159,24 @@ class BundleCache:
         """Drops the bundle if it has been withdrawn."""
         async with bundle.checking:
             register = await self._register(bundle.repository)
-            if bundle in self._bundles and register.position != bundle.checked_at:
-                if _era(register) == bundle.era and await self._reaches(register, bundle):
-                    bundle.checked_at = register.position
-                else:
-                    log.info("bundle withdrawn", repository=bundle.repository, sha256=bundle.sha256)
-                    self._drop(bundle)
+            if bundle not in self._bundles:
+                return False
+            if self._era(register) == bundle.era and await self._reaches(register, bundle):
+                bundle.checked_at = register.position
+            else:
+                log.info("bundle withdrawn", repository=bundle.repository, sha256=bundle.sha256)
+                self._again_at[bundle.repository] = self._clock.now() + AGAIN_S
+                self._drop(bundle)
             return bundle in self._bundles
 
+    def _era(self, register: Register) -> object:
+        """Changes with a deletion, a sweep or a repair."""
+        repairs = self._read_repair.repair_number(register.repository)
+        return register.exists, register.deleted_at_version, register.marked, repairs
+
     async def _reaches(self, register: Register, bundle: SpooledBundle) -> bool:
+        if register.position == bundle.checked_at:
+            return True
         moved = {name: ref for name, oid in bundle.refs.items() if not (ref := register.refs.get(name)) or ref.oid != oid}
         if not moved:
             return True
@@ -163,7 +187,7 @@ class BundleCache:
 
     async def _build(self, register: Register) -> None:
         began_at = self._clock.now()
-        bundle = SpooledBundle(register, _refs_of(register), self._context.store.spool())
+        bundle = SpooledBundle(register, _refs_of(register), self._context.store.spool(), self._era(register), began_at)
         try:
             if bundle.refs:
                 await self._write(register, bundle)
@@ -193,6 +217,7 @@ class BundleCache:
                 if len(held) >= WRITE_BYTES:
                     await self._append(bundle, held)
         await self._append(bundle, held)
+        await self._read_repair.whole(register)  # git copies damaged bytes without noticing
 
     async def _append(self, bundle: SpooledBundle, held: bytearray) -> None:
         """Makes room by dropping the bundles that were asked for least recently."""
@@ -228,9 +253,8 @@ class BundleCache:
             bundle.drop()
 
 
-def _era(register: Register) -> tuple[bool, int, int]:
-    """Changes with a deletion or a sweep."""
-    return register.exists, register.deleted_at_version, register.marked
+def _tag(repository: RepoId, node: NodeId) -> str:
+    return sha256(f"bundles {repository} {node}".encode()).hexdigest()[:8]
 
 
 def _refs_of(register: Register) -> dict[RefName, Oid]:

@@ -80,7 +80,7 @@ class ClientService:
         self._read_repair = read_repair
         self._fetches = Fetches(config.fetches_max, context.clock, store, config.free_bytes_min)
         self.contents = RepositoryContents(context, registry, read_repair, self._fetches)
-        self.bundles = BundleCache(context, registry, self.contents)
+        self.bundles = BundleCache(context, registry, self.contents, read_repair)
         self.state = status.state
         self.overview = overview
         self.upgrade = upgrade

@@ -79,12 +79,10 @@ class NodeRouting:
         return bool(self._disk.failed)
 
     def defers(self, repository: RepoId) -> bool:
-        context, replica = self._context, self._registry.peek(repository)
-        if not context.catalog.enabled or context.catalog.get(repository) is None:
+        replica = self._registry.peek(repository)
+        if not self._context.catalog.enabled or replica is None or not replica.votes:
             return False
-        if replica is not None and replica.votes:
-            return self._locator.first(repository, replica.voters.nodes) != context.config.me
-        return not (context.keeps_read_replica(repository) or self._nearby_read_replicas(repository))
+        return self._locator.first(repository, replica.voters.nodes) != self._context.config.me
 
     async def voters(self, repository: RepoId, *, write: bool) -> AsyncGenerator[NodeId, None]:
         """All nodes send a repository's writes to the same voter, which then need not compete for ownership."""

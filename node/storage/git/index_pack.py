@@ -182,10 +182,10 @@ class IndexPack:
         except (ValueError, MalformedPack) as error:  # another folder was put in the place of this one
             raise DiskRefused("what git wrote is not on this node's disk any more") from error
 
-    def received(self) -> IO[bytes] | None:
-        """What a git that has failed had read of the pack, without the checksum at its end. It outlasts ``discard``."""
+    def received(self, size_bytes: int) -> IO[bytes] | None:
+        """The file of a git that has failed, if it had written so much of the pack. It outlasts ``discard``."""
         found = next(Path(self.folder, "pack").glob("tmp_pack_*"), None)
-        return None if found is None else found.open("rb", buffering=0)
+        return None if found is None or found.stat().st_size < size_bytes else found.open("rb", buffering=0)
 
     def discard(self) -> None:
         """Ends the process, and removes the folder."""

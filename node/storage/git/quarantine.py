@@ -10,7 +10,7 @@ import os
 import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from functools import partial
 from hashlib import sha1
 from pathlib import Path
@@ -29,6 +29,7 @@ from node.storage.git.ancestry import descends, leads_to
 from node.storage.git.completion import completed
 from node.storage.git.hook import run_pre_receive
 from node.storage.git.index_pack import OUTPUT_BYTES_MAX, Indexed, IndexPack, OutOfMemory, remove
+from node.storage.git.multi_pack_index import TRAILER_BYTES
 from node.storage.git.pack_validator import PackValidator
 from node.storage.git.placed import pack_base
 from node.storage.git.process import READ_BYTES, Git, GitProcess
@@ -109,6 +110,8 @@ class Intake:
         self.place = place
         self.small = False
         """Whether the pack came whole, and has used a waiting process."""
+        self._fed_bytes = 0
+        """The size of a large pack, once git has taken all of it."""
         self._txn = txn
         self._shallow = tuple(shallow)
 
@@ -142,13 +145,14 @@ class Intake:
             try:
                 return await self._index(index_pack, head, rest)
             except (OutOfMemory, ShortOfMemory):
-                if INDEX_THREADS == 1 or (received := await threads.finish(index_pack.received)) is None:
+                size_bytes = self._fed_bytes - TRAILER_BYTES  # git writes the checksum last, after the bases of a thin pack
+                again = INDEX_THREADS > 1 and size_bytes > 0
+                if not (again and (received := await threads.finish(index_pack.received, size_bytes))):
                     raise
-                with received, suppress(PackRefused):
-                    await threads.finish(index_pack.discard)
-                    index_pack = IndexPack(self.shared.git, f"{folder}-again")
-                    return await self._index(index_pack, b"", _sealed(received, threads))
-                raise
+            with received:
+                await threads.finish(index_pack.discard)
+                index_pack = IndexPack(self.shared.git, f"{folder}-again")
+                return await self._index(index_pack, b"", _sealed(received, size_bytes, threads))
         except BaseException:
             await threads.finish(index_pack.discard)
             raise
@@ -177,6 +181,8 @@ class Intake:
                     raise DiskFull("disk full")
             if not going or not (going := await process.feed(chunk)):
                 break
+        else:
+            self._fed_bytes = fed
         process.end_input()
 
     def _has_all(self, oids: Sequence[Oid]) -> bool:
@@ -322,10 +328,11 @@ async def _output(process: GitProcess, index_pack: IndexPack) -> bytes:
     return output
 
 
-async def _sealed(received: IO[bytes], threads: Threads) -> AsyncIterator[bytes]:
+async def _sealed(received: IO[bytes], size_bytes: int, threads: Threads) -> AsyncIterator[bytes]:
     """The pack again, with its checksum."""
     checksum = sha1(usedforsecurity=False)
-    while piece := await threads.finish(received.read, READ_BYTES):
+    while piece := await threads.finish(received.read, min(READ_BYTES, size_bytes)):
+        size_bytes -= len(piece)
         checksum.update(piece)
         yield piece
     yield checksum.digest()

@@ -47,8 +47,8 @@ SETTINGS = {
 """With a sparse filter any reader can make pack-objects die, which looks like damage."""
 
 SNAPSHOT_SETTINGS = {"pack.window": "0"}
-"""For ``clone --depth 1`` of one branch. The search for new deltas among the files of one commit takes two fifths of the
-processor time, and saves at most 4% of the bytes."""
+"""For ``clone --depth 1`` of one branch. On Flask, Starlette and git, the search for new deltas among the files of one commit
+took two fifths of the processor time, and saved 0 to 4% of the bytes."""
 _WANT = re.compile(rb"want ([0-9a-f]{40})")
 _DEPTH_1 = re.compile(rb"000cdeepen 1|000ddeepen 1\n")
 

@@ -1,0 +1,62 @@
+"""When a node builds, replaces and drops bundles. ``tests/cluster/test_bundles.py`` has them with git and a cache."""
+
+import os
+
+import pytest
+from structlog.testing import capture_logs
+
+from node.access.rules import Credential
+from node.ports.errors import StorageError
+from node.service import bundles
+from tests.kit.repacked import push
+from tests.kit.runtime import A, Cluster, until
+from tests.kit.storage import MAIN, NAME, history
+
+
+async def filled(cluster):
+    await cluster.create()
+    things = history(1, os.urandom(20_000))
+    await push(cluster, A, MAIN, None, things)
+    return cluster[A].service.bundles, things[-1]
+
+
+async def test_the_second_clone_gets_a_bundle_and_growth_replaces_it(tmp_path):
+    async with Cluster((A,), disks=tmp_path) as cluster:
+        cache, tip = await filled(cluster)
+        assert await cache.for_clone(NAME.key) is None
+        first = await cache.for_clone(NAME.key)
+        assert first.refs == {MAIN: tip.oid}
+        await push(cluster, A, MAIN, tip, little := history(1, b"little", tip))
+        assert await cache.for_clone(NAME.key) is first
+        await push(cluster, A, MAIN, little[-1], much := history(1, os.urandom(5000), little[-1]))
+        with capture_logs() as lines:
+            assert await cache.for_clone(NAME.key) is first, "nobody waits for a replacement"
+            await until(lambda: any(line["event"] == "bundle made" for line in lines))
+        assert (await cache.for_clone(NAME.key)).refs == {MAIN: much[-1].oid}
+        assert await cache.find(NAME.key, first.sha256) is first
+
+
+async def test_a_bundle_that_does_not_fit_is_not_tried_for_each_clone(tmp_path):
+    async with Cluster((A,), disks=tmp_path, bundles_bytes_max=10_000) as cluster:
+        cache, _ = await filled(cluster)
+        with capture_logs() as lines:
+            assert [await cache.for_clone(NAME.key) for _ in range(4)] == [None] * 4
+        assert [line["event"] for line in lines].count("bundle not made") == 1
+
+
+async def test_a_sweep_ends_downloads_and_frees_the_disk_unasked(tmp_path, monkeypatch):
+    monkeypatch.setattr(bundles, "CHECK_S", 0.02)
+    monkeypatch.setattr(bundles, "READ_BYTES", 15_000)
+    async with Cluster((A,), disks=tmp_path) as cluster:
+        cache, _ = await filled(cluster)
+        await cache.for_clone(NAME.key)
+        bundle = await cache.for_clone(NAME.key)
+        reading = bundle.read(0, bundle.size_bytes)
+        assert len(await anext(reading)) == 15_000
+        with capture_logs() as lines:
+            await cluster[A].service.mark(NAME, by=Credential(), now=True)
+            await until(lambda: any(line["event"] == "bundle withdrawn" for line in lines))
+        with pytest.raises(StorageError, match="withdrawn"):
+            await anext(reading)
+        assert bundle._spool._file is None
+        assert await cache.for_clone(NAME.key) is None, "the next one is built after a pause"
