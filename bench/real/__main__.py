@@ -3,7 +3,7 @@
     make bench REPOSITORY=~/flask
     .venv/bin/python -m bench.real --repository ~/git --only first --before ../old-checkout
 
-Clusters have three nodes, RabbitMQ, access rights and default settings. Flask's history takes about ten minutes.
+Clusters have three nodes, RabbitMQ, access rights and default settings. Nothing else should run meanwhile.
 """
 
 import argparse

@@ -81,3 +81,17 @@ def test_no_fault_of_the_broker_refuses_a_push() -> None:
     for fault in faults:
         assert seen[fault]["during_fault"] > 0
         assert (seen[fault]["refused"], seen[fault]["lost"]) == (0, 0)
+
+
+def test_every_row_of_the_real_work_is_measured_for_every_server(tmp_path: Path) -> None:
+    work = Work.init(tmp_path / "work")
+    for _ in range(10):
+        work.commit()
+    small = ("--pushes", "2", "--rounds", "1", "--fleet", "2", "--broker", "direct", "--servers", "password", "in-turn")
+    seen = bench("real", "--repository", str(work.path), *small)
+    fleet = seen["rows"].pop("fleet of 2")
+    assert (len(seen["rows"]), set(fleet)) == (8, {"http-backend", "in-turn"})
+    for row in seen["rows"].values():
+        assert set(row) == {"http-backend", "password", "in-turn"}
+        assert all(cell["seconds"] and cell["client_cpu_s"] > 0 for cell in row.values())
+    assert seen["fleets"]["2"]["in-turn"]["refused"] == 0
