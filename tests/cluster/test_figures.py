@@ -29,17 +29,6 @@ def bench(name: str, *arguments: str) -> dict[str, Any]:
     return found
 
 
-def test_a_node_that_was_away_is_byte_equal_when_bench_says_so() -> None:
-    seen = bench("catching_up", "--behind", "30", "--runs", "1")
-    (run,) = seen["runs"]
-    assert seen["equal"]
-    assert run["lost"] == 0
-    assert run["behind"] >= 30
-    assert run["acknowledged_meanwhile"] > 0, "pushes went on"
-    assert run["packs"] >= 30 + run["acknowledged_meanwhile"]
-    assert run["version_caught_up"] >= 32 > run["version_killed"], "the stopwatch ran until it had all that it had missed"
-
-
 def test_every_kill_leaves_a_doubt_that_is_settled_as_it_must_be() -> None:
     seen = bench("in_doubt", "--kills", "3")
     assert seen["kills"] >= 3

@@ -8,19 +8,37 @@ each disk, and no unfinished file is left. A kill counts if a start after it had
 
 import argparse
 import asyncio
+import hashlib
 import json
+import subprocess
 import sys
 
-from bench.catching_up import fingerprint
 from bench.growth.idlers import Idlers, list_idlers, name_of, seed
 from bench.lab import Lab, lab, wait
 from node.command.drill.load import Lane
 from node.command.local import processes
+from node.command.selfcheck import git_environment
 from node.config import Config
 
 LANES = 6
 NODES = (1, 2, 3)
 TIMEOUT_S = 300.0
+
+
+def fingerprint(cluster: Lab, number: int, repository: str) -> str:
+    """Of what stock git finds on a node's disk, and of where the node says it stands; fails if fsck finds anything."""
+    folder = cluster.node(number).data / f"{repository}.git"
+
+    def git(*arguments: str) -> bytes:
+        command = ["git", "-c", f"safe.directory={folder}", *arguments]
+        done = subprocess.run(command, cwd=folder, env=git_environment(folder), capture_output=True, check=True)
+        return done.stdout
+
+    git("fsck", "--strict", "--full", "--no-progress", "--no-dangling")
+    seen = cluster.local(number, f"/repos/{repository}")
+    objects = b"".join(sorted(git("rev-list", "--objects", "--all").splitlines(keepends=True)))
+    parts = (git("show-ref"), (folder / "HEAD").read_bytes(), objects, f"{seen['version']} {seen['digest']}".encode())
+    return hashlib.sha256(b"\0".join(parts)).hexdigest()
 
 
 def run(pushes: int, kills: int, idle: int) -> dict[str, int]:
