@@ -21,10 +21,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from hashlib import sha256
 from itertools import cycle, repeat
-from pathlib import Path
 from statistics import median
 
-from bench.lab import Lab, lab, machine, wait
+from bench.lab import Lab, lab, machine, peak_mib, wait
 from node.command import nodes
 from node.command.client import get
 from node.command.drill.push import ZERO, Fate, Pushed, commit
@@ -95,11 +94,11 @@ def forward(options: argparse.Namespace) -> Results:
                 "forwarded_ms": forwarded_ms,
                 "ratio": round(forwarded_ms / direct_ms, 2),
             }
-        before_mib = peak_mib(cluster, outsider)
+        before_mib = node_mib(cluster, outsider)
         yield {
             **transfer(cluster.node(outsider).url, name, options.mib),
             "before_mib": before_mib,
-            "peak_mib": peak_mib(cluster, outsider),
+            "peak_mib": node_mib(cluster, outsider),
         }
 
 
@@ -217,10 +216,10 @@ def stored_bytes(cluster: Lab) -> int:
     return sum(path.stat().st_size for node in cluster.nodes for path in (node.data / "bench").rglob("*") if path.is_file())
 
 
-def peak_mib(cluster: Lab, number: int) -> int:
+def node_mib(cluster: Lab, number: int) -> int:
     process = processes.running(cluster.node(number))
     assert process is not None
-    return int(Path(f"/proc/{process.pid}/status").read_text().partition("VmHWM:")[2].split()[0]) // 1024
+    return peak_mib(process.pid)
 
 
 def main() -> None:

@@ -2,8 +2,8 @@
 
 What is offered is what ``git upload-pack`` of git 2.39 offers with ``allowFilter``, ``allowReachableSHA1InWant`` and
 ``allowSidebandAll`` of ``uploadpack`` set, byte for byte but for the agent (a test compares them), less ``object-info``: git
-offered that v2 command by default for some versions only, and a node may run on another. What is offered for pushes is what
-``receive_pack.py`` and the node behind it do.
+offered that v2 command by default for some versions only, and a node may run on another. Large repositories add
+``bundle-uri``. What is offered for pushes is what ``receive_pack.py`` and the node behind it do.
 Advertisements come in pieces, so that a hundred thousand refs are never one string; no function is called for each ref.
 git orders refs by the bytes of their names. In UTF-8 that is the order of ``sorted``.
 """
