@@ -288,8 +288,8 @@ class Node:
 
     def request(self, sender: NodeId, message: TransportRequest) -> None:
         voters = self.register.voters
-        checkable = isinstance(message, Commit) and message.voters == voters.digest
-        if checkable and (flaw := self.world.flaw(message.certificate, voters)):
+        proof = message.certificate if isinstance(message, Commit) and message.voters == voters.digest else None
+        if proof and (flaw := self.world.flaw(proof, voters)):
             if not self.world.forgers:
                 raise Broken(f"a commit of {sender} carries a worthless certificate: {flaw}")
             return

@@ -169,6 +169,8 @@ class Reader:
         node = self._node
         if node.applied.position.version < wanted:
             return False
+        assert reading.wall is not None
+        assert reading.asked is not None
         if not reading.wall.holds(reading.asked, node.applied.voters):
             node.world.occasions[Occasion.READ_AGAIN] += 1
             return False
@@ -180,4 +182,4 @@ class Reader:
     def applied(self) -> None:
         """The disk has a newer version: serves the reads that have waited for it."""
         if self._waiting:
-            self._waiting = [reading for reading in self._waiting if not self._serve(reading, reading.wall.applied)]
+            self._waiting = [each for each in self._waiting if not (each.wall and self._serve(each, each.wall.applied))]

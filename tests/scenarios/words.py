@@ -1,6 +1,6 @@
 """Describes the events of a test cluster, one line each, for transcripts and failures."""
 
-from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, SnapshotOp
+from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp, SnapshotOp
 from node.protocol.change import Change
 from node.protocol.ids import TxnId
 from node.protocol.messages import (
@@ -29,8 +29,10 @@ def describe_op(op: Op) -> str:
             return f"snapshot of version {change.position.version}"
         case AcceptOp(_, ballot, base, change):
             return f"accept {names(change) if change else 'no change'} on version {base.version} at {ballot}"
-        case _:
+        case PromiseOp():
             return f"promise {op.ballot}"
+        case _:
+            return repr(op)
 
 
 def describe(message: TransportRequest | TransportReply) -> str:

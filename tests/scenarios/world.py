@@ -63,7 +63,7 @@ class World:
         """Whether disks are lost. Then nodes ask each other at every start what was seen of them (R4)."""
         self.unnoticed = self.rejoined = self.attempts = 0
         """Disks that were set back unnoticed by any node in reach; nodes that came back; incarnations that were requested."""
-        self._heap: list[tuple[float, int, Callable[..., None], tuple[Any, ...]]] = []
+        self._heap: list[tuple[float, int, Callable[..., object], tuple[Any, ...]]] = []
         self._count = 0
         self._values: dict[tuple[int, int], tuple[Register, Change, Register]] = {}
         self._flaws: dict[int, tuple[Certificate, VoterSet, str | None]] = {}
@@ -80,10 +80,10 @@ class World:
             node.disk.member_record = MemberRecord(MemberState.MEMBER, founders)
             node.start()
 
-    def after(self, delay_s: float, what: Callable[..., None], *args: Any) -> None:
+    def after(self, delay_s: float, what: Callable[..., object], *args: Any) -> None:
         self.at(self.now + delay_s, what, *args)
 
-    def at(self, when: float, what: Callable[..., None], *args: Any) -> None:
+    def at(self, when: float, what: Callable[..., object], *args: Any) -> None:
         """What is due at one time happens in the order in which it was asked for."""
         self._count += 1
         if self._count > EVENTS_MAX:

@@ -88,7 +88,7 @@ def run_block(seeds: Iterable[int]) -> Report:
     report = Report()
     gc.disable()
     try:
-        for number, seed in enumerate(seeds):
+        for seed in seeds:
             schedule = Schedule(seed)
             try:
                 report.outcomes += schedule.run()
@@ -103,8 +103,7 @@ def run_block(seeds: Iterable[int]) -> Report:
             for occasion, count in schedule.world.occasions.items():
                 report.fired[occasion.value] += count
             del schedule
-            if number % 25 == 24:
-                gc.collect(1)
+            gc.collect(0)
     finally:
         gc.enable()
     return report

@@ -77,7 +77,7 @@ class Schedule:
         self._stepped: set[NodeId] = set()
         """Nodes whose boot clock has stood still, and those whose wall clock was set."""
         self.served = 0
-        troubles = {
+        troubles: dict[Fault, Callable[[NodeId], object]] = {
             Fault.HANDOVER_PUSH: self._push,
             Fault.HANDOVER_READ: self._read,
             Fault.OWNER_DIES: self.weather.aim,
@@ -85,7 +85,9 @@ class Schedule:
             Fault.NEWCOMER_FULL: self._fill,
             Fault.NEWCOMER_LAGS: self._withhold,
             Fault.REPLACED_CUT_OFF: self._strand,
-        } | ({Fault.HANDOVER_LOSS: self._lose_disk} if losses else {})
+        }
+        if losses:
+            troubles[Fault.HANDOVER_LOSS] = self._lose_disk
         self._moves = Moves(rng, self.world, self.weather, self._begin, troubles)
 
     def run(self) -> Counter[str]:
@@ -165,7 +167,7 @@ class Schedule:
             for _ in range(intrusions * 4):
                 self.world.after(rng.uniform(0, profile.faults_s + 3.0), weather.intrude, self.world)
 
-    def _at(self, what: Callable[..., None], *args: NodeId) -> None:
+    def _at(self, what: Callable[..., object], *args: NodeId) -> None:
         self.world.after(self._rng.uniform(0, self.profile.faults_s), what, *args)
 
     def _any(self) -> NodeId:

@@ -1,0 +1,1 @@
+"""A compiled copy of the simulation, for long runs."""

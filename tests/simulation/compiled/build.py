@@ -1,0 +1,62 @@
+"""Copies the simulation into a folder, compiles it there with mypyc, and compares the copy with the original."""
+
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+
+from tests.simulation.compiled.rewrite import SUPPORT, rewritten
+from tests.simulation.schedule import HANDOVER_SEEDS, REGION_SEEDS
+
+ROOT = Path(__file__).parents[3]
+PACKAGES = ("node", "node/protocol", "tests", "tests/scenarios", "tests/simulation")
+INTERPRETED = ("__init__.py", "unset.py")
+
+LIST = (
+    "import sys, tests.simulation.schedule; print(*(getattr(each, '__file__', '') for each in sys.modules.values()), sep='\\n')"
+)
+SETUP = """
+from mypyc.build import mypycify
+from setuptools import setup
+
+modules = mypycify({files!r}, opt_level="2", debug_level="0", group_name="simulation", multi_file=True)
+setup(name="simulation", packages=[], ext_modules=modules)
+"""
+
+
+def write_copy(folder: Path) -> list[str]:
+    """Returns the rewritten files. The copy also runs without being compiled."""
+    for package in PACKAGES:
+        (folder / package).mkdir(parents=True)
+        for file in (ROOT / package).glob("*.py" if "/" in package else "__init__.py"):
+            shutil.copy(file, folder / package)
+    loaded = map(Path, _python(ROOT, "-c", LIST))
+    ours = [file for file in loaded if any(file.parent == ROOT / each for each in PACKAGES) and file.name not in INTERPRETED]
+    for file in ours:
+        (folder / file.relative_to(ROOT)).write_text(rewritten(file.read_text()))
+    (folder / "native_fields.py").write_text(SUPPORT)
+    return ["native_fields.py", *(str(file.relative_to(ROOT)) for file in ours)]
+
+
+def compile_copy(folder: Path, files: list[str]) -> None:
+    (folder / "setup.py").write_text(SETUP.format(files=files))
+    _python(folder, "setup.py", "--quiet", "build_ext", "--inplace")
+
+
+def differing(folder: Path, count: int) -> list[int]:
+    """Among the first seeds of each kind, those whose trace in the copy is not the original's."""
+    seeds = [first + number for first in (0, HANDOVER_SEEDS, REGION_SEEDS) for number in range(count)]
+    traces = zip(seeds, _traces(ROOT, seeds), _traces(folder, seeds), strict=True)
+    return [seed for seed, original, copied in traces if original != copied]
+
+
+def _traces(folder: Path, seeds: Iterable[int]) -> list[str]:
+    return _python(folder, "-m", "tests.simulation.replay", "--hash", "--seed", *map(str, seeds))
+
+
+def _python(folder: Path, *words: str) -> list[str]:
+    done = subprocess.run([sys.executable, *words], cwd=folder, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise SystemExit(f"python {words[0]} failed in {folder}:\n{done.stdout[-4000:]}{done.stderr[-4000:]}")
+    return done.stdout.splitlines()
