@@ -95,7 +95,7 @@ class LagDetector:
             seen.ahead = pong.sequence, self._clock.now()
         if (pong.sequence > seen.sequence or seen.missed) and not seen.following:
             seen.following = True
-            self._tasks.spawn(self._follow(peer, seen))
+            self._tasks.spawn(self._follow(peer, seen, pong.sequence))
         if seen.kept is not None and seen.sequence > seen.kept and self._clock.now() >= seen.keep_at:
             seen.keep_at = self._clock.now() + KEEP_EVERY_S
             self._forget_caught_up()
@@ -118,7 +118,8 @@ class LagDetector:
         except NodeError as error:
             log.debug("the bookmark is kept later", peer=peer, error=str(error))
 
-    async def _follow(self, peer: NodeId, seen: _Seen) -> None:
+    async def _follow(self, peer: NodeId, seen: _Seen, announced: int) -> None:
+        """Later changes wait for the next heartbeat, so that the number of questions does not grow with that of pushes."""
         try:
             if seen.kept is None:
                 bookmark = await self._followed.bookmark(peer)
@@ -134,6 +135,8 @@ class LagDetector:
                 seen.sequence = page.sequence
                 if seen.ahead and seen.ahead[0] <= seen.sequence:
                     seen.ahead = None
+                if seen.sequence >= announced:
+                    return
         except NodeError as error:
             log.debug("asked again at the next heartbeat, from the same place", peer=peer, error=str(error))
         finally:

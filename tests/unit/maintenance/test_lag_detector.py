@@ -47,13 +47,13 @@ async def test_a_peer_that_has_rejoined_is_followed_from_the_beginning() -> None
     peer.sequence = 5
     lag_detector.on_pong(A, peer.pong(1))
     await asyncio.sleep(10)
-    assert peer.asked == [0, 5]
+    assert peer.asked == [0]
     lag_detector.on_pong(A, peer.pong(1))
     await asyncio.sleep(10)
-    assert peer.asked == [0, 5], "it has not grown"
+    assert peer.asked == [0], "it has not grown"
     lag_detector.on_pong(A, peer.pong(2))
     await asyncio.sleep(10)
-    assert peer.asked == [0, 5, 0, 5]
+    assert peer.asked == [0, 0]
 
 
 @simulated
@@ -65,7 +65,21 @@ async def test_an_answer_of_the_old_life_is_not_taken_for_one_of_the_new_one() -
     await asyncio.sleep(0.5)
     lag_detector.on_pong(A, peer.pong(2))  # while the first question is under way
     await asyncio.sleep(10)
-    assert sorted(peer.asked) == [0, 0, 5, 5]
+    assert peer.asked == [0, 0]
+
+
+@simulated
+async def test_a_busy_peer_is_asked_once_per_heartbeat() -> None:
+    peer, nobody_is_loaded = Peer(), None
+    lag_detector = LagDetector(peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
+    for heartbeats in (1, 2, 3):
+        peer.sequence += 1
+        lag_detector.on_pong(A, peer.pong(1))
+        for _ in range(50):
+            peer.sequence += 1
+            await asyncio.sleep(0.1)
+        assert len(peer.asked) == heartbeats
+        assert lag_detector._seen[A].ahead is None
 
 
 @pytest.mark.parametrize("fault", [JournalDamaged(NAME.key, DamagedPart.REFS, "a test says so"), ValueError("a fault of ours")])
