@@ -62,10 +62,35 @@ def guarded(callback: Callable[..., None], count: Callable[[], None]) -> Callabl
     return call
 
 
+class _Lookup:
+    """A name lookup that reports nothing once it is cancelled. pika's still reports if it had just ended, and then connects
+    on behalf of a connection that is closed."""
+
+    def __init__(self, addresses: Awaitable[Any], on_done: Callable[[Any], None]) -> None:
+        self._on_done = on_done
+        self._cancelled = False
+        self._task = asyncio.ensure_future(addresses)
+        self._task.add_done_callback(self._report)
+
+    def cancel(self) -> bool:
+        self._cancelled = True
+        return self._task.cancel()
+
+    def _report(self, task: "asyncio.Future[Any]") -> None:
+        if not task.cancelled():
+            result = task.exception() or task.result()
+            if not self._cancelled:
+                self._on_done(result)
+
+
 class _Services(_AsyncioIOServicesAdapter):
-    """If the broker resets a connection that it has just taken, pika raises into the loop and waits for its deadline."""
+    """pika's access to the event loop, with two corrections."""
+
+    def _schedule_and_wrap_in_io_ref(self, coro: Awaitable[Any], on_done: Callable[[Any], None]) -> Any:
+        return _Lookup(coro, on_done)
 
     def create_streaming_connection(self, *arguments: Any, **named: Any) -> Any:
+        """If the broker resets a connection that it has just taken, pika raises into the loop and waits for its deadline."""
         try:
             return super().create_streaming_connection(*arguments, **named)
         except ValueError as error:

@@ -164,6 +164,31 @@ async def test_a_broker_that_resets_at_once_is_one_that_refuses(monkeypatch: pyt
     assert not problems
 
 
+@pytest.mark.parametrize("turns", range(8))
+async def test_a_close_around_the_end_of_the_name_lookup_starts_no_connection(turns, monkeypatch) -> None:
+    loop = asyncio.get_running_loop()
+    problems: list[object] = []
+    loop.set_exception_handler(lambda _, context: problems.append(context.get("exception")))
+    asked, answer = asyncio.Event(), loop.create_future()
+
+    async def look_up(*_, **__):
+        asked.set()
+        return await answer
+
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        monkeypatch.setattr(loop, "getaddrinfo", look_up)
+        session = Session(pika.URLParameters("amqp://a:b@broker/v"), lambda _: None)
+        await asked.wait()
+        answer.set_result([(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", refusing.getsockname())])
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        await session.close()
+        await asyncio.sleep(0.05)
+    assert not problems
+    assert session._gone.done()
+
+
 @asynccontextmanager
 async def silent() -> AsyncIterator[tuple[str, asyncio.Semaphore]]:
     """A port that takes connections and says nothing; the semaphore counts those that were closed from the other end."""
