@@ -13,6 +13,7 @@ from dataclasses import replace
 from itertools import pairwise
 from random import Random
 
+from node.protocol.barrier import moved
 from node.protocol.change import ChangeKind
 from node.protocol.coordinator_states import State as Doing
 from node.protocol.epochs import MemberRecord, MemberState
@@ -465,6 +466,14 @@ class Schedule:
             position = other.disk.register.position
             node.catch_up(position.version, (other.name,), position)
 
+    def _look_for_voters(self, node: Node) -> None:
+        """Does the work of the rebalancer: a node that reaches no majority of its voters asks those that placement wants."""
+        nodes = self.world.nodes
+        if node.open and sum(nodes[name].up for name in node.register.voters.nodes) < node.register.voters.majority:
+            for other in (nodes[name] for name in self.world.laws.truth.voters.nodes):
+                if other.open and (later := moved(node.register.voters, other.status())):
+                    node.catch_up(later.committed.version, later.voters.nodes, later.committed)
+
     # ------------------------------------------------------------ the end
 
     def _make_peace(self, dead: list[NodeId]) -> None:
@@ -488,6 +497,8 @@ class Schedule:
             world.run(world.now + 0.5)
             for name in live:
                 self._learn_of_others(name)
+                if world.placed and world.now > began + PEACE_S / 2:
+                    self._look_for_voters(world.nodes[name])
             reason = self._unsettled(live)
             if reason is None and world.now < weather.late_until:
                 world.run(weather.late_until + 0.01)  # late messages arrive, and may start new work
