@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 
 from node.protocol.change import ChangeKind
 from node.protocol.ids import NO_BALLOT, ORIGIN, NodeId, RepoId
-from node.protocol.messages import AcceptorPage
+from node.protocol.messages import AcceptorPage, HeldRecord
 from node.protocol.quorum import VoterSet
 from node.protocol.rejoin import Restore, combined, rolled_back_sources, superseded_sources
 
@@ -36,7 +36,11 @@ def decide(
         return found if accept_loss else Wait(missing)
     if _overtaken(found):
         return found if accept_loss else Wait("no answer from a node with its latest history")
-    return Wait("a handover is in doubt") if _handover_in_doubt(found) else found
+    if _handover_in_doubt(found):
+        return Wait("a handover is in doubt")
+    if me not in voters.nodes and not accept_loss and not _taken_over(voters, held):
+        return Wait("a majority of its new voters is behind")
+    return found
 
 
 def _missing(me: NodeId, voters: VoterSet, pages: Mapping[NodeId, AcceptorPage]) -> str:
@@ -53,6 +57,13 @@ def _overtaken(found: Restore) -> bool:
     """Whether a source knows of a later set (P11) or version, without having its history."""
     later_version = found.accepted is not None and found.accepted.base.version > found.committed.version
     return later_version or found.promised.set_number > found.voters.number
+
+
+def _taken_over(voters: VoterSet, held: Mapping[NodeId, HeldRecord]) -> bool:
+    """P8: whether a majority of these voters has the handover that names them. Until then a node that restores no copy
+    would leave that decision on fewer disks than it was."""
+    having = [node for node, record in held.items() if record.voters.number >= voters.number and not record.set_aside]
+    return not voters.number or len(set(having).intersection(voters.nodes)) >= voters.majority
 
 
 def _handover_in_doubt(found: Restore) -> bool:

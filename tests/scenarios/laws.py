@@ -17,7 +17,8 @@
 * A snapshot changes neither ``promised`` nor ``accepted`` (K9). Skipped history comes back, unless disks were destroyed and no
   node has it any more (K10).
 * Only the voters in force at its base decide a change (P1). When a handover is decided, a majority of the new voters has
-  its base (P3). Dropping a copy leaves one for each voter (P13).
+  its base (P3). Dropping a copy leaves one for each voter (P13). A replaced voter that has lost its disk counts as restored
+  only when a majority of the new voters has the handover (P8).
 * Labels only rise, and no request is committed that was judged by an older list than the label before it (N5).
 * Reads: a served version is committed, and at least every version that was acknowledged or read before the read began.
   Versions are totally ordered and every change is one version, so this is linearizability of the whole history.
@@ -151,6 +152,17 @@ class Laws:
         copies = sum(each.disk.is_whole(register.position.version) for each in self._world.nodes.values())
         if copies < len(register.voters.nodes):
             raise Broken(f"{node} drops its copy, and {copies} whole ones are left for {len(register.voters.nodes)} voters")
+
+    def restored_without_copy(self, node: NodeId, voters: VoterSet) -> None:
+        """``node`` has lost its disk, and is none of these voters. Another disk may be lost from now on."""
+        version = min(version for version, each in self.truth.in_force.items() if each.number == voters.number)
+        having = 0
+        for name in voters.nodes:
+            disk = self._world.nodes[name].disk
+            left_at = disk.departure.committed.version if disk.departure else 0
+            having += max(disk.record.committed.version, left_at, self._destroyed.get(name, (0, ()))[0]) >= version
+        if having <= len(voters.nodes) // 2:
+            raise Broken(f"{node} counts as restored, and only {having} of the new voters know of their handover")
 
     def _holders(self, position: Position, voters: VoterSet | None = None) -> int:
         """Among ``voters``, or those that decide this version."""

@@ -53,6 +53,7 @@ class Restorer:
             world.occasions[Occasion.RESTORE_WAITS] += "handover" in wanted.reason
             return
         if node.name not in wanted.voters.nodes:
+            world.laws.restored_without_copy(node.name, wanted.voters)
             node.disk.depart(Moved(wanted.committed, wanted.voters), world.voters)
         elif node.membership.restore(wanted):
             return

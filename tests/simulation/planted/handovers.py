@@ -153,6 +153,13 @@ HANDOVERS = (
         story="lost after a handover",
     ),
     Mutation(
+        "tombstone_restored_too_early",
+        "P14",
+        "a replaced voter counts as restored only when a majority of the new voters has the handover",
+        (replaced(rejoin_repository, "_taken_over", lambda *_: True),),
+        story="replaced and lost",
+    ),
+    Mutation(
         "replaced_voter_claims",
         "P15",
         "only voters claim",

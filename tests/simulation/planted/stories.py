@@ -466,6 +466,21 @@ STORIES: dict[str, str] = {
         push node-2 t2 topic - b
         run 3
     """,
+    # node-2 replaces itself and loses its disk. Only node-1 knows of that decision, so its disk must not be the next.
+    "replaced and lost": """
+        placed 5 3 amnesia
+        drop prepare node-2 node-3
+        drop commit node-2 node-3
+        drop commit node-2 node-4
+        handover node-2 h1 1 3 4
+        run 0.5
+        wipe node-2
+        start node-2
+        run 3
+        push node-1 t1 main - a
+        run 3
+        answered t1
+    """,
 }
 
 

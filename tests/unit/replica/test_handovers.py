@@ -32,6 +32,7 @@ from tests.kit.insides import context, rows
 from tests.kit.lfs import file_of, upload
 from tests.kit.moves import LARGE, Placed
 from tests.kit.runtime import NAME, simulated
+from tests.unit.membership.test_rejoin_by_repository import lose_disk, restored
 
 LOGO = b"a large file"
 
@@ -199,6 +200,39 @@ async def test_a_replaced_voter_that_missed_the_handover_finds_out_without_a_req
         await hand_over(cluster)
         assert lost["Prepare"]
         await cluster.until(lambda: cluster.leaver not in cluster.holders(), 30)
+
+
+@simulated
+async def test_a_replaced_voter_finds_out_although_the_voters_that_it_knows_are_down():
+    async with Placed(6) as cluster:
+        await cluster.settle(3)
+        await cluster[cluster.leaver].crash()
+        await cluster.begin_move()
+        await cluster.until(lambda: cluster.leaver not in cluster.voters().nodes)
+        await cluster.settle(10)
+        await cluster[cluster.first].crash()
+        await cluster[cluster.second].crash()
+        await cluster[cluster.leaver].start()
+        assert cluster.voters(on=[cluster.leaver]) != cluster.voters()
+        await cluster.until(lambda: cluster.voters(on=[cluster.leaver]) == cluster.voters(), 120)
+
+
+@simulated
+async def test_a_replaced_voter_that_lost_its_disk_is_not_restored_while_only_one_node_knows_of_the_handover():
+    async with Placed() as cluster:
+        behind, box = (cluster.second, cluster.spare), cluster[cluster.leaver]
+        version = (await box.replica()).register.position.version
+
+        def hidden(_, to, message):
+            return (about(message, Commit) and to in behind) or (about(message, History) and message.since >= version)
+
+        cluster.lose(hidden)
+        await hand_over(cluster)
+        await lose_disk(box)
+        await cluster.until(lambda: "a majority of its new voters is behind" in box.service.state().problem, 30)
+        assert NAME.key in box.journal.epochs.unrestored
+        cluster.heal()
+        await restored(box)
 
 
 @simulated
