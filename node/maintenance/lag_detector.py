@@ -93,7 +93,7 @@ class LagDetector:
             seen = self._seen[peer] = _Seen((pong.journal, pong.incarnation))  # the old journal's task ends by itself
         if seen.ahead is None and pong.sequence > seen.sequence:
             seen.ahead = pong.sequence, self._clock.now()
-        if (pong.sequence > seen.sequence or seen.missed) and not seen.following:
+        if (seen.ahead or seen.missed) and not seen.following:
             seen.following = True
             self._tasks.spawn(self._follow(peer, seen, pong.sequence))
         if seen.kept is not None and seen.sequence > seen.kept and self._clock.now() >= seen.keep_at:

@@ -10,7 +10,7 @@ from node.common.tasks import Tasks
 from node.maintenance.lag_detector import LagDetector
 from node.platform.system import SystemClock
 from node.ports.anti_entropy import Bookmark
-from node.ports.errors import DamagedPart, JournalDamaged
+from node.ports.errors import DamagedPart, JournalDamaged, NotAMember
 from node.ports.journal import Loaded
 from node.protocol.ids import RepoId
 from node.protocol.messages import Pong, Summaries, SummaryPage
@@ -80,6 +80,21 @@ async def test_a_busy_peer_is_asked_once_per_heartbeat() -> None:
             await asyncio.sleep(0.1)
         assert len(peer.asked) == heartbeats
         assert lag_detector._seen[A].ahead is None
+
+
+@simulated
+async def test_a_failed_first_question_does_not_leave_an_up_to_date_node_behind() -> None:
+    peer, followed = Peer(), MemoryJournal(B).followed
+    lag_detector = LagDetector(peer, None, None, followed, SystemClock(), Tasks())  # type: ignore[arg-type]
+    peer.sequence = 5
+    await followed.keep(A, Bookmark("journal", 1, 5))
+    with patch.object(peer, "ask", side_effect=NotAMember("it is starting")):
+        lag_detector.on_pong(A, peer.pong(1))
+        await asyncio.sleep(5)
+    assert lag_detector._seen[A].ahead
+    lag_detector.on_pong(A, peer.pong(1))
+    await asyncio.sleep(5)
+    assert lag_detector._seen[A].ahead is None
 
 
 @pytest.mark.parametrize("fault", [JournalDamaged(NAME.key, DamagedPart.REFS, "a test says so"), ValueError("a fault of ours")])
