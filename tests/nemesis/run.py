@@ -188,9 +188,8 @@ def _is_ours(line: str) -> bool:
     were flipped in it is what should happen."""
     if '"alarm"' in line and '"damaged' in line:
         return False
-    if '"logger": "asyncio"' in line:  # what nobody caught, or looked at; the exception is a fault of pika
-        return "_on_connection_workflow_done" not in line
-    return any(event in line for event in OURS)
+    uncaught = '"logger": "asyncio"' in line
+    return uncaught or any(event in line for event in OURS)
 
 
 async def _make_outposts(place: Field) -> list[Ledger]:

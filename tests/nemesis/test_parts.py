@@ -33,11 +33,6 @@ def test_git_takes_the_packs(tmp_path: Path) -> None:
     ("line", "ours"),
     [
         ('{"event": "Task exception was never retrieved", "level": "error", "exception": "…", "logger": "asyncio"}', True),
-        (
-            '{"event": "Exception in callback _Async…", "exception": "… in _on_connection_workflow_done …", '
-            '"level": "error", "logger": "asyncio"}',
-            False,
-        ),
         ('{"event": "handler of claim failed", "level": "error", "logger": "broker.amqp"}', True),
         ('{"event": "scrub failed", "level": "error"}', True),
         ('{"event": "alarm", "reason": "damaged: refs/heads/main", "level": "error"}', False),
