@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 
 from tests.scenarios.conditions import Occasion
 from tests.scenarios.laws import Broken
+from tests.scenarios.world import World
 from tests.simulation.faults import Fault
 from tests.simulation.schedule import Schedule
 
@@ -35,7 +36,7 @@ class Report:
     seconds: float = 0.0
     reads: int = 0
     histories_lost: int = 0
-    """Schedules after which a node misses history for good: the disks that had it were destroyed."""
+    """Schedules after which a voter misses history for good: the disks that had it were destroyed."""
     outcomes: Counter[str] = field(default_factory=Counter)
     fired: Counter[str] = field(default_factory=Counter)
     profiles: Counter[str] = field(default_factory=Counter)
@@ -92,7 +93,7 @@ def run_block(seeds: Iterable[int]) -> Report:
             schedule = Schedule(seed)
             try:
                 report.outcomes += schedule.run()
-                report.histories_lost += any(node.disk.skipped for node in schedule.world.nodes.values())
+                report.histories_lost += _lost_history(schedule.world)
             except Broken as broken:
                 report.failures.append((seed, str(broken)))
             report.schedules += 1
@@ -107,6 +108,11 @@ def run_block(seeds: Iterable[int]) -> Report:
     finally:
         gc.enable()
     return report
+
+
+def _lost_history(world: World) -> bool:
+    """A replaced voter's copy may have gaps although nothing is lost."""
+    return any(world.nodes[name].disk.skipped for name in world.laws.truth.voters.nodes)
 
 
 def run(
