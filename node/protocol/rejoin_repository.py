@@ -38,15 +38,20 @@ def decide(
         return found if accept_loss else Wait("no answer from a node with its latest history")
     if _handover_in_doubt(found):
         return Wait("a handover is in doubt")
-    if me not in voters.nodes and not accept_loss and not _taken_over(voters, held):
+    if me not in voters.nodes and not accept_loss and not _taken_over(voters, _sources(me, voters, pages), held):
         return Wait("a majority of its new voters is behind")
     return found
 
 
+def _sources(me: NodeId, voters: VoterSet, pages: Mapping[NodeId, AcceptorPage]) -> set[NodeId]:
+    """The other voters whose answers count."""
+    answers = {node: pages[node] for node in voters.others(me) if node in pages}
+    return answers.keys() - superseded_sources(answers) - rolled_back_sources(answers)
+
+
 def _missing(me: NodeId, voters: VoterSet, pages: Mapping[NodeId, AcceptorPage]) -> str:
     """Why the sources are no majority; empty if they are."""
-    answers = {node: pages[node] for node in voters.others(me) if node in pages}
-    sources = answers.keys() - superseded_sources(answers) - rolled_back_sources(answers)
+    sources = _sources(me, voters, pages)
     if len(sources) >= voters.majority:
         return ""
     absent = ", ".join(node for node in voters.others(me) if node not in sources)
@@ -59,11 +64,11 @@ def _overtaken(found: Restore) -> bool:
     return later_version or found.promised.set_number > found.voters.number
 
 
-def _taken_over(voters: VoterSet, held: Mapping[NodeId, HeldRecord]) -> bool:
-    """P8: whether a majority of these voters has the handover that names them. Until then a node that restores no copy
-    would leave that decision on fewer disks than it was."""
-    having = [node for node, record in held.items() if record.voters.number >= voters.number and not record.set_aside]
-    return not voters.number or len(set(having).intersection(voters.nodes)) >= voters.majority
+def _taken_over(voters: VoterSet, sources: set[NodeId], held: Mapping[NodeId, HeldRecord]) -> bool:
+    """P8: whether a majority of these voters has the handover that names them. A replica that is set aside counts: it may
+    stay so, and waiting would not help it."""
+    having = sum(held[node].voters.number >= voters.number for node in sources if node in held)
+    return not voters.number or having >= voters.majority
 
 
 def _handover_in_doubt(found: Restore) -> bool:

@@ -467,9 +467,11 @@ class Schedule:
             node.catch_up(position.version, (other.name,), position)
 
     def _look_for_voters(self, node: Node) -> None:
-        """Does the work of the rebalancer: a node that reaches no majority of its voters asks those that placement wants."""
+        """Does the work of the rebalancer: a voter that reaches no majority asks the nodes that placement wants. Here, these
+        are always the voters in force."""
         nodes = self.world.nodes
-        if node.open and sum(nodes[name].up for name in node.register.voters.nodes) < node.register.voters.majority:
+        known = node.register.voters.nodes if node.open else ()
+        if node.name in known and sum(nodes[name].up for name in known) < node.register.voters.majority:
             for other in (nodes[name] for name in self.world.laws.truth.voters.nodes):
                 if other.open and (later := moved(node.register.voters, other.status())):
                     node.catch_up(later.committed.version, later.voters.nodes, later.committed)
