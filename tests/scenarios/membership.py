@@ -214,7 +214,9 @@ class Membership:
 
     def page(self, sender: NodeId, message: AcceptorRecords) -> AcceptorPage:
         disk = self._node.disk
-        granted = self.enrol(sender, Enrol(message.incarnation, message.life)).granted
+        enrolment = self.enrol(sender, Enrol(message.incarnation, message.life))
+        # P14: a node that names repositories already has its incarnation from a majority.
+        granted = enrolment.newest == message.incarnation if message.repositories else enrolment.granted
         known = disk.record.promised.round > 0 or disk.record.committed.version > 0
         record = disk.record
         held = HeldRecord(REPOSITORY, disk.register.voters, record.promised, record.accepted, record.committed)

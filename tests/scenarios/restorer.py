@@ -37,7 +37,7 @@ class Restorer:
     def _asked(self, peer: "Node", pages: dict[NodeId, AcceptorPage]) -> None:
         node = self._node
         if node.disk.unrestored and peer.member and node.membership.in_reach(peer):
-            question = AcceptorRecords(node.incarnation, node.disk.attempt, repositories=(REPOSITORY,))
+            question = AcceptorRecords(node.incarnation, "", repositories=(REPOSITORY,))
             page = peer.membership.page(node.name, question)
             node.after(node.world.conditions.answer_delay(), self._answered, peer, page, pages)
 
