@@ -70,11 +70,17 @@ class Moves:
         number = world.laws.truth.voters.number
         needed = {name for voters in self._proposed if voters.number >= number for name in voters.nodes}
         idle = [node for node in world.nodes.values() if node.name not in needed]
-        dead = [node.name for node in idle if node.disk.departure and not node.disk.history]
+        dead = [node.name for node in idle if self._has_left(node)]
         self._weather.fired[Fault.SWITCHED_OFF] += len(dead)
         if all(len(voters.nodes) > 2 for voters in self._proposed):
             dead.append(self._rng.choice(world.laws.truth.voters.nodes))
         return dead
+
+    def _has_left(self, node: Node) -> bool:
+        """A node may drop a copy before it learns that it has become a voter. That tombstone does not satisfy P8."""
+        sets = self._world.laws.truth.in_force.values()
+        voted_since = any(node.name in voters.nodes for voters in sets if voters.number >= node.disk.departed)
+        return node.disk.departure is not None and not node.disk.history and not voted_since
 
     def _voter(self) -> Node | None:
         """A node that takes itself for one."""
