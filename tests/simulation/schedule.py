@@ -566,6 +566,8 @@ class Schedule:
             node.submit(txn, ChangeKind.UPDATE if exists else ChangeKind.CREATE, made, (pack(txn),) if exists else ())
             world.run(world.now + 1.0)
             told = world.laws.told.get(txn, [])
+            if told and told[-1].kind is OutcomeKind.ABORTED and name not in world.laws.truth.voters.nodes:
+                continue  # P15: its claim has found a handover that replaces it, on a node that came back meanwhile
             if not told or told[-1].kind is not OutcomeKind.COMMITTED:
                 raise Broken(f"in peace {txn} of {name} is told {told}")
             if self._rng.random() < 0.7:
