@@ -151,9 +151,24 @@ class Access:
         if not catalog.enabled or name.key == REGISTER.key:
             return name
         allowed = (await self.decide(by, Right.FETCH, catalog.lists.id_of(name.key))).answer is Ruling.ALLOWED
+        if allowed and (holder := catalog.lists.holder(name.key)) and self._may_be_recovered(holder):
+            await self._ask_briefly()
         confirmed = not allowed or catalog.lists.holder(name.key) or await self._ask_briefly()
         found = catalog.lists.resolve(name)
         return found if confirmed else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
+
+    def _may_be_recovered(self, repository: RepoId) -> bool:
+        """A recovery writes no label. It needs a majority for the list, none for the repository, and no outposts."""
+        silent, listing = self._context.peers.silent, self._catalog.get(repository)
+        if not silent or listing is None or listing.outposts:
+            return False
+
+        def lost(voters: VoterSet) -> bool:
+            return len(set(voters.nodes) - silent) < voters.majority
+
+        replica, known = self._registry.peek(repository), self._context.locator.known.get(repository, listing.voters)
+        newest = replica.voters if replica and replica.voters.number > known.number else known
+        return lost(newest) and not lost(self.voters or self._catalog.founders)
 
     def nearest(self, name: RepositoryName) -> RepositoryName:
         """See ``ports.AccessControl``."""

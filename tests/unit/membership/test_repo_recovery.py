@@ -1,7 +1,10 @@
 """``repo recover``: a repository continues under a new id after two of its three voters are lost."""
 
+import asyncio
+
 import pytest
 
+from node.access.rules import Credential
 from node.ports.recovery import RecoveryRefused
 from tests.kit.runtime import MAIN, A, B, C, Cluster, number, simulated
 from tests.unit.membership.test_rejoin_by_repository import COMMITTED, FIVE, D, E, created_on
@@ -40,6 +43,9 @@ async def test_the_last_copy_takes_over_the_name_once_it_has_three_voters():
         assert (await recover()).state == "done"
         new = lists().resolve(name)
         assert (new.key, str(new)) == (plan.new_id, str(name))
+        assert name.key in {lists(node).id_of(name.key) for node in (D, E)}, "some node has not heard of it yet"
+        resolved = await asyncio.gather(*(cluster[node].service.access.resolve(name, Credential()) for node in (D, E)))
+        assert {each.key for each in resolved} == {new.key}
         assert (await cluster[C].replica(new)).voters.nodes == (C, D, E)
         assert (await cluster.push(C, 2, 1, content=b"2", name=new)).kind is COMMITTED
         assert number((await cluster.read(E, new)).refs[MAIN].oid) == 2
