@@ -140,7 +140,7 @@ class Access:
         return sessions.credential(cookie, self._context.config.cluster, self._wall_ms // 1000, self._context.signer.verify)
 
     async def resolve(self, name: RepositoryName, by: Credential) -> RepositoryName:
-        """See ``ports.AccessControl``. A present name needs no question to others: the label guards it (N5). Any other name may
+        """See ``ports.AccessControl``. A present name rarely needs a question: the label guards it (N5). Any other name may
         just have been taken. Only a caller who may read there causes that question, so its delay reveals nothing."""
         catalog = self._catalog
         if not catalog.loaded:
@@ -152,15 +152,16 @@ class Access:
             return name
         allowed = (await self.decide(by, Right.FETCH, catalog.lists.id_of(name.key))).answer is Ruling.ALLOWED
         if allowed and (holder := catalog.lists.holder(name.key)) and self._may_be_recovered(holder):
-            await self._ask_briefly()
+            await self._ask_briefly()  # a recovery writes no label; if this fails, local reads go on with the old id
         confirmed = not allowed or catalog.lists.holder(name.key) or await self._ask_briefly()
         found = catalog.lists.resolve(name)
         return found if confirmed else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
 
     def _may_be_recovered(self, repository: RepoId) -> bool:
-        """A recovery writes no label. It needs a majority for the list, none for the repository, and no outposts."""
+        """It needs a majority for the list and none for the repository, whose lost voters were drained and which has no
+        outposts. A mere outage must not slow down local reads."""
         silent, listing = self._context.peers.silent, self._catalog.get(repository)
-        if not silent or listing is None or listing.outposts:
+        if not silent or listing is None or listing.outposts or silent.intersection(self._catalog.wanted(repository)):
             return False
 
         def lost(voters: VoterSet) -> bool:

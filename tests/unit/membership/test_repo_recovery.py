@@ -27,6 +27,7 @@ async def test_the_last_copy_takes_over_the_name_once_it_has_three_voters():
             await recover()
         await cluster[B].crash()
         await cluster.settle(3)
+        assert not cluster[C].service.access._may_be_recovered(name.key), "an outage alone costs local reads no question"
         with pytest.raises(RecoveryRefused, match="--from node-3"):
             await recover(D)
         with pytest.raises(RecoveryRefused, match="node drain"):
