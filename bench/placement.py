@@ -42,7 +42,7 @@ MIB = 1024**2
 
 
 def size(options: argparse.Namespace) -> Results:
-    """Each push goes to a voter. Heartbeats and the search for missed changes depend on time, so they are also given apart."""
+    """Each push goes to a voter. Heartbeats depend on time and not on pushes, so they are given apart."""
     for count in options.nodes:
         with lab(nodes=count) as cluster:
             voters = {name: voters_of(cluster, name)[0] for name in create(cluster, 12)}
@@ -54,18 +54,14 @@ def size(options: argparse.Namespace) -> Results:
             pushes = [push(cluster, number, name) for _ in range(options.pushes // 12) for name, number in voters.items()]
             after, busy_s = counters(cluster), time.monotonic() - began_at
             time.sleep(PLACED_S)
-            idle = counters(cluster)
-            time.sleep(PLACED_S)
-            idle_per_s = (counters(cluster) - idle)["requests"] / PLACED_S
             used = after - before
             yield {
                 "nodes": count,
                 "pushes": len(pushes),
                 "median_ms": median_ms(pushes),
                 "prepares_and_votes": round((used["prepares"] + used["votes"]) / len(pushes), 2),
-                "peer_requests": round(used["requests"] / len(pushes), 2),
-                "peer_requests_above_idle": round((used["requests"] - idle_per_s * busy_s) / len(pushes), 2),
-                "idle_requests_per_s": round(idle_per_s),
+                "peer_requests": round((used["requests"] - used["heartbeats"]) / len(pushes), 2),
+                "heartbeats_per_s": round(used["heartbeats"] / busy_s),
                 "repository_bytes": (stored_bytes(cluster) - stored) // len(pushes),
             }
 
@@ -199,7 +195,12 @@ def median_ms(pushes: Sequence[Pushed]) -> float:
 
 def counters(cluster: Lab) -> Counter[str]:
     """Summed over all nodes."""
-    series = {"prepares": "asked_total", "votes": "votes_total", "requests": 'requests_total{route="peer"'}
+    series = {
+        "prepares": "asked_total",
+        "votes": "votes_total",
+        "heartbeats": "heartbeats_total",
+        "requests": 'requests_total{route="peer"',
+    }
     found = Counter[str]()
     for node in cluster.nodes:
         with (

@@ -236,6 +236,7 @@ class Runtime:
             backfill,
         )
         peers.on_pong = self._on_pong
+        peers.heartbeats.since = self._lag_detector.since
         peers.on_change = lambda: registry.suspect(peers.suspected)
 
     async def start(self) -> None:

@@ -1,7 +1,8 @@
 """Notices newer versions on peers: heartbeats carry a peer's journal sequence, summaries name the changed repositories.
 
 The node asks only for what has changed since the last check, so idle repositories cost nothing. This is how a node that was
-away learns what it missed, without any command. ``anti_entropy.py`` compares everything (R3).
+away learns what it missed, without any command. ``anti_entropy.py`` compares everything (R3). The answer to a heartbeat brings
+the first page of summaries, so a node asks only if a peer is very busy or its disk is slow.
 
 The journal keeps a bookmark for each peer, so a start goes on from there. Only repositories that are behind are loaded.
 
@@ -22,7 +23,8 @@ from node.ports.anti_entropy import Bookmark, Followed
 from node.ports.errors import NodeError, NotAMember
 from node.ports.system import Clock
 from node.protocol.ids import NodeId, RepoId
-from node.protocol.messages import Pong, Summaries, Summary
+from node.protocol.messages import Pong, Summaries, Summary, SummaryPage
+from node.protocol.unset import UNSET, Unset
 from node.replica.registry import Registry
 
 GRACE_S = 0.3
@@ -73,10 +75,10 @@ class LagDetector:
 
     @property
     def behind_s(self) -> float:
-        """For how long this node has known that it may lack a change. What a silent peer has, the others have too."""
-        now, silent = self._clock.now(), self._peers.silent
+        """For how long this node has known that it may lack a change. What a lost peer has, the others have too."""
+        now, answering = self._clock.now(), self._peers.others - self._peers.silent
         self._forget_caught_up()
-        unread = [seen.ahead for peer, seen in self._seen.items() if seen.ahead and peer not in silent]
+        unread = [seen.ahead for peer, seen in self._seen.items() if seen.ahead and peer in answering]
         return now - min((since for _, since in (*unread, *self._late.values())), default=now)
 
     def stale_s(self, regions: Collection[str]) -> float:
@@ -86,16 +88,22 @@ class LagDetector:
         unheard = (peers.heartbeats.unheard_s(1, peers.nodes.members_of(region)) for region in regions)
         return max(self.behind_s, peers.without_home_s, *unheard)
 
+    def since(self, peer: NodeId) -> int | Unset:
+        """For the next heartbeat. Only its answer starts ``_follow``, so the place is still the same then."""
+        seen = self._seen.get(peer)
+        return UNSET if seen is None or seen.kept is None or seen.following else seen.sequence
+
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
         """Handles an answered heartbeat: asks for summaries if the peer's journal has grown or was replaced."""
-        seen = self._seen.setdefault(peer, _Seen())
+        seen, page = self._seen.setdefault(peer, _Seen()), pong.changes or None
         if seen.epoch != (pong.journal, pong.incarnation):
             seen = self._seen[peer] = _Seen((pong.journal, pong.incarnation))  # the old journal's task ends by itself
+            page = None  # it begins at a place of the old journal
         if seen.ahead is None and pong.sequence > seen.sequence:
             seen.ahead = pong.sequence, self._clock.now()
         if (seen.ahead or seen.missed) and not seen.following:
             seen.following = True
-            self._tasks.spawn(self._follow(peer, seen, pong.sequence))
+            self._tasks.spawn(self._follow(peer, seen, pong.sequence, page))
         if seen.kept is not None and seen.sequence > seen.kept and self._clock.now() >= seen.keep_at:
             seen.keep_at = self._clock.now() + KEEP_EVERY_S
             self._forget_caught_up()
@@ -118,7 +126,7 @@ class LagDetector:
         except NodeError as error:
             log.debug("the bookmark is kept later", peer=peer, error=str(error))
 
-    async def _follow(self, peer: NodeId, seen: _Seen, announced: int) -> None:
+    async def _follow(self, peer: NodeId, seen: _Seen, announced: int, page: SummaryPage | None) -> None:
         """Later changes wait for the next heartbeat, so that the number of questions does not grow with that of pushes."""
         try:
             if seen.kept is None:
@@ -127,12 +135,12 @@ class LagDetector:
             await asyncio.sleep(GRACE_S)
             await asyncio.gather(*(self._catch_up(peer, seen, summary) for summary in tuple(seen.missed.values())))
             while True:
-                page = await self._peers.ask(peer, Summaries(seen.sequence), timeout_s=ASK_TIMEOUT_S)
+                page = page or await self._peers.ask(peer, Summaries(seen.sequence), timeout_s=ASK_TIMEOUT_S)
                 if page.journal != seen.epoch[0] or page.sequence <= seen.sequence:
                     seen.ahead = None
                     return
                 await asyncio.gather(*(self._catch_up(peer, seen, each) for each in await self._lacking(page.summaries)))
-                seen.sequence = page.sequence
+                seen.sequence, page = page.sequence, None
                 if seen.ahead and seen.ahead[0] <= seen.sequence:
                     seen.ahead = None
                 if seen.sequence >= announced:

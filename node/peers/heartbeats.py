@@ -27,6 +27,7 @@ from node.protocol.epochs import MemberState
 from node.protocol.ids import NodeId
 from node.protocol.incarnations import newest
 from node.protocol.messages import Ping, Pong
+from node.protocol.unset import UNSET, Unset
 
 IDLE_BEATS = 20
 """After so many heartbeats in which nothing happened, the node is idle."""
@@ -83,6 +84,9 @@ class Heartbeats:
         nodes: Nodes | None = None,
     ) -> None:
         """``well``: whether nothing else waits for heartbeats."""
+        self.since: Callable[[NodeId], int | Unset] = lambda peer: UNSET
+        """For ``Ping.since``. Only with a list of nodes: earlier releases do not know it."""
+        self.sent = 0
         self._well = well
         self._nodes = nodes
         self._active_at: float | None = None
@@ -249,8 +253,11 @@ class Heartbeats:
 
     async def _ask_once(self, node: NodeId, *, again: bool = False) -> None:
         peer, began_at = self._table[node], self._clock.now()
+        ping, self.sent = self.ping(node), self.sent + 1
+        if ping.nodes_version:
+            ping = replace(ping, since=self.since(node))
         try:
-            pong = await self._peers.ask(node, self.ping(node), timeout_s=self._suspect_after_s)
+            pong = await self._peers.ask(node, ping, timeout_s=self._suspect_after_s)
         except TransportError as error:
             # After SIGSTOP, or on a machine that was suspended, an expired time limit says nothing about the peer.
             if not again and self._clock.now() - began_at > self._suspect_after_s + OVERDUE_S:

@@ -316,6 +316,33 @@ class Staged:
     """For a fork: of the packs that could not be linked."""
 
 
+SUMMARY_PAGE = 256
+
+
+@dataclass(frozen=True, slots=True)
+class Summaries:
+    """Asks which repositories changed in the receiver's journal after ``since``."""
+
+    since: int
+
+
+@dataclass(frozen=True, slots=True)
+class Summary:
+    """One repository's place in the answering node's history."""
+
+    repository: RepoId
+    position: Position
+
+
+@dataclass(frozen=True, slots=True)
+class SummaryPage:
+    """The answer, oldest first; ask again from ``sequence`` until it stops growing."""
+
+    journal: str
+    sequence: int
+    summaries: tuple[Summary, ...]
+
+
 @dataclass(frozen=True, slots=True)
 class Ping:
     """Heartbeat: asks whether the receiver is alive and whether its history has grown. For R4 it also says where the sender's
@@ -337,6 +364,8 @@ class Ping:
     """R4: peers that did not answer the starting sender. The receiver asks what they have seen of it, and then answers."""
     about: NodeId | Unset = UNSET
     """The node for which the sender asks that."""
+    since: int | Unset = UNSET
+    """As in ``Summaries``: the answer may bring the first page."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -383,6 +412,8 @@ class Pong:
     others: Seen | Unset = UNSET
     """R4: of those peers, and of ``Ping.about``. The sender cannot tell them itself if their disks were rolled back."""
     outposts: tuple[OutpostReport, ...] | Unset = UNSET
+    changes: SummaryPage | Unset = UNSET
+    """After ``Ping.since``, if there are any and they could be read at once."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -571,33 +602,6 @@ class SnapshotPage:
     """Small ones of ``listed`` that came after ``since``."""
     files: tuple[ListedFile, ...] = ()
     locks: tuple[Lock, ...] = ()
-
-
-SUMMARY_PAGE = 256
-
-
-@dataclass(frozen=True, slots=True)
-class Summaries:
-    """Asks which repositories changed in the receiver's journal after ``since``."""
-
-    since: int
-
-
-@dataclass(frozen=True, slots=True)
-class Summary:
-    """One repository's place in the answering node's history."""
-
-    repository: RepoId
-    position: Position
-
-
-@dataclass(frozen=True, slots=True)
-class SummaryPage:
-    """The answer, oldest first; ask again from ``sequence`` until it stops growing."""
-
-    journal: str
-    sequence: int
-    summaries: tuple[Summary, ...]
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,6 @@ from node.protocol.ids import ORIGIN, NodeId, RepoId
 from node.protocol.messages import (
     INLINE_PACK_BYTES_MAX,
     INLINE_TOTAL_BYTES_MAX,
-    SUMMARY_PAGE,
     History,
     HistoryEntry,
     HistoryPage,
@@ -56,11 +55,11 @@ class PeerHistory:
             await replica.wait_applied(committed.version, CATCH_UP_S)
         return replica.status()
 
-    async def summaries(self, sender: NodeId, since: int) -> SummaryPage:
+    async def summaries(self, sender: NodeId, since: int, limit: int) -> SummaryPage:
         """Of the repositories that the sender should have. Every node follows ``gitquorum/access``."""
         self._registry.check()
         journal = self._context.journal
-        sequence, page = await journal.changed(since, SUMMARY_PAGE)
+        sequence, page = await journal.changed(since, limit)
         if self._context.nodes.listed:
             page = [each for each in page if self._follows(sender, each)]
         summaries = tuple(Summary(each.repository, each.position) for each in page if each.position.version)

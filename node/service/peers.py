@@ -1,6 +1,9 @@
 """Serves this node's peers: protocol requests, questions by direct HTTP, and pack downloads."""
 
+import asyncio
 from collections.abc import AsyncIterator
+from contextlib import suppress
+from dataclasses import replace
 from hashlib import sha256
 from typing import assert_never
 
@@ -22,6 +25,7 @@ from node.ports.large_files import as_far_as_it_goes
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.locations import Latest, Locate
 from node.protocol.messages import (
+    SUMMARY_PAGE,
     AcceptorRecords,
     AnyDownload,
     CheckCopy,
@@ -53,7 +57,7 @@ from node.protocol.messages import (
 )
 from node.protocol.register import Register
 from node.protocol.repack import size_of
-from node.protocol.unset import UNSET
+from node.protocol.unset import UNSET, Unset
 from node.replica.context import Context
 from node.replica.distribute import Distributor
 from node.replica.host import ReplicaHost
@@ -66,6 +70,9 @@ from node.service.disk import Disk
 from node.service.lfs import in_bucket
 from node.service.peer_history import PeerHistory
 from node.service.status import NodeStatus
+
+CHANGES_MAX, CHANGES_WAIT_S = 64, 0.05
+"""For the summaries in the answer to a heartbeat, which a slow disk must not delay. The peer asks for the rest."""
 
 log = structlog.get_logger()
 
@@ -116,6 +123,8 @@ class PeerService:
         self._anti_entropy = anti_entropy
         self._hooks = hooks
         self._tasks = tasks
+        self._reading: set[NodeId] = set()
+        """Peers whose summaries are being read for a heartbeat."""
 
     def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
         """Claim, prepare, abort, commit. A repository that is in memory needs no task."""
@@ -156,7 +165,7 @@ class PeerService:
         """Handles every direct HTTP request whose reply is a message."""
         match message:
             case Ping():
-                return await self._pong(sender, message)
+                return await self._with_changes(await self._pong(sender, message), sender, message.since)
             case Query(repository) if self._context.fence.unrestored(repository):
                 return self._rejoins.abstain(repository)
             case Query():
@@ -172,7 +181,7 @@ class PeerService:
             case SnapshotWanted():
                 return await self._history.snapshot(sender, message)
             case Summaries(since):
-                return await self._history.summaries(sender, since)
+                return await self._history.summaries(sender, since, SUMMARY_PAGE)
             case TreeHashes(prefixes):
                 self._registry.check()
                 return await self._anti_entropy.page(prefixes, sender)
@@ -242,6 +251,24 @@ class PeerService:
             behind_s=self._status.behind_s if len(self._context.nodes.regions) > 1 else UNSET,
             host_keys=self._host_keys.fingerprints if self._host_keys else (),
         )
+
+    async def _with_changes(self, pong: Pong, sender: NodeId, since: int | Unset) -> Pong:
+        """Not beside a list of nodes: both may be too large for one message."""
+        if since is UNSET or since >= pong.sequence or pong.nodes or sender in self._reading:
+            return pong
+
+        async def read() -> None:
+            nonlocal pong
+            try:
+                with suppress(NodeError):
+                    changes = await self._history.summaries(sender, since, CHANGES_MAX)
+                    pong = replace(pong, changes=changes)
+            finally:
+                self._reading.discard(sender)
+
+        self._reading.add(sender)
+        await asyncio.wait([self._tasks.spawn(read())], timeout=CHANGES_WAIT_S)
+        return pong
 
     async def on_download(self, sender: NodeId, message: AnyDownload) -> AsyncIterator[bytes] | None:
         """Bytes of a large file; or of a pack, from memory, journal, stage or repository."""

@@ -98,6 +98,7 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
     "Nodes": (
         gauge("member", "1 for this node's standing.", state=("member", "new", "starting", "rejoining", "stopped")),
         gauge("peer_up", "1 if the peer answers heartbeats.", peer=PEERS),
+        counter("heartbeats_total", "Heartbeats that this node has sent."),
         counter("asked_total", "Prepares sent to the peer, without repetitions.", peer=PEERS),
         counter(
             "votes_total",

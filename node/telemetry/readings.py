@@ -91,6 +91,7 @@ class Readings:
     def _peers(self) -> Iterator[Reading]:
         counts, peers = self.context.report, self.context.peers
         yield from each("peer_up", dict.fromkeys(peers.heartbeats.heard, 1))
+        yield Reading("heartbeats_total", peers.heartbeats.sent)
         yield from each("asked_total", counts.asked)
         yield from each("votes_total", counts.votes)
         yield from each("peer_delay_seconds", counts.vote_seconds)

@@ -1,6 +1,7 @@
 """Following a peer's journal: from where it was looked at last, and from the beginning where it is another one."""
 
 import asyncio
+from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
@@ -13,12 +14,14 @@ from node.ports.anti_entropy import Bookmark
 from node.ports.errors import DamagedPart, JournalDamaged, NotAMember
 from node.ports.journal import Loaded
 from node.protocol.ids import RepoId
-from node.protocol.messages import Pong, Summaries, SummaryPage
+from node.protocol.messages import Commit, Pong, Prepare, Summaries, SummaryPage
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
 from node.protocol.quorum import VoterSet
+from node.protocol.unset import UNSET
 from tests.fakes.journal import MemoryJournal
-from tests.kit.insides import registry
+from tests.kit.insides import context, registry
+from tests.kit.moves import Placed
 from tests.kit.runtime import NAME, A, B, Cluster, simulated
 
 
@@ -83,6 +86,73 @@ async def test_a_busy_peer_is_asked_once_per_heartbeat() -> None:
 
 
 @simulated
+async def test_summaries_in_a_heartbeat_count_only_for_the_journal_that_they_were_asked_of() -> None:
+    peer = Peer()
+    lag_detector = LagDetector(peer, None, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
+    for peer.sequence, incarnation, asked in ((5, 1, [0]), (7, 1, [0]), (9, 2, [0, 0])):
+        lag_detector.on_pong(A, replace(peer.pong(incarnation), changes=SummaryPage("journal", peer.sequence, ())))
+        assert lag_detector.since(A) is UNSET
+        await asyncio.sleep(5)
+        assert (peer.asked, lag_detector.since(A)) == (asked, peer.sequence)
+
+
+@pytest.mark.parametrize("read_s", [0, 4])
+@simulated
+async def test_heartbeats_bring_a_missed_push_and_do_not_wait_for_a_slow_disk(read_s: float) -> None:
+    async with Placed(6, anti_entropy_interval_s=3600.0) as cluster:
+        await cluster.settle(2)
+        asked = []
+
+        def missed(sender, to, message):
+            asked.extend([to] * isinstance(message, Summaries))
+            return to == cluster.leaver and isinstance(message, Prepare | Commit)
+
+        async def slowly(since, limit, changed=cluster[cluster.first].journal.changed):
+            await asyncio.sleep(read_s)
+            return await changed(since, limit)
+
+        cluster[cluster.first].journal.changed = slowly
+        lost, late = cluster.lose(missed), await cluster[cluster.leaver].replica()
+        assert (await cluster.push(cluster.first, 2, 1)).kind is OutcomeKind.COMMITTED
+        assert late.applied == 2
+        for _ in range(50):
+            await asyncio.sleep(0.1)
+            assert not context(cluster[cluster.spare].runtime).peers.suspected
+        assert lost
+        assert late.applied == 3
+        assert set(asked) == ({cluster.first} if read_s else set())
+
+
+@simulated
+async def test_a_heartbeat_that_reveals_a_rollback_gets_no_summaries() -> None:
+    async with Placed() as cluster:
+        await cluster.settle(2)
+        peers = context(cluster[cluster.second].runtime).peers
+        ping = replace(peers.heartbeats.ping(cluster.first), since=0)
+        assert (await peers.ask(cluster.first, ping, timeout_s=1)).changes
+        ahead = replace(ping, seen=replace(ping.seen, writes=ping.seen.writes + 1000))
+        assert not (await peers.ask(cluster.first, ahead, timeout_s=1)).changes
+
+
+@simulated
+async def test_a_removed_node_leaves_nobody_behind() -> None:
+    async with Placed() as cluster:
+        await cluster.settle(2)
+        lost = cluster.lose(lambda sender, to, message: isinstance(message, Summaries) and to == cluster.leaver)
+        context(cluster[cluster.spare].runtime).peers.heartbeats.since = lambda peer: UNSET
+        await cluster.push(cluster.first, 2, 1)
+        await cluster.until(lambda: lost)
+        await cluster.settle(2)
+        assert cluster[cluster.spare].runtime.status.behind_s > 0
+        await cluster[cluster.leaver].crash()
+        await cluster.drain(cluster.leaver, cluster.first)
+        await cluster.rebalanced(cluster.first)
+        await cluster[cluster.first].service.nodes.remove("operator", cluster.leaver)
+        await cluster.settle(10)
+        assert cluster[cluster.spare].runtime.status.behind_s == 0
+
+
+@simulated
 async def test_a_failed_first_question_does_not_leave_an_up_to_date_node_behind() -> None:
     peer, followed = Peer(), MemoryJournal(B).followed
     lag_detector = LagDetector(peer, None, None, followed, SystemClock(), Tasks())  # type: ignore[arg-type]
@@ -102,7 +172,7 @@ def test_a_repository_that_cannot_be_read_keeps_no_other_from_being_followed(
     fault: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """[the same page was asked for at every heartbeat, and nothing of it or after it was ever caught up with]"""
-    monkeypatch.setattr("node.service.peer_history.SUMMARY_PAGE", 4)
+    monkeypatch.setattr("node.service.peers.SUMMARY_PAGE", 4)
 
     @simulated
     async def run() -> None:

@@ -28,6 +28,7 @@ from node.protocol.messages import (
 )
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
+from node.protocol.unset import UNSET
 from tests.kit.insides import context, rows
 from tests.kit.lfs import file_of, upload
 from tests.kit.moves import LARGE, Placed
@@ -179,6 +180,8 @@ async def test_a_read_that_waits_for_a_handover_asks_the_new_voters():
             return crossing and (later or about(message, Commit, Query, History) or isinstance(message, Summaries))
 
         cluster.lose(hidden)
+        for node in stale:
+            context(cluster[node].runtime).peers.heartbeats.since = lambda peer: UNSET
         await hand_over(cluster)
         assert (await cluster.push(cluster.first, 2, 1)).kind is OutcomeKind.COMMITTED
         replica, read = await cluster[cluster.second].replica(), asyncio.create_task(cluster.main(cluster.second))
