@@ -130,13 +130,14 @@ def grow(options: argparse.Namespace) -> Results:
         took_s = time.monotonic() - began_at
         moved = sum(len({*voters_of(cluster, name)} - {*voters}) for name, voters in before.items())
         time.sleep(PLACED_S)
+        after = [paced(cluster, *next(ways)) for _ in range(options.pushes // 6)]
         yield {
             "nodes": "5 to 6",
             "repositories": len(before),
             "moved_percent": round(100 * moved / (3 * len(before)), 1),
             "ideal_percent": round(100 / 6, 1),
             "moving_s": round(took_s, 1),
-            "median_ms": {"before": median_ms(calm), "meanwhile": median_ms(moving)},
+            "median_ms": {"before": median_ms(calm), "meanwhile": median_ms(moving), "after": median_ms(after)},
             "copies": [len(list(node.data.glob("bench/*.git"))) for node in cluster.home.load().nodes],
         }
 

@@ -37,6 +37,8 @@ QUEUE_MAX = 4096
 PASS_S, IDLE_PASS_S = 1.0, 3600.0
 REST_SHARE = 20
 """A pass is followed by a pause this many times as long as its work on the event loop."""
+BALANCE_REST_SHARE, BALANCE_REST_S_MAX = 10, 5.0
+"""While clients write, a move for balance holds back the next ones this many times as long as it took."""
 STEP_IN_S = 60.0
 """How long each voter leaves a move to the one before it."""
 RETRY_S, RETRY_S_MAX = 1.0, 60.0
@@ -117,6 +119,7 @@ class Rebalancer:
         self._warnings = Throttle("repository not moved")
         self._listed_at = context.clock.now()
         self._access_released: VoterSet | None = None
+        self._balance_at = 0.0
         context.nodes.subscribe(self._nodes_changed)
         context.catalog.listeners.append(lambda _: self.enter())
         context.fence.components.append(self)
@@ -271,6 +274,9 @@ class Rebalancer:
                 self._queued.clear()
                 await self._queued.wait()
                 continue
+            if job.urgency is Urgency.BALANCE and clock.now() < self._balance_at and transfers.clients_wait():
+                await asyncio.sleep(min(self._balance_at - clock.now(), PASS_S))  # a more urgent job may come
+                continue
             self._queue.remove(job)
             self._working.add(job.family)
             began_at = clock.now()
@@ -282,8 +288,11 @@ class Rebalancer:
             finally:
                 self._working.discard(job.family)
                 transfers.changed.set()
-            if job.urgency is not Urgency.REPAIR and transfers.clients_wait():
-                await asyncio.sleep(min(clock.now() - began_at, PASS_S))
+            took_s = clock.now() - began_at
+            if job.urgency is Urgency.BALANCE and transfers.clients_wait():
+                self._balance_at = max(self._balance_at, clock.now()) + min(BALANCE_REST_SHARE * took_s, BALANCE_REST_S_MAX)
+            elif job.urgency is Urgency.DRAIN and transfers.clients_wait():
+                await asyncio.sleep(min(took_s, PASS_S))
 
     async def _do(self, job: _Job) -> None:
         """The pass may be old, so this decides again."""

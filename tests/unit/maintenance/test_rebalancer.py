@@ -6,6 +6,7 @@ import pytest
 
 from node.access.records import REGISTER
 from node.maintenance.move_plan import next_step
+from node.maintenance.rebalancer import AT_ONCE
 from node.ports.nodes import PlacementUpdate
 from node.protocol.messages import Claim
 from node.protocol.names import RepositoryName
@@ -127,3 +128,27 @@ async def test_a_listed_repository_whose_creation_failed_leaves_a_draining_node(
         assert leaver not in cluster.voters(name).nodes
         assert not cluster.holders(name)
         assert (await cluster.create(A, name)).kind is OutcomeKind.COMMITTED
+
+
+@simulated
+async def test_moves_for_balance_yield_to_clients_and_a_drain_does_not_wait_for_them(monkeypatch):
+    monkeypatch.setattr("node.maintenance.rebalancer.BALANCE_REST_SHARE", 10**6)
+    monkeypatch.setattr("node.maintenance.rebalancer.BALANCE_REST_S_MAX", 1000)
+    async with Placed(3) as cluster:
+        names, writing = await filled(cluster, 24, b""), True
+        for box in cluster.boxes.values():
+            context(box.runtime).transfers.clients_wait = lambda: writing
+
+        def on(node):
+            return sum(node in cluster.voters(name).nodes for name in names)
+
+        new = await cluster.add_node()
+        await cluster.settle(10)
+        assert 0 < on(new) <= 3 * AT_ONCE
+        writing = False
+        await cluster.rebalanced()
+        assert on(new) > 3 * AT_ONCE
+        writing = True
+        await cluster.drain(new)
+        await cluster.settle(15)
+        assert on(new) == 0
