@@ -71,6 +71,12 @@ WAYS = "[...document.querySelectorAll('a, form:not([method=dialog])')].map((each
 UNREACHED = """[...unreached].filter((each) => each.isConnected).map(
     (each) => `Tab does not reach or show ${each.outerHTML.slice(0, 150)}`)"""
 SIDEWAYS = "document.documentElement.scrollWidth - document.documentElement.clientWidth"
+SQUEEZED = """[...document.querySelectorAll("td")].filter((each) => {
+    const range = new Range();
+    range.selectNodeContents(each);
+    const {width, height} = range.getBoundingClientRect();
+    return width < 60 && height > 80;
+}).map((each) => `a few letters to a line: ${each.outerHTML.slice(0, 150)}`)"""
 
 # Line numbers are for the mouse: a thousand stops would bury the rest. The key "l" does what they do.
 CONTROLS = """() => {
@@ -111,6 +117,7 @@ def examine(page: Page, views: Sequence[tuple[int, str, object]] = VIEWS) -> Non
         page.set_viewport_size({"width": width, "height": 800})
         page.emulate_media(color_scheme=scheme)
         found += [f"{width} px, {scheme}: {each}" for each in page.evaluate(AXE, options)]
+        found += [f"{width} px: {each}" for each in page.evaluate(SQUEEZED)]
         if sideways := page.evaluate(SIDEWAYS):
             found.append(f"{width} px: the page scrolls sideways by {sideways} px")
     assert not found, "\n".join(found)
@@ -127,6 +134,14 @@ def test_a_page_is_for_everybody(tabs: tuple[Page, Page], scene: Scene, name: st
     """Hostile content brings no colours of its own."""
     visit(tabs[0], scene, VISITS[name])
     examine(tabs[0], VIEWS[::2] if "hostile" in name else VIEWS)
+
+
+def test_the_state_of_a_webhook_or_outpost_has_room(tabs: tuple[Page, Page], scene: Scene) -> None:
+    """The scene has neither, so their row is added."""
+    row = '<td class="file">ci</td><td class="wide">ada/*</td><td class="reason"><span>no pending events</span></td>'
+    visit(tabs[0], scene, VISITS["settings"])
+    tabs[0].evaluate("(html) => document.querySelector('.rows tbody').innerHTML = html", f"<tr>{row}</tr>")
+    assert not tabs[0].evaluate(SQUEEZED)
 
 
 def test_what_forms_answer_is_for_everybody(tabs: tuple[Page, Page], scene: Scene) -> None:
