@@ -71,7 +71,10 @@ async def test_a_dead_peer_delays_only_the_repositories_that_it_shares():
 
         await cluster[A].start()
         await restored(cluster[C])
-        assert await main_on(cluster[C], shared) == 2
+        await cluster[A].crash()  # its commit may not have been durable, so C may have the push only as accepted
+        await cluster.settle(3)
+        assert number((await cluster.read(C, shared)).refs[MAIN].oid) == 2
+        await cluster[A].start()
         await until(lambda: cluster[C].service.state().history_whole, every_s=0.1)
 
 
