@@ -42,7 +42,7 @@ MIB = 1024**2
 
 
 def size(options: argparse.Namespace) -> Results:
-    """Each push goes to a voter. Heartbeats depend on time and not on pushes, so they are given apart."""
+    """Each push goes to a voter. Heartbeats have a fixed rate, so they are given apart."""
     for count in options.nodes:
         with lab(nodes=count) as cluster:
             voters = {name: voters_of(cluster, name)[0] for name in create(cluster, 12)}

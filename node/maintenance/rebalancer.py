@@ -38,9 +38,9 @@ PASS_S, IDLE_PASS_S = 1.0, 3600.0
 REST_SHARE = 20
 """A pass is followed by a pause this many times as long as its work on the event loop."""
 BALANCE_REST_SHARE, BALANCE_REST_S_MAX = 10, 5.0
-"""While clients write, a move for balance holds back the next ones this many times as long as it took."""
-STEP_IN_S = 60.0
-"""How long each voter leaves a move to the one before it."""
+"""While clients write, an optional move holds back the next ones this many times as long as it took."""
+STEP_IN_S, OPTIONAL_STEP_IN_S = 60.0, 600.0
+"""How long each voter leaves a move to the one before it, which may be pausing."""
 RETRY_S, RETRY_S_MAX = 1.0, 60.0
 COPIES_MIN = 3
 """While a node is gone, voter sets keep this size, unless ``replicas`` names another."""
@@ -56,6 +56,8 @@ class _Job(NamedTuple):
     family: RepoId
     is_fork: bool
     repository: RepoId
+    optional: bool = False
+    """It only improves the balance: no copy is missing."""
 
 
 class _Failure(NamedTuple):
@@ -237,7 +239,9 @@ class Rebalancer:
             tally.incoming.update(node for node in wanted if node not in voters.nodes)
         rank = live.index(me)
         if step := view.step(repository, voters, wanted):
-            self._plan(job._replace(urgency=step.urgency, rank=rank), self._listed_at + rank * STEP_IN_S, tally)
+            optional = step.urgency is Urgency.BALANCE and len(live) == len(voters.nodes)
+            due_at = self._listed_at + rank * (OPTIONAL_STEP_IN_S if optional else STEP_IN_S)
+            self._plan(job._replace(urgency=step.urgency, rank=rank, optional=optional), due_at, tally)
         elif len(live) < voters.majority and set(wanted) != set(voters.nodes):  # this node may have missed handovers
             self._plan(job._replace(urgency=Urgency.BALANCE), 0.0, tally)
 
@@ -269,13 +273,13 @@ class Rebalancer:
     async def _work(self) -> None:
         clock, transfers = self._context.clock, self._context.transfers
         while True:
-            job = next((each for each in self._queue if each.family not in self._working), None)
-            if job is None:
+            paused = (pause_s := self._balance_at - clock.now()) > 0 and transfers.clients_wait()
+            free = (each for each in self._queue if each.family not in self._working and not (paused and each.optional))
+            if (job := next(free, None)) is None:
                 self._queued.clear()
-                await self._queued.wait()
-                continue
-            if job.urgency is Urgency.BALANCE and clock.now() < self._balance_at and transfers.clients_wait():
-                await asyncio.sleep(min(self._balance_at - clock.now(), PASS_S))  # a more urgent job may come
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(min(pause_s, PASS_S) if paused else None):
+                        await self._queued.wait()
                 continue
             self._queue.remove(job)
             self._working.add(job.family)
@@ -283,16 +287,17 @@ class Rebalancer:
             try:
                 await self._do(job)
                 self._failures.pop(job.repository, None)
+                if job.optional and transfers.clients_wait():
+                    now = clock.now()
+                    until = max(self._balance_at, now) + BALANCE_REST_SHARE * (now - began_at)
+                    self._balance_at = min(until, now + BALANCE_REST_S_MAX)
             except Exception as error:
                 self._failed(job.repository, error)
             finally:
                 self._working.discard(job.family)
                 transfers.changed.set()
-            took_s = clock.now() - began_at
-            if job.urgency is Urgency.BALANCE and transfers.clients_wait():
-                self._balance_at = max(self._balance_at, clock.now()) + min(BALANCE_REST_SHARE * took_s, BALANCE_REST_S_MAX)
-            elif job.urgency is Urgency.DRAIN and transfers.clients_wait():
-                await asyncio.sleep(min(took_s, PASS_S))
+            if job.urgency is not Urgency.REPAIR and transfers.clients_wait():
+                await asyncio.sleep(min(clock.now() - began_at, PASS_S))
 
     async def _do(self, job: _Job) -> None:
         """The pass may be old, so this decides again."""

@@ -152,3 +152,22 @@ async def test_moves_for_balance_yield_to_clients_and_a_drain_does_not_wait_for_
         await cluster.drain(new)
         await cluster.settle(15)
         assert on(new) == 0
+
+
+@pytest.mark.parametrize("down", [False, True])
+@simulated
+async def test_the_pause_for_clients_is_bounded_and_spares_repositories_that_lack_a_copy(monkeypatch, down):
+    monkeypatch.setattr("node.maintenance.rebalancer.BALANCE_REST_SHARE", 10**6)
+    monkeypatch.setattr("node.maintenance.rebalancer.BALANCE_REST_S_MAX", 1000 if down else 8)
+    async with Placed(3) as cluster:
+        names = await filled(cluster, 24, b"")
+        for box in cluster.boxes.values():
+            context(box.runtime).transfers.clients_wait = lambda: True
+        new = await cluster.add_node()
+        await cluster.settle(3)
+        moved = sum(new in cluster.voters(name).nodes for name in names)
+        assert 0 < moved <= 3 * AT_ONCE
+        if down:
+            await cluster[cluster.nodes[2]].crash()
+        await cluster.settle(9)
+        assert sum(new in cluster.voters(name).nodes for name in names) > moved

@@ -69,11 +69,13 @@ async def test_a_dead_peer_delays_only_the_repositories_that_it_shares():
         assert not state.history_whole
         assert "1 repository to be restored (no usable answer from node-1)" in state.problem
 
+        cluster.network.cut = {frozenset((A, B))}  # B can learn the push only from C
         await cluster[A].start()
         await restored(cluster[C])
         await cluster[A].crash()  # its commit may not have been durable, so C may have the push only as accepted
         await cluster.settle(3)
         assert number((await cluster.read(C, shared)).refs[MAIN].oid) == 2
+        cluster.network.cut = set()
         await cluster[A].start()
         await until(lambda: cluster[C].service.state().history_whole, every_s=0.1)
 
