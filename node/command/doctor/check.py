@@ -19,7 +19,9 @@ class Check:
     """``ok``, ``note`` (works, but…) or ``problem``."""
     detail: str
     fix: str = ""
-    """The command that fixes it."""
+    """What to do, for people."""
+    commands: tuple[str, ...] = ()
+    """The commands that do it, in order. Each can be pasted into a shell as it is."""
 
 
 def by_answer(statuses: Statuses, field: str) -> dict[Any, str]:
