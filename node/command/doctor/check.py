@@ -11,6 +11,22 @@ Statuses = Mapping[NodePlace, Mapping[str, Any]]
 
 
 @dataclass(frozen=True, slots=True)
+class Loss:
+    """The pushes to one repository that a command gives up."""
+
+    id: str
+    name: str
+    """Its present name; ``OWNER/NAME@REGION`` for an outpost."""
+    kept_version: int | None = None
+    """Later versions are lost, so 0 stands for everything. ``None``: an outpost loses the pushes that are not home."""
+
+    def __str__(self) -> str:
+        if self.kept_version is None:
+            return f"{self.name}: the pushes that are not home"
+        return f"{self.name}: " + (f"any push after version {self.kept_version}" if self.kept_version else "everything")
+
+
+@dataclass(frozen=True, slots=True)
 class Check:
     """The result of one check."""
 
@@ -22,6 +38,8 @@ class Check:
     """What to do, for people."""
     commands: tuple[str, ...] = ()
     """The commands that do it, in order. Each can be pasted into a shell as it is."""
+    may_lose: tuple[Loss, ...] = ()
+    """What the commands give up. A finding whose commands have ``--accept-loss`` must list it."""
 
 
 def by_answer(statuses: Statuses, field: str) -> dict[Any, str]:
