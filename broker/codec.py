@@ -1,6 +1,6 @@
 """Messages ⇄ envelope: versioned, signed JSON that people can read and only its sender can have made.
 
-    {"v":4,"cluster":…,"sender":…,"receiver":…,"life":{…},"incarnations":[…],"sent_at_ms":…,
+    {"v":5,"cluster":…,"sender":…,"receiver":…,"life":{…},"incarnations":[…],"sent_at_ms":…,
      "letters":[{"kind":"gitquorum.prepare.v1","id":…,"body":{…}}],"signature":"base64"}
 
 The signature is the last field, and covers every byte before it. Nothing is canonicalised, and no message is parsed before the
@@ -12,7 +12,7 @@ Each message is validated alone (M3): one that cannot be sealed or opened is log
 wrong header refuses all of them. ``life`` and ``incarnations`` say who speaks (R4); they are read when the envelope is sealed
 (M5), and one place decides whether they count: ``ports.Origins``.
 
-``v`` gives the cluster level of the content: 3 is level 1, 4 is level 2. ``protocol/levels.py`` decides which versions a node
+``v`` gives the cluster level of the content: 3 is level 1, 4 is level 2, and so on. ``protocol/levels.py`` decides which versions a node
 sends and accepts.
 
 ``amqp.py`` and ``direct.py`` move the bytes. The signatures of votes are made by the runtime.

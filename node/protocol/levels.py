@@ -18,7 +18,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, replace
 
 LOWEST = 1
-HIGHEST = 2
+HIGHEST = 3
 """A new level needs a journal format (``storage/journal/levels.py``). Its envelope version follows from its number."""
 
 

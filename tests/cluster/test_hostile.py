@@ -513,7 +513,7 @@ def test_a_genuine_message_counts_once_unchanged_and_for_its_receiver_only(aimed
         assert peer.send(question, 1, spoil=(b'"sender":"node-2"', b'"sender":"node-3"')) == 403
         assert peer.send(question, 1, spoil=(b'"sender":"node-2"', b'"sender":"node-9"')) == 403
         assert peer.send(question, 1, spoil=(b'"incarnation":1', b'"incarnation":2')) == 403
-        assert peer.send(question, 1, spoil=(b'"v":4', b'"v":2')) == 400
+        assert peer.send(question, 1, spoil=(b'"v":5', b'"v":2')) == 400
         assert peer.post(1, "ping", peer.sealed(question, 1)).status == 400
         elsewhere = Forger(cluster, name, key_of=2, cluster_name="another")
         assert elsewhere.send(question, 1) == 403

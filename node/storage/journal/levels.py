@@ -31,6 +31,7 @@ FORMATS = {
         ("CREATE TABLE level (one INTEGER PRIMARY KEY CHECK (one = 1), active INTEGER NOT NULL, sum INTEGER NOT NULL) STRICT",),
     ),
     12: Step(2, ("CREATE TABLE unrestored (repository TEXT PRIMARY KEY, sum INTEGER NOT NULL) STRICT, WITHOUT ROWID",)),
+    13: Step(3),
 }
 
 

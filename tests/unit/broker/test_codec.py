@@ -62,7 +62,7 @@ def test_the_samples_and_the_table_cover_every_message() -> None:
 
 def test_an_envelope_is_json_that_a_person_can_read() -> None:
     envelope = json.loads(sealed(prepare(), claim()))
-    assert (envelope["v"], envelope["cluster"], envelope["sender"], envelope["receiver"]) == (4, "test", "node-1", "node-2")
+    assert (envelope["v"], envelope["cluster"], envelope["sender"], envelope["receiver"]) == (5, "test", "node-1", "node-2")
     assert (envelope["sent_at_ms"], envelope["life"]["journal"]) == (1_000_000, "journal of node-1")
     first, second = envelope["letters"]
     assert (first["kind"], first["id"], second["kind"], second["id"]) == (

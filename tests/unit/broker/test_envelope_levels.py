@@ -6,7 +6,7 @@ import pytest
 
 from broker.codec import EnvelopeRefused
 from node.ports.levels import LevelState
-from node.protocol.levels import FINAL, INITIAL, Levels
+from node.protocol.levels import FINAL, HIGHEST, INITIAL, Levels
 from node.protocol.messages import Ping
 from tests.kit.broker_samples import claim, codec, keyrings, tag_all
 
@@ -31,7 +31,7 @@ def test_only_heartbeats_pass_between_levels(levels):
 
 
 def test_a_prepared_node_sends_the_old_version_until_it_has_accepted_the_new_one():
-    sender, receiver = pair(FINAL, Levels(2, 2))
+    sender, receiver = pair(FINAL, Levels(HIGHEST, HIGHEST))
     assert json.loads(sealed(receiver, claim()))["v"] == 3
     receiver.open(sealed(sender, claim()))
-    assert json.loads(sealed(receiver, claim()))["v"] == 4
+    assert json.loads(sealed(receiver, claim()))["v"] == 5

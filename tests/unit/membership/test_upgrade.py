@@ -45,14 +45,14 @@ async def test_an_empty_disk_does_not_raise_the_level(upgraded):
 async def test_finalize_names_every_obstacle_and_changes_nothing():
     async with at_level_1(upgraded=False) as cluster:
         await cluster[B].crash()
-        with pytest.raises(UpgradeRefused, match=r"node-2: no answer.*node-3: version .* does not support level 2"):
-            await cluster[A].service.upgrade.finalize(2)
+        with pytest.raises(UpgradeRefused, match=r"node-2: no answer.*node-3: version .* does not support level 3"):
+            await cluster[A].service.upgrade.finalize(3)
         await cluster[C].crash()
         cluster[B].wipe()
         await cluster[B].start()
         await cluster.settle(2)
         with pytest.raises(UpgradeRefused, match="node-2: it is rejoining"):
-            await cluster[A].service.upgrade.finalize(2)
+            await cluster[A].service.upgrade.finalize(3)
         assert levels(cluster) == {INITIAL, UNAWARE}
 
 
@@ -71,12 +71,12 @@ async def test_finalize_survives_a_kill_before_and_after_every_step(victim, stag
         async def stop_there(wanted):
             if getattr(wanted, stage) == 1 or stored:
                 await raise_to(wanted)
-            if getattr(wanted, stage) == 2:
+            if getattr(wanted, stage) == 3:
                 reached.set()
                 await asyncio.Future()
 
         store.raise_to = stop_there
-        request = asyncio.create_task(cluster[A].service.upgrade.finalize(2))
+        request = asyncio.create_task(cluster[A].service.upgrade.finalize(3))
         await asyncio.wait_for(reached.wait(), 10)
         request.cancel()
         killed = [cluster[node] for node in (cluster.nodes if everyone else [victim])]
@@ -86,7 +86,7 @@ async def test_finalize_survives_a_kill_before_and_after_every_step(victim, stag
             await box.start()
         await cluster.settle(3)
         assert levels(cluster) == {INITIAL if (victim, stage, stored) == (A, "prepared", False) else FINAL}
-        assert not (await cluster[C].service.upgrade.finalize(2)).in_progress
+        assert not (await cluster[C].service.upgrade.finalize(3)).in_progress
         await cluster.push(B, 2, 1)
         assert (levels(cluster), await cluster.main(A)) == ({FINAL}, 2)
 
@@ -95,7 +95,7 @@ async def test_finalize_survives_a_kill_before_and_after_every_step(victim, stag
 async def test_a_full_disk_holds_the_level_back_until_there_is_space():
     async with at_level_1() as cluster:
         cluster[C].journal.failure = DiskFull("no space")
-        assert (await cluster[A].service.upgrade.finalize(2)).in_progress
+        assert (await cluster[A].service.upgrade.finalize(3)).in_progress
         assert {each.sending for each in levels(cluster)} == {1}
         cluster[C].journal.failure = None
         await cluster.settle()
@@ -108,7 +108,7 @@ async def test_a_lost_or_rolled_back_disk_learns_the_level_again(lost):
     async with at_level_1() as cluster:
         await cluster.create()
         before = cluster[B].copy_disk()
-        await cluster[A].service.upgrade.finalize(2)
+        await cluster[A].service.upgrade.finalize(3)
         await cluster.push(A, 1)
         await cluster[B].crash()
         cluster[B].journal, cluster[B].store = before
@@ -131,13 +131,13 @@ async def test_the_api_and_the_metric_follow_an_upgrade():
             health = (await call("GET", "/health")).json
             return (await call("GET", "/-/upgrade")).json["state"], health["level"], metric["active"], summarize([health]).fix
 
-        for body, status in ((None, 415), ({"level": 0}, 422), ({"level": 3}, 409), ({"level": 1}, 200)):
+        for body, status in ((None, 415), ({"level": 0}, 422), ({"level": 4}, 409), ({"level": 1}, 200)):
             assert (await call("POST", "/-/upgrade/finalize", body)).status == status
         assert await shown() == ("ready", 1, 1, "gitquorum upgrade finalize")
         for _ in range(2):
-            done = await call("POST", "/-/upgrade/finalize", {"level": 2})
-            assert [(each["version"], each["level"]) for each in done.json["members"]] == [(__version__, 2)] * 3
-        assert await shown() == ("finalized", 2, 2, "")
+            done = await call("POST", "/-/upgrade/finalize", {"level": 3})
+            assert [(each["version"], each["level"]) for each in done.json["members"]] == [(__version__, 3)] * 3
+        assert await shown() == ("finalized", 3, 3, "")
 
 
 def test_an_old_program_is_a_problem_only_after_finalizing():

@@ -22,7 +22,7 @@ async def test_a_new_kind_of_name_needs_level_2(text):
             with pytest.raises(NameRefused, match=ADVICE):
                 await attempt(A, name)
         assert text not in repr(cluster.network.log)
-        await cluster[A].service.upgrade.finalize(2)
+        await cluster[A].service.upgrade.finalize(3)
         await cluster.create(A, name)
         assert (await cluster.read(B, name)).name == text
 
@@ -33,7 +33,7 @@ async def test_a_ref_of_another_tool_needs_level_2():
         await cluster.create()
         assert ADVICE in dict((await cluster.push(A, 1, ref="refs/bugs/1")).rejections)["refs/bugs/1"]
         assert "refs/bugs/" not in repr(cluster.network.log)
-        await cluster[A].service.upgrade.finalize(2)
+        await cluster[A].service.upgrade.finalize(3)
         await cluster.push(A, 1, ref="refs/bugs/1")
         assert list((await cluster.read(B)).refs) == ["refs/bugs/1"]
 
@@ -46,7 +46,7 @@ async def test_access_records_that_an_old_node_cannot_read_need_level_2():
         await service.create(NAME, by=OPERATOR, head=None, key=None)
         with pytest.raises(NameRefused, match=ADVICE):
             await service.edit_access(OPERATOR, patch)
-        await service.upgrade.finalize(2)
+        await service.upgrade.finalize(3)
         assert (await service.edit_access(OPERATOR, patch)).kind is OutcomeKind.COMMITTED
     with pytest.raises(NameRefused, match=ADVICE):
         check_level(Hook("https://ci.example.org", ("acme/*", "acme/.github"), "ada", 0), 1)

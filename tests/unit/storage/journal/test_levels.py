@@ -42,9 +42,9 @@ def sql(folder, statement):
 async def test_the_format_changes_when_the_node_is_prepared_and_levels_never_fall(tmp_path):
     assert await reopened(tmp_path, INITIAL) == INITIAL
     assert sql(tmp_path, "SELECT schema FROM identity") == [(10,)]
-    assert await reopened(tmp_path, Levels(2, 2)) == Levels(2, 2, 1, 1)
-    assert sql(tmp_path, "SELECT schema FROM identity") == [(max(levels.FORMATS),)]
-    assert await reopened(tmp_path) == Levels(2, 2, 2, 1)
+    assert await reopened(tmp_path, Levels(3, 2)) == Levels(3, 2, 1, 1)
+    assert sql(tmp_path, "SELECT schema FROM identity") == [(12,)]
+    assert await reopened(tmp_path) == Levels(3, 2, 2, 1)
     assert await reopened(tmp_path, FINAL, Levels(2, 2)) == FINAL
     assert await reopened(tmp_path) == FINAL
 
@@ -70,7 +70,7 @@ async def test_a_step_added_to_a_level_reaches_only_the_journals_prepared_for_it
     prepared.mkdir(), unprepared.mkdir()
     await reopened(prepared, FINAL)
     await reopened(unprepared)
-    monkeypatch.setitem(levels.FORMATS, 99, levels.Step(2, ("CREATE TABLE more (one INTEGER) STRICT",)))
+    monkeypatch.setitem(levels.FORMATS, 99, levels.Step(3, ("CREATE TABLE more (one INTEGER) STRICT",)))
     assert [await reopened(folder) for folder in (prepared, prepared, unprepared)] == [FINAL, FINAL, INITIAL]
     assert sql(prepared, "SELECT schema, (SELECT count(*) FROM more) FROM identity") == [(99, 0)]
     assert sql(unprepared, "SELECT schema FROM identity") == [(10,)]
