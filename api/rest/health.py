@@ -131,7 +131,9 @@ class HealthRoutes:
     async def readyz(self, request: Request, role: Role = "read") -> Response:
         """Whether this node serves reads, or (``role=write``) whether a write quorum is reachable as well."""
         state, access = self._service.state(), self._service.access
-        if not state.ready or (role == "write" and not state.write_ready):
+        if state.stopping:
+            kind, reason = "not-ready", "the node is stopping"
+        elif not state.ready or (role == "write" and not state.write_ready):
             kind, reason = "not-ready", "no write quorum is reachable" if state.ready else "the node is starting"
         elif state.unrestored:
             kind, reason = "not-ready", "the node is restoring its repositories"

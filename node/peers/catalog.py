@@ -31,6 +31,9 @@ T = TypeVar("T")
 class Source(Protocol):
     """``service.access.Access``."""
 
+    @property
+    def known(self) -> bool: ...
+
     async def load(self) -> None: ...
 
     async def refresh(self) -> None: ...

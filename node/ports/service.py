@@ -142,6 +142,8 @@ class NodeState:
     """Empty if the cluster has only one."""
     read_replicas: int = 0
     behind_s: float = 0.0
+    stopping: bool = False
+    """The node was told to stop. It still votes and answers, but load balancers should leave it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,6 +39,7 @@ class NodeStatus:
     ) -> None:
         """``hook_key`` is a fingerprint."""
         self.started = False
+        self.stopping = False
         self.ssh = SshState()
         """The door says so."""
         self._host_keys = host_keys
@@ -66,7 +67,7 @@ class NodeStatus:
 
     def passes_probe(self, role: str) -> bool:
         """For /readyz. Whoever replaces disks in turn waits for it, so it also needs every repository to be restored."""
-        return self.takes(role) and not self._context.fence.restoring
+        return self.takes(role) and not self._context.fence.restoring and not self.stopping
 
     @property
     def behind_s(self) -> float:
@@ -137,6 +138,7 @@ class NodeStatus:
             region=context.nodes.region if len(context.nodes.regions) > 1 else "",
             read_replicas=progress.read_replicas,
             behind_s=self.behind_s,
+            stopping=self.stopping,
         )
 
     def _problem(self, write_ready: bool) -> str:
@@ -147,6 +149,8 @@ class NodeStatus:
             return refusal
         if self._disk.problem:
             return self._disk.problem
+        if self.stopping:
+            return "this node is stopping"
         if not self.started:
             return "starting: replaying the journal"
         if refusal:
