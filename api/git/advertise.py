@@ -14,7 +14,7 @@ from api.git.fetch_request import LsRefs
 from api.git.pkt import FLUSH_PKT, pkt, pkt_lines
 from node import __version__
 from node.protocol.ids import ZERO_OID, RefName
-from node.protocol.outpost_refs import visible
+from node.protocol.outpost_refs import KEPT_PREFIXES, below, is_kept_ref, visible
 from node.protocol.refs import Ref
 from node.protocol.register import Register
 
@@ -63,9 +63,17 @@ def upload_pack_v2(*, bundles: bool = False) -> bytes:
 
 
 def receive_pack(register: Register, before: bytes = b"") -> Iterator[bytes]:
-    """The refs a push is measured against: no HEAD, nothing peeled; an empty repository says so in one line."""
-    names = visible(register.refs)
-    first = [] if names else [f"{ZERO_OID} capabilities^{{}}"]
+    """The refs a push is measured against: no HEAD, nothing peeled; an empty repository says so in one line.
+
+    Kept refs (``kept_refs.py``) appear as ``.have``: a mirror push cannot delete them, and need not send their objects."""
+    refs, names, first = register.refs, visible(register.refs), []
+    for prefix in KEPT_PREFIXES:
+        part = below(names, prefix)
+        kept = dict.fromkeys(name for name in names[part] if is_kept_ref(name, refs[name].oid))
+        first += [f"{refs[name].oid} .have" for name in kept]
+        names[part] = [name for name in names[part] if name not in kept]
+    if not (first or names):
+        first = [f"{ZERO_OID} capabilities^{{}}"]
     return _pieces(first, register, names, _plain, before, RECEIVE_PACK)
 
 

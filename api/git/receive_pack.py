@@ -4,13 +4,15 @@ The node decides everything (``node/service/push.py``). dulwich's own receive-pa
 updates whose compare-and-swap failed, and has no quarantine.
 """
 
-from collections.abc import AsyncIterator, Mapping
+import asyncio
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import aclosing
 from http import HTTPStatus
 from time import monotonic
 
 from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
+from api.git.kept_refs import names_kept_refs, translate
 from api.git.pkt import FLUSH_PKT, TooManyBytes, pkt
 from api.git.push_parser import BadPushRequest, PushRequest, PushRequestParser
 from api.git.report_status import LimitExceeded, remark, report
@@ -22,9 +24,11 @@ from node.access.rules import Credential, Ruling
 from node.config import Config
 from node.ports.errors import AccessRefused, DiskRefused, NodeError, PackRefused, PreReceiveBroke, RepositoryAbsent
 from node.ports.objects import EMPTY_PACK
-from node.ports.service import Service
+from node.ports.service import Command, Consistency, Service
+from node.protocol.ids import TxnId
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.outpost_refs import RECOVERED_PREFIX
 
 SKIP_BYTES_MAX = 256 * 1024
 SKIP_S = 2.0
@@ -32,6 +36,9 @@ SKIP_S = 2.0
 
 LINGER_S = 600.0
 """… and behind the report if it is long: git sends its whole pack before it looks at the answer."""
+
+_NOTHING_TO_WRITE = Outcome(OutcomeKind.COMMITTED, TxnId(""), sent=False)
+"""The repository has every value of the push already, so there is no transaction."""
 
 _TOLD: Mapping[OutcomeKind, Told] = {
     OutcomeKind.REJECTED: "refused",
@@ -68,13 +75,14 @@ async def answer_push(
 ) -> None:
     """From the pack to the report. ``head`` is what has been read of the pack, and ``pieces`` the rest of the body."""
     band = SideBand(exchange, enabled=request.side_band, quiet=request.quiet)
-    outcome = await _push(exchange, service, name, by, request, _pack(exchange, request, head, pieces, band), band)
+    pack = _pack(exchange, request, head, pieces, band)
+    outcome, written_as = await _push(exchange, service, name, by, request, pack, band)
     _note(exchange.log_entry, outcome)
     if not exchange.body.ended:
         await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
         exchange.linger = (config.pack_bytes_max, LINGER_S)
-    said = report(request.commands, outcome, atomic=request.atomic, url=config.client_url)
-    remarks = "\n".join(filter(None, (remark(outcome, region_of(name)), exchange.warning)))
+    said = report(request.commands, outcome, atomic=request.atomic, url=config.client_url, written_as=written_as)
+    remarks = "\n".join(filter(None, (remark(outcome, region_of(name)), _renamed(outcome, written_as), exchange.warning)))
     await band.finish(said if request.wants_report else b"", remarks)
 
 
@@ -122,15 +130,22 @@ async def _push(
     request: PushRequest,
     pack: AsyncIterator[bytes],
     band: SideBand,
-) -> Outcome | NodeError:
+) -> tuple[Outcome | NodeError, Mapping[str, str | None]]:
     """What became of it, or why nothing was written. Before the answer has begun a status says the latter best, but not to git,
-    which shows no more of a push's status than its number."""
+    which shows no more of a push's status than its number. Also returns ``Translated.written_as``."""
+    commands: Sequence[Command] = request.commands
+    written_as: Mapping[str, str | None] = {}
     try:
         if request.refusal:
-            return LimitExceeded(request.refusal)
+            return LimitExceeded(request.refusal), {}
+        if names_kept_refs(commands):
+            register = await service.read(name, Consistency.LINEARIZABLE, client=exchange.client)
+            commands, written_as = await asyncio.to_thread(translate, commands, register.refs)
+            if not commands:
+                return _NOTHING_TO_WRITE, written_as
         outcome = await service.push(
             name,
-            request.commands,
+            commands,
             pack,
             by=by,
             atomic=request.atomic,
@@ -140,15 +155,23 @@ async def _push(
             say=band.say,
         )
     except (PackRefused, DiskRefused, PreReceiveBroke) as error:
-        return error
+        return error, {}
     except NodeError as error:
         if exchange.started or exchange.stock_git:
-            return error
+            return error, {}
         raise
     finally:
         await band.close()
     exchange.position = outcome.position or exchange.position
-    return outcome
+    return outcome, written_as
+
+
+def _renamed(outcome: Outcome | NodeError, written_as: Mapping[str, str | None]) -> str:
+    """A remark for a push that has stored copies of conflict refs, or nothing."""
+    if not isinstance(outcome, Outcome) or outcome.kind is not OutcomeKind.COMMITTED:
+        return ""
+    copies = set(filter(None, written_as.values())).difference(ref for ref, _ in outcome.rejections)
+    return f"gitquorum: conflict refs that this repository lacked are stored below {RECOVERED_PREFIX}" if copies else ""
 
 
 def _note(log_entry: RequestLogEntry, outcome: Outcome | NodeError) -> None:

@@ -1,10 +1,11 @@
 """What a pusher is told about each ref. Pure.
 
-The words are git's own where git has words. Format: gitprotocol-pack(5), "Report Status"; v2 of it only adds lines for refs
-that a server renamed, which this one never does.
+The words are git's own where git has words. Format: gitprotocol-pack(5), "Report Status"; v2 of it only adds optional lines for
+refs that a server renamed, which this one does not send.
 """
 
 from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 
 from api.addresses import transaction_path
 from api.git.pkt import FLUSH_PKT, pkt
@@ -24,11 +25,22 @@ class LimitExceeded(NodeError):
     """The request was refused before its pack was read."""
 
 
-def report(commands: Sequence[Command], outcome: Outcome | NodeError, *, atomic: bool, url: str) -> bytes:
-    """How the pack fared, then a line per command. ``url`` is this node's: an unknown outcome can be asked for there."""
+def report(
+    commands: Sequence[Command],
+    outcome: Outcome | NodeError,
+    *,
+    atomic: bool,
+    url: str,
+    written_as: Mapping[str, str | None] = MappingProxyType({}),
+) -> bytes:
+    """How the pack fared, then a line per command. ``url`` is this node's: an unknown outcome can be asked for there.
+    ``written_as`` comes from ``kept_refs.py``."""
     match outcome:
         case Outcome():
             unpack, reasons = "ok", _reasons(commands, outcome, atomic=atomic, url=url)
+            rejected: dict[str, str] = dict(outcome.rejections)
+            reasons |= {ref: rejected[copy] for ref, copy in written_as.items() if copy and copy in rejected}
+            reasons |= {ref: None for ref, copy in written_as.items() if copy is None and not atomic}
         case Busy():
             unpack, reasons = f"{BUSY}: {outcome}", {command.ref: BUSY for command in commands}
         case PreReceiveBroke() | LimitExceeded():
@@ -42,7 +54,7 @@ def report(commands: Sequence[Command], outcome: Outcome | NodeError, *, atomic:
     return b"".join((*lines, FLUSH_PKT))
 
 
-def _reasons(commands: Sequence[Command], outcome: Outcome, *, atomic: bool, url: str) -> Mapping[str, str | None]:
+def _reasons(commands: Sequence[Command], outcome: Outcome, *, atomic: bool, url: str) -> dict[str, str | None]:
     """Per ref, why it was not written."""
     rejected: dict[str, str] = dict(outcome.rejections)
     if outcome.kind is OutcomeKind.COMMITTED:

@@ -140,8 +140,9 @@ class OutpostRoutes:
         names = await asyncio.to_thread(heapq.nsmallest, limit + 1, wanted)
         states = service.outposts.of(service.access.snapshot.lists.home_id(name.key))
         manual = {each.outpost.region for each in states if each.outpost.policy == "manual"}
+        refs = register.refs
         shown = [
-            Conflict(name=kept, oid=register.refs[kept].oid, region=region, ref=ref, held=region in manual)
+            Conflict(name=kept, oid=refs[kept].oid, region=region, ref=ref, held=region in manual, ref_exists=ref in refs)
             for kept, (region, ref) in zip(names[:limit], map(conflict_of, names), strict=False)
         ]
         following = write_cursor(names[limit - 1]) if len(names) > limit else None

@@ -93,6 +93,9 @@ def _commands(conflict: Shown) -> list[str]:
     git, kept, ref = ("git", *_AT_HOME) if conflict["held"] else ("git",), conflict["name"], conflict["ref"] or ""
     if not ref.startswith("refs/heads/"):
         return [join((*git, "fetch", "origin", kept)), join((*git, "push", "origin", f":{kept}"))]
+    if not conflict.get("ref_exists", True):  # the pull would fail, and the push would then store HEAD in its place
+        create = (*git, "push", "--atomic", "origin", f"{conflict['oid']}:{ref}", f":{kept}")
+        return [join((*git, "fetch", "origin", kept)), join(create)]
     pull = (*git, "pull", "--no-rebase", "--no-edit", "origin", ref, kept)
     return [join(pull), join((*git, "push", "--atomic", "origin", f"HEAD:{ref}", f":{kept}"))]
 

@@ -10,10 +10,14 @@ never see ``refs/home/``.
 """
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from node.protocol.ids import Oid, RefName
 from node.protocol.names import CONFLICTS_PREFIX, HIDDEN_PREFIX, REF_NAME_LENGTH_MAX
+
+RECOVERED_PREFIX = "refs/recovered/"
+"""Clients cannot write conflict refs, so a restore, an import or a mirror push puts its copies of them here."""
+KEPT_PREFIXES = CONFLICTS_PREFIX, RECOVERED_PREFIX
 
 _RECEIPTS = f"{HIDDEN_PREFIX}receipts/"
 _UNNAMED = "conflicts"
@@ -55,8 +59,23 @@ def conflict_of(name: str) -> tuple[str, RefName | None]:
     return region, None if ref.partition("/")[0] == _UNNAMED else RefName(f"refs/{ref}")
 
 
+def recovered_ref(ref: str) -> RefName:
+    """The name for a copy of a conflict ref. Any other ref keeps its name."""
+    return RefName(RECOVERED_PREFIX + ref.removeprefix(CONFLICTS_PREFIX) if ref.startswith(CONFLICTS_PREFIX) else ref)
+
+
+def is_kept_ref(ref: str, oid: Oid) -> bool:
+    """Whether this is a conflict ref or a copy of one. Its name ends in its value, unlike a ref that a user has named."""
+    return ref.startswith(KEPT_PREFIXES) and ref.rpartition("/")[2] in (oid[:10], oid)
+
+
 def visible(refs: Iterable[RefName]) -> list[RefName]:
     """The names that clients see, sorted."""
     names = sorted(refs)
-    del names[bisect_left(names, HIDDEN_PREFIX) : bisect_left(names, HIDDEN_PREFIX[:-1] + "0")]  # "0" follows "/"
+    del names[below(names, HIDDEN_PREFIX)]
     return names
+
+
+def below(names: Sequence[RefName], prefix: str) -> slice:
+    """The part of sorted ``names`` that begins with ``prefix``, which ends in a slash."""
+    return slice(bisect_left(names, prefix), bisect_left(names, prefix[:-1] + "0"))  # "0" follows "/"

@@ -54,17 +54,18 @@ class OutpostPage(BaseModel):
 class Conflict(BaseModel):
     """A value that has lost a conflict, or that home has refused. Deleting its ref resolves it."""
 
-    model_config = example({**_CONFLICT, "held": False})
+    model_config = example({**_CONFLICT, "held": False, "ref_exists": True})
     name: str
     oid: str
     region: str = Field(description="Of the outpost.")
     ref: str | None = Field(description="The ref that it was a value of. null: that did not fit into the name.")
     held: bool = Field(description="Whether the outpost's policy is manual, so that it must be merged at home.")
+    ref_exists: bool = Field(description="Whether that ref exists. If not, there is nothing to merge the value with.")
 
 
 class ConflictPage(BaseModel):
     """Conflict refs, by name."""
 
-    model_config = example({"conflicts": [{**_CONFLICT, "held": False}], "next": "cmVmcy9jb25mbGljdHM"})
+    model_config = example({"conflicts": [{**_CONFLICT, "held": False, "ref_exists": True}], "next": "cmVmcy9jb25mbGljdHM"})
     conflicts: list[Conflict]
     next: str | None

@@ -9,18 +9,18 @@ from dataclasses import replace
 
 from node.protocol.ids import RefName
 from node.protocol.names import CONFLICTS_PREFIX, NODE_PREFIXES
-from node.protocol.outpost_refs import conflict_refs, receipt_ref
+from node.protocol.outpost_refs import RECOVERED_PREFIX, conflict_refs, receipt_ref, recovered_ref
 from node.protocol.outposts import is_unsent
 from node.protocol.refs import Ref
 from node.protocol.register import Register
 
-RECOVERED_PREFIX = "refs/recovered/"
+__all__ = ["RECOVERED_PREFIX", "merged"]
 
 
 def merged(home: Register, outposts: Mapping[str, Register]) -> Register:
     """``outposts`` are by region. If the receipts differ, home's snapshot may be older, so every difference counts."""
     refs: dict[RefName, Ref | None] = {ref: None for ref in home.refs if ref.startswith(NODE_PREFIXES)}
-    refs |= {_recovered(ref): home.refs[ref] for ref in refs if ref.startswith(CONFLICTS_PREFIX)}
+    refs |= {recovered_ref(ref): home.refs[ref] for ref in refs if ref.startswith(CONFLICTS_PREFIX)}
     packs, files = home.packs, home.files
     for region, outpost in outposts.items():
         receipt = receipt_ref(outpost.repository)
@@ -29,10 +29,6 @@ def merged(home: Register, outposts: Mapping[str, Register]) -> Register:
             ref for ref, value in outpost.refs.items() if not ref.startswith(NODE_PREFIXES) and value != home.refs.get(ref)
         )
         if kept := {ref: outpost.refs[ref] for ref in other if not in_step or is_unsent(outpost.refs, ref)}:
-            refs |= {_recovered(next(conflict_refs(region, ref, value.oid))): value for ref, value in kept.items()}
+            refs |= {recovered_ref(next(conflict_refs(region, ref, value.oid))): value for ref, value in kept.items()}
             packs, files = packs.changed(dict(outpost.packs)), files.changed(dict(outpost.files))
     return replace(home, refs=home.refs.changed(refs), packs=packs, files=files)
-
-
-def _recovered(conflict: str) -> RefName:
-    return RefName(RECOVERED_PREFIX + conflict.removeprefix(CONFLICTS_PREFIX))

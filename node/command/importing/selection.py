@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from node.command.output import CommandError
 from node.command.repos import counted
 from node.protocol.names import STANDARD_NAMESPACES, NameRefused, check_ref_level, check_writable_ref
+from node.protocol.outpost_refs import recovered_ref
 from node.storage.git.refs import COMPONENT_BYTES_MAX, storable
 
 INTERNAL = frozenset({"pull-requests", "keep-around", "pipelines", "environments", "tmp"})
@@ -59,7 +60,7 @@ def _refusal(ref: str, level: int) -> str:
     if ref.split("/")[1] in INTERNAL:
         return "internal to the source"
     try:
-        name = check_writable_ref(ref)
+        name = check_writable_ref(recovered_ref(ref))
         check_ref_level(ref, level)
     except NameRefused as error:
         return str(error)

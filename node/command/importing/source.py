@@ -8,6 +8,8 @@ from pathlib import Path
 
 from node.command.importing.selection import Selection
 from node.command.output import CommandError, Output
+from node.protocol.names import CONFLICTS_PREFIX
+from node.protocol.outpost_refs import RECOVERED_PREFIX, recovered_ref
 
 
 def list_refs(source: str) -> str:
@@ -45,7 +47,10 @@ def download(source: str, copy: Path, selection: Selection, output: Output) -> t
     if len(packs) > 1 or any(copy.glob("objects/??/*")):  # a static web server sends loose objects
         _git(here, "repack", "-a", "-d", "--quiet")
         packs = list(copy.glob("objects/pack/*.pack"))
-    return {ref: oid for ref, _, oid in lines if ref and selection.accepts(ref)}, packs[0] if packs else None
+    refs = {ref: oid for ref, _, oid in lines if ref and selection.accepts(ref)}
+    if any(ref.startswith(CONFLICTS_PREFIX) for ref in refs):
+        output.progress(f"the refs below {CONFLICTS_PREFIX} are stored below {RECOVERED_PREFIX}")
+    return {recovered_ref(ref): oid for ref, oid in refs.items()}, packs[0] if packs else None
 
 
 def large_files(copy: Path, head: str | None, left_out: list[str], *, missing: bool) -> dict[str, Path]:

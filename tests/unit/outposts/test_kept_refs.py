@@ -1,0 +1,100 @@
+"""No push deletes a conflict ref, or a copy of one, unless it names that ref."""
+
+import json
+import shlex
+
+import pytest
+
+from tests.cluster.harness import free_port_range
+from tests.kit.insides import registry
+from tests.kit.outposts import MAIN, WEB, Clone, world
+from tests.kit.runtime import A
+from tests.kit.ssh import need, ssh_command
+from tests.kit.terminal import Terminal
+from tests.unit.api.test_forwarding import ssh_port
+
+
+async def conflict(w, ada, bob, branch="main"):
+    """Moves the branch at both ends. Returns the conflict ref and its value."""
+    with w.paused():
+        await ada.commit(f"us-{branch}")
+        theirs = await bob.commit(f"eu-{branch}")
+        await ada.push(f"HEAD:refs/heads/{branch}")
+        await bob.push(f"HEAD:refs/heads/{branch}")
+    name = f"refs/conflicts/eu/heads/{branch}/{theirs[:10]}"
+    assert (await w.equal())[name] == theirs
+    return name, theirs
+
+
+async def mirror_of(clone, name):
+    await clone.git("clone", "--mirror", clone.url, f"../{name}")
+    return Clone(clone.path.parent / name, clone.url)
+
+
+def refs_of(w, name):
+    return {ref: each.oid for ref, each in registry(w.cluster[A].runtime).peek(name).register.refs.items()}
+
+
+async def test_mirror_pushes_and_imports_keep_conflicts_and_a_named_deletion_works(tmp_path, capsys):
+    async with world(tmp_path) as w:
+        await w.add_outpost()
+        ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
+        shell, lacking = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys), await mirror_of(ada, "lacking")
+        kept, theirs = await conflict(w, ada, bob)
+        having, before = await mirror_of(ada, "having"), w.refs()
+
+        await lacking.git("fetch", str(ada.path), "main:main", "main:new")
+        await lacking.git("push", "--mirror", "--atomic")
+        assert await w.equal() == before | {"refs/heads/new": before[MAIN]}
+        await ada.git("push", "--prune", bob.url, "refs/heads/*:refs/heads/*", "refs/conflicts/*:refs/conflicts/*")
+        assert await w.equal() == before
+        version = w.register().position.version
+        await having.git("push", "--mirror", "--atomic")
+        assert w.register().position.version == version
+
+        copy = kept.replace("conflicts", "recovered")
+        await shell.run(f"repo import {shell.remote(WEB)} acme/imported")
+        await w.site.create("acme/copy")
+        assert "stored below refs/recovered/" in (await having.git("push", "--mirror", shell.remote("acme/copy"))).err
+        for mirror in (having, lacking, having):
+            await mirror.git("push", "--mirror", shell.remote("acme/copy"))
+        assert refs_of(w, "acme/copy") == refs_of(w, "acme/imported") == {MAIN: before[MAIN], copy: theirs}
+        await ada.git("push", shell.remote("acme/copy"), f":{copy}", "main:refs/recovered/mine")
+        assert refs_of(w, "acme/copy").keys() == {MAIN, "refs/recovered/mine"}
+        await having.git("push", "--mirror", shell.remote("acme/copy"))
+        assert refs_of(w, "acme/copy").keys() == {MAIN, copy}, "a ref that a user has named is pruned as usual"
+
+        job = json.loads((await shell.run(f"token create job --repo {WEB} --refs 'ci/*' --json")).out)["token"]
+        assert "limited to" in (await ada.git("push", shell.remote(WEB, job), f":{kept}", ok=False)).err
+        await bob.push(f":{kept}")
+        assert (await w.equal()).keys() == {MAIN}
+        assert "does not exist" in await ada.push(f":{kept}", ok=False)
+        assert "limited to" in (await having.git("push", "--mirror", shell.remote(WEB, job), ok=False)).err
+
+        with w.paused():
+            await bob.push("HEAD:refs/heads/refused")
+            await w.site.edit({"bob": {"disabled": True}})
+        await w.equal()
+        (refused,) = json.loads((await shell.run(f"repo conflicts {WEB} --json")).out)["conflicts"]
+        for command in refused["commands"]:
+            await ada.git(*shlex.split(command)[1:])
+        assert await w.equal() == {MAIN: before[MAIN], "refs/heads/refused": theirs}
+
+
+@pytest.mark.slow
+async def test_a_mirror_push_over_ssh_keeps_conflicts(tmp_path):
+    need("ssh")
+    async with world(tmp_path, ssh_port=free_port_range(1), ssh_host_keys=tmp_path / "ssh.key") as w:
+        await w.add_outpost()
+        ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
+        lacking = await mirror_of(ada, "lacking")
+        kept, _ = await conflict(w, ada, bob)
+        having, before, w.site.outsider = await mirror_of(ada, "having"), w.refs(), A
+        await lacking.git("fetch", str(ada.path), "main:main")
+        async with ssh_port(w.site) as base:
+            await w.site.edit({"acme": {"members": {"ada": "write"}}})
+            for mirror in (lacking, having):
+                await mirror.git("push", "--mirror", f"{base}/{WEB}.git", GIT_SSH_COMMAND=ssh_command(tmp_path))
+                assert w.refs() == before
+            await ada.git("push", f"{base}/{WEB}.git", f":{kept}", GIT_SSH_COMMAND=ssh_command(tmp_path))
+        assert (await w.equal()).keys() == {MAIN}
