@@ -118,8 +118,12 @@ class OutpostRoutes:
         return self._of(name)
 
     async def remove(self, request: Request, name: Name, region: Region, accept_loss: AcceptLoss = False) -> Response:
-        """Begin to remove an outpost. It takes no more pushes, and leaves the list once all its pushes are home."""
+        """Begin to remove an outpost. It takes no more pushes, and leaves the list once all its pushes are home.
+
+        With accept_loss, the outpost's own id may stand for the repository's name."""
         await self._service.outposts.remove(name, region, by=by(request), accept_loss=accept_loss)
+        if (home := self._service.access.snapshot.lists.home_id(name.key)) != name.key:
+            return answer(OutpostPage(outposts=_shown(self._service.outposts.of(home)), next=None))
         return self._of(name)
 
     async def everywhere(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
@@ -166,6 +170,8 @@ def _shown(states: Sequence[OutpostState]) -> list[OutpostInfo]:
             unsent_seconds=round(each.oldest_s, 1),
             conflicts=report.conflicts,
             problem=report.problem,
+            problem_seconds=round(each.failing_s, 1),
+            pack_bytes_needed=report.pack_bytes_needed,
         )
         for each in states
         if (report := each.report or OutpostReport(each.outpost.id))

@@ -59,7 +59,7 @@ def remove(url: str, name: str, region: str, output: Output, *, accept_loss: boo
 
 
 def show(url: str, name: str, output: Output) -> None:
-    found = _pages(url, _path(name), "outposts", f"the outposts of {name} cannot be listed")
+    found = pages(url, _path(name), "outposts", f"the outposts of {name} cannot be listed")
     output.result({"outposts": found}, table_of(found) if found else f"{name} has no outposts")
 
 
@@ -81,7 +81,7 @@ def table_of(outposts: Sequence[Shown]) -> Table:
 
 
 def conflicts(url: str, name: str, output: Output) -> None:
-    found = _pages(url, f"{path_of(repository_name(name))}/conflicts", "conflicts", f"the conflicts of {name} cannot be listed")
+    found = pages(url, f"{path_of(repository_name(name))}/conflicts", "conflicts", f"the conflicts of {name} cannot be listed")
     found = [{**each, "commands": _commands(each)} for each in found]
     lines = [line for each in found for line in (each["name"], *(f"  {command}" for command in each["commands"]))]
     heading = f"{name} has {counted(len(found), 'conflict')}. To merge one, check out its branch and run:"
@@ -115,11 +115,11 @@ def _wait(url: str, name: str, region: str, body: Shown, done: Callable[[Shown |
     until, outposts = time.monotonic() + WAIT_S, body["outposts"]
     while not done(found := next((each for each in outposts if each["region"] == region), None)) and time.monotonic() < until:
         time.sleep(POLL_S)
-        outposts = _pages(url, _path(name), "outposts", f"the change is recorded, but {name} cannot be read")
+        outposts = pages(url, _path(name), "outposts", f"the change is recorded, but {name} cannot be read")
     return found
 
 
-def _pages(url: str, path: str, field: str, failed: str) -> list[Shown]:
+def pages(url: str, path: str, field: str, failed: str) -> list[Shown]:
     found: list[Shown] = []
     query = ""
     while True:

@@ -14,7 +14,7 @@ from node.peers.peers import Peers
 from node.ports.routing import current
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.names import RepositoryName
-from node.protocol.outpost_reports import REPORTS_MAX, OutpostReport
+from node.protocol.outpost_reports import REPORTS_MAX, VOTERS_UNREACHABLE, OutpostReport
 
 SLACK_MS = 1000
 """Nodes of one region notice at slightly different times that home is back."""
@@ -48,7 +48,7 @@ class OutpostView:
         live = self._peers.others - self._peers.heartbeats.unanswering
         heard = (each for peer in live for each in self.heard.get(peer, ()) if each.outpost == outpost)
         if found := self.own.get(outpost) or next(heard, None):
-            return found
+            return None if found.problem == VOTERS_UNREACHABLE else found
         return None if {self._config.me, *live}.isdisjoint(self._catalog.wanted(outpost)) else OutpostReport(outpost)
 
     def look(self) -> frozenset[NodeId]:

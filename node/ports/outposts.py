@@ -25,6 +25,8 @@ class OutpostState:
     """The age of the oldest push that is not home."""
     in_use: bool
     """Whether this node sends its clients there now."""
+    failing_s: float = 0.0
+    """For how long every attempt to reconcile it has failed."""
 
 
 class Outposts(Protocol):
@@ -37,7 +39,8 @@ class Outposts(Protocol):
         ...
 
     async def remove(self, name: RepositoryName, region: str, *, by: Credential, accept_loss: bool) -> None:
-        """H11: begins the removal, which the outpost finishes. With ``accept_loss`` it is removed at once."""
+        """H11: begins the removal, which the outpost finishes. With ``accept_loss`` it is removed at once, and ``name``
+        may be the outpost's own id, which also works if its home is in the trash."""
         ...
 
     def of(self, repository: RepoId) -> Sequence[OutpostState]:

@@ -7,6 +7,9 @@ from node.protocol.ids import RepoId
 REPORTS_MAX = 64
 PROBLEM_LENGTH_MAX = 200
 
+HOME_UNREACHABLE, VOTERS_UNREACHABLE = "home is not reachable", "none of its voters answers"
+"""Problems that other nodes and commands recognize."""
+
 
 @dataclass(frozen=True, slots=True)
 class OutpostReport:
@@ -20,3 +23,7 @@ class OutpostReport:
     conflicts: int = 0
     problem: str = ""
     """Why the last attempt to reconcile failed."""
+    failing_since_ms: int = 0
+    """Since when every attempt has failed. An older node drops this field and the next, which are only for people (U2)."""
+    pack_bytes_needed: int = 0
+    """If one ref has gained more than ``pack_bytes_max``: a value of that setting that is expected to be enough."""

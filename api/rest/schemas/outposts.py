@@ -21,6 +21,8 @@ _OUTPOST = {
     "unsent_seconds": 41.5,
     "conflicts": 0,
     "problem": "home is not reachable",
+    "problem_seconds": 30.2,
+    "pack_bytes_needed": 0,
 }
 _CONFLICT = {"name": f"refs/conflicts/eu/heads/main/{SHA1[:10]}", "oid": SHA1, "region": "eu", "ref": "refs/heads/main"}
 
@@ -41,6 +43,8 @@ class OutpostInfo(BaseModel):
     unsent_seconds: float = Field(description="The age of the oldest of those pushes.")
     conflicts: int = Field(description="Its conflict refs.")
     problem: str = Field(description="Why the last attempt to reconcile it with home failed, or empty.")
+    problem_seconds: float = Field(description="For how long every attempt has failed.")
+    pack_bytes_needed: int = Field(description="If a ref is too large to send: the pack_bytes_max that its nodes need. Else 0.")
 
 
 class OutpostPage(BaseModel):

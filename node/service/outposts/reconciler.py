@@ -24,7 +24,7 @@ from node.protocol.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.names import CONFLICTS_PREFIX, RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.outpost_refs import conflict_of, is_receipt, receipt_ref, subject_of
-from node.protocol.outpost_reports import OutpostReport
+from node.protocol.outpost_reports import HOME_UNREACHABLE, OutpostReport
 from node.protocol.outposts import Ends, Push, Receipt, Verdict, compare, is_unsent
 from node.protocol.register import Register
 from node.replica.context import Context
@@ -43,6 +43,9 @@ from node.service.transitions import Transitions
 PAGE = 1000
 """Refs in one push. With their common values they stay below the size at which a change is alone (C1)."""
 TRIES = 3
+
+_OVERSIZED = "pack exceeds maximum allowed size"
+"""git's words, which the quarantine also uses."""
 
 log = structlog.get_logger()
 
@@ -64,6 +67,14 @@ class CutOff(ReadUnavailable):
     """Another try is useless until a peer comes back."""
 
 
+class TooLarge(PackRefused):
+    """One ref has gained more than ``pack_bytes_max``, so every further try fails until that setting is raised."""
+
+    def __init__(self, ref: RefName, limit_bytes: int, needed_bytes: int) -> None:
+        super().__init__(f"more than pack_bytes_max ({limit_bytes:,} bytes) must be sent at once for {ref}")
+        self.needed_bytes = needed_bytes
+
+
 class Reconciler:
     """Of one outpost. Methods raise ``NodeError``."""
 
@@ -83,10 +94,15 @@ class Reconciler:
         self._page = PAGE
         self._failed: set[tuple[str, ...]] = set()
         """Authors whose last push failed. They wait for the others."""
-        self._refused: set[RefName] = set()
+        self._refused: dict[RefName, PackRefused] = {}
         """Refs whose objects home has refused even alone. They wait for the others too."""
         self._sending = False
         """Between rounds: the last one has failed on the way to home."""
+
+    @property
+    def refusal(self) -> PackRefused | None:
+        """Why a ref stays behind, although a round has succeeded with other refs."""
+        return next(iter(self._refused.values()), None)
 
     async def run(self) -> bool:
         """Returns whether there is more to do. A failure in one direction does not hold up the other."""
@@ -151,17 +167,18 @@ class Reconciler:
         """What is not home. It needs no other region, so the report stays current during a cut."""
         refs, own, key = outpost.refs, self._context.outposts.own, self._name.key
         moves = await self._moves.of(outpost, await self._unsent.update(lambda ref: is_unsent(refs, ref), refs))
+        self._refused = {ref: error for ref, error in self._refused.items() if ref in moves}
         settings = self._context.catalog.lists.outpost(key)
         conflicts = refs.folders.get(RefName(CONFLICTS_PREFIX + settings.region), 0) if settings else 0
         oldest_ms = min((move.first_ms for move in moves.values()), default=0)
-        own[key] = OutpostReport(key, len(moves), oldest_ms, conflicts, own[key].problem if key in own else "")
+        own[key] = replace(own.get(key, OutpostReport(key)), unsent=len(moves), oldest_ms=oldest_ms, conflicts=conflicts)
         return moves
 
     def _require_home(self) -> None:
         """Waiting for home would take a turn from other outposts."""
         voters = self._context.catalog.wanted(self._home.key)
         if 2 * len(self._context.peers.heartbeats.unanswering.intersection(voters)) >= len(voters):
-            raise CutOff("home is not reachable")
+            raise CutOff(HOME_UNREACHABLE)
 
     async def _local(self, name: RepositoryName, outcome: Outcome | None = None) -> Register:
         version = outcome.position.version if outcome and outcome.position else 0
@@ -192,8 +209,7 @@ class Reconciler:
     async def _to_send(self, ends: Ends, moves: Mapping[RefName, Move]) -> list[RefName]:
         """The refs that the same accounts have moved, beginning with the oldest push."""
         groups: dict[tuple[str, ...], list[RefName]] = {}
-        self._refused.intersection_update(moves)
-        for ref in sorted(moves.keys() - self._refused or moves, key=lambda ref: moves[ref].first_ms):
+        for ref in sorted(moves.keys() - self._refused.keys() or moves, key=lambda ref: moves[ref].first_ms):
             groups.setdefault(moves[ref].actors, []).append(ref)
         if self._failed >= groups.keys():
             self._failed.clear()
@@ -217,8 +233,8 @@ class Reconciler:
             actor = SYSTEM if refused == len(moves) else actors[0]
             try:
                 outcome = await self._write(push, ends.outpost, ends.home, actor, authors)
-            except PackRefused:
-                self._refused.update(moves if len(moves) == 1 else ())
+            except PackRefused as error:
+                self._refused |= dict.fromkeys(moves if len(moves) == 1 else (), error)
                 raise
         self._failed.discard(actors)
         if outcome.kind is not OutcomeKind.COMMITTED:  # home has moved meanwhile
@@ -289,7 +305,13 @@ class Reconciler:
         try:
             outcome = await self._carrier.push(push, source, target, actor, authors.check if authors else None)
         except NodeError as error:  # nothing was written
-            self._job, self._page = job, max(1, self._page // 2) if isinstance(error, PackRefused) else self._page
+            self._job = job
+            if isinstance(error, PackRefused):
+                refs = _subjects(push)
+                self._page = max(1, min(self._page, len(refs)) // 2)
+                if len(refs) == 1 and _OVERSIZED in str(error):
+                    limit_bytes = self._context.config.pack_bytes_max
+                    raise TooLarge(refs.pop(), limit_bytes, _needed_bytes(source, target, limit_bytes)) from error
             raise
         if outcome.settled:
             self._job = job
@@ -321,6 +343,19 @@ class Reconciler:
         await transitions.change(SYSTEM, edit)
         await transitions.finish(key)
         return False
+
+
+def _subjects(push: Push) -> set[RefName]:
+    """The clients' refs that a push deals with."""
+    if push.receipt:
+        return {each.ref for each in push.receipt.taken}
+    return {subject_of(update.ref) for update in push.updates if not is_receipt(update.ref)}
+
+
+def _needed_bytes(source: Register, target: Register, limit_bytes: int) -> int:
+    """Twice the packs that only the source has: a new pack may compress less well, and more pushes may follow."""
+    own_bytes = sum(pack.size_bytes for pack in source.needs(0).packs if pack.name not in target.packs)
+    return 2 * max(own_bytes, limit_bytes)
 
 
 def _reason(authors: Authors, update: RefUpdate) -> str:

@@ -13,11 +13,11 @@ import structlog
 from node.access.lists import Outpost, key_of
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
-from node.ports.errors import NodeError
+from node.ports.errors import NodeError, ReadUnavailable
 from node.protocol.ids import RefName, RepoId
 from node.protocol.messages import SUMMARY_PAGE
-from node.protocol.outpost_reports import PROBLEM_LENGTH_MAX, OutpostReport
-from node.service.outposts.reconciler import CutOff, Parts, Reconciler
+from node.protocol.outpost_reports import HOME_UNREACHABLE, PROBLEM_LENGTH_MAX, VOTERS_UNREACHABLE, OutpostReport
+from node.service.outposts.reconciler import CutOff, Parts, Reconciler, TooLarge
 
 TICK_S = 0.1
 RETRY_S, RETRY_S_MAX = 1.0, 8.0
@@ -139,7 +139,7 @@ class Scheduler:
             self._reconcilers[outpost] = reconciler
             unfinished = await reconciler.run()
             self._pauses.pop(outpost, None)
-            self._tell(outpost, "")
+            self._tell(outpost, reconciler.refusal)
             if unfinished:
                 self._again(outpost)
         except Exception as error:
@@ -151,16 +151,27 @@ class Scheduler:
         """The first live voter also takes the pushes that other nodes forward, so the job does not compete with them."""
         context = self._context
         replica = await self._parts.registry.get(outpost)
+        if not replica.votes:
+            await self._require_voter(outpost)
         return replica.votes and context.locator.first(outpost, replica.voters.nodes) == context.config.me
 
+    async def _require_voter(self, outpost: RepoId) -> None:
+        """Once lost voters are drained, placement names other nodes, and their silence would mean that all pushes are home. So
+        the first of those nodes reports that the real voters do not answer."""
+        context = self._context
+        wanted = context.catalog.wanted(outpost)
+        reports = wanted and context.locator.first(outpost, wanted) == context.config.me
+        if reports and not await context.locator.find_all((outpost,)):
+            raise ReadUnavailable(VOTERS_UNREACHABLE)
+
     def _failed(self, outpost: RepoId, error: Exception) -> None:
-        context, problem = self._context, str(error) or type(error).__name__
+        context, problem = self._context, _problem(error)
         if outpost not in self._pauses:
             log.warning("outpost not reconciled", outpost=outpost, reason=problem, exc_info=not isinstance(error, NodeError))
         again = not isinstance(error, CutOff)
         pause_s = min(2 * self._pauses[outpost][1], RETRY_S_MAX) if again and outpost in self._pauses else RETRY_S
         self._pauses[outpost] = context.clock.now() + context.entropy.uniform(pause_s), pause_s
-        self._tell(outpost, problem[:PROBLEM_LENGTH_MAX])
+        self._tell(outpost, error)
         if again:
             self._again(outpost)
 
@@ -168,8 +179,21 @@ class Scheduler:
         if outpost in self._here:
             self._due[outpost] = None
 
-    def _tell(self, outpost: RepoId, problem: str) -> None:
-        own = self._context.outposts.own
-        report = replace(own.pop(outpost, OutpostReport(outpost)), problem=problem)
+    def _tell(self, outpost: RepoId, error: Exception | None) -> None:
+        """The time of a cut does not count towards a failure after it."""
+        own, problem = self._context.outposts.own, _problem(error) if error else ""
+        before = own.pop(outpost, OutpostReport(outpost))
+        continues = before.problem and (before.problem == HOME_UNREACHABLE) == (problem == HOME_UNREACHABLE)
+        since_ms = before.failing_since_ms if continues else self._context.peers.heartbeats.wall_ms()
+        report = replace(
+            before,
+            problem=problem[:PROBLEM_LENGTH_MAX],
+            failing_since_ms=since_ms if problem else 0,
+            pack_bytes_needed=error.needed_bytes if isinstance(error, TooLarge) else 0,
+        )
         if report != OutpostReport(outpost) and outpost in self._here:
             own[outpost] = report
+
+
+def _problem(error: Exception) -> str:
+    return str(error) or type(error).__name__

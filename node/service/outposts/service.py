@@ -81,10 +81,11 @@ class OutpostService:
         admit = partial(self._access.require, by, *((Right.OPERATOR, CLUSTER) if accept_loss else (Right.ADMIN, name)))
 
         def edit(access: Snapshot) -> Tags:
-            if (outpost := _live(access.lists, name).outpost_in(region)) is None:
+            by_id = access.lists.outpost(name.key) if accept_loss else None
+            if (outpost := by_id or _live(access.lists, name).outpost_in(region)) is None or outpost.region != region:
                 raise RecordRefused(f"{asked_of(name)} has no outpost in {region[:40]!r}")
             if accept_loss:
-                return outposts.abandoned(access.lists, name.key, outpost)
+                return outposts.abandoned(access.lists, access.lists.home_id(name.key), outpost)
             return outposts.changed(access.lists, name.key, replace(outpost, state="removing"))
 
         if not self._catalog.enabled:
@@ -102,10 +103,11 @@ class OutpostService:
     def _state(self, outpost: Outpost) -> OutpostState:
         context, lists = self._context, self._catalog.lists
         report = context.outposts.report(outpost.id)
-        oldest_ms = max(0, context.peers.heartbeats.wall_ms() - report.oldest_ms) if report and report.oldest_ms else 0
+        now_ms, times = context.peers.heartbeats.wall_ms(), (report.oldest_ms, report.failing_since_ms) if report else (0, 0)
+        oldest_s, failing_s = (max(0, now_ms - at_ms) / 1000 if at_ms else 0.0 for at_ms in times)
         home = lists.home_id(outpost.id)
         in_use = outpost.region == context.nodes.region and context.outposts.in_use(home, outpost)
-        return OutpostState(lists.name_of(home), outpost, report, oldest_ms / 1000, in_use)
+        return OutpostState(lists.name_of(home), outpost, report, oldest_s, in_use, failing_s)
 
 
 def _live(lists: Lists, name: RepositoryName) -> Listing:

@@ -1,0 +1,106 @@
+"""Checks of outposts whose pushes do not get home, or whose start or removal does not end.
+
+A lost majority of an outpost's voters is reported with the other lost voters, together with the commands that accept the loss.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from shlex import quote
+
+from node.command.client import NodeSilent, at_once
+from node.command.doctor.check import Check, Statuses
+from node.command.local.home import NodePlace
+from node.command.outposts import Shown, pages
+from node.command.output import CommandError
+from node.command.repos import counted
+from node.protocol.outpost_reports import HOME_UNREACHABLE
+
+FAILING_S = 60.0
+"""A reconciler tries again at least every eight seconds. One that has failed for this long is not expected to recover."""
+
+_STATES = ("starting", "active", "removing")
+
+_check = partial(Check, "outposts")
+
+
+def outposts_reconciled(statuses: Statuses) -> list[Check]:
+    """Asks every node: a heartbeat reports only some outposts, and a region that is cut off has an older list."""
+    serving = [node for node, state in statuses.items() if state["serving"]]
+    regions = {node: (statuses[node]["health"] or {}).get("region") for node in serving}
+    views: dict[str, dict[NodePlace, Shown]] = {}
+    for node, listed in zip(serving, at_once(_listed, serving) if serving else (), strict=True):
+        for outpost in listed:
+            views.setdefault(outpost["id"], {})[node] = outpost
+    found = []
+    for _, seen in sorted(views.items()):
+        # The outpost's own nodes have the newest report. The home region takes over from a region without nodes.
+        nodes = [node for node, view in seen.items() if regions[node] == view["region"]] or list(seen)
+        outpost = max((seen[node] for node in nodes), key=_weight)
+        found += _findings(outpost, max((view["state"] for view in seen.values()), key=_STATES.index), nodes)
+    return found or ([_check("ok", f"{counted(len(views), 'outpost')}, with nothing to report")] if views else [])
+
+
+def _listed(node: NodePlace) -> list[Shown]:
+    """Only admins of the cluster get the list. Other checks report a node that does not answer."""
+    with suppress(NodeSilent, CommandError):
+        return pages(node.url, "/-/outposts", "outposts", "the outposts cannot be listed")
+    return []
+
+
+def _weight(view: Shown) -> tuple[int, ...]:
+    """A node that has heard no report says that all is well, so the view with the most to report counts."""
+    return view["reachable"], bool(view["problem"]), view["unsent_refs"], view["conflicts"]
+
+
+def _findings(outpost: Shown, state: str, nodes: Sequence[NodePlace]) -> list[Check]:
+    """``nodes`` are those that may reconcile this outpost."""
+    name, problem = f"{outpost['repo_id']}@{outpost['region']}", outpost["problem"]
+    unsent = f"; {counted(outpost['unsent_refs'], 'ref')} not home" if outpost["unsent_refs"] else ""
+    found = _conflicts(outpost, name)
+    if needed := outpost.get("pack_bytes_needed"):
+        found.append(_too_large(f"{name}: {problem}{unsent}", outpost["region"], needed, nodes))
+    elif not outpost["reachable"]:
+        found.append(_unreachable(outpost, name, state))
+    elif problem == HOME_UNREACHABLE:
+        waits = "" if state == "active" else f", so it stays in the state {state}"
+        fix = "restore the link between the regions, or start the nodes of the home region"
+        found.append(_check("problem" if waits else "note", f"{name} cannot reach home{waits}{unsent}", fix))
+    elif problem:
+        failing_s = outpost.get("problem_seconds", 0)
+        detail = f"{name} has not been reconciled for {failing_s:.0f} s: {problem}{unsent}"
+        fix = f"remove that cause on the nodes of {outpost['region']}; they log it as 'outpost not reconciled', and try again"
+        found.append(_check("problem", detail, fix) if failing_s >= FAILING_S else _check("note", detail))
+    elif outpost["unsent_seconds"] >= FAILING_S:
+        found.append(_check("note", f"{name} is catching up{unsent}, the oldest for {outpost['unsent_seconds']:.0f} s"))
+    return found
+
+
+def _too_large(detail: str, region: str, needed_bytes: int, nodes: Sequence[NodePlace]) -> Check:
+    """The node that reconciles checks the size, in both directions, and any node of the region may become that node."""
+    fix = f"set pack_bytes_max = {needed_bytes} on the nodes of {region}, and restart them; it can be lowered again afterwards"
+    if any(node.address for node in nodes):
+        return _check("problem", detail, fix)
+    start = f"GITQUORUM_PACK_BYTES_MAX={needed_bytes} gitquorum start"
+    commands = (command for node in nodes for command in (f"gitquorum kill {node.id}", f"{start} {node.id}"))
+    return _check("problem", detail, fix, tuple(commands))
+
+
+def _unreachable(outpost: Shown, name: str, state: str) -> Check:
+    if state == "active":
+        return _check("note", f"no voter of {name} answers; it may have pushes that are not home")
+    region = outpost["region"]
+    detail = f"the {'start' if state == 'starting' else 'removal'} of {name} waits for its voters, and none of them answers"
+    abandon = f"gitquorum repo edit {quote(outpost['id'])} --no-outpost {region} --accept-loss"
+    fix = f"bring back the nodes of {region}; if they are lost for good, give up the pushes that are not home: {abandon}"
+    return _check("problem", detail, fix)
+
+
+def _conflicts(outpost: Shown, name: str) -> list[Check]:
+    """With the policy ``manual``, a branch in conflict takes no pushes at the outpost until a person has merged it."""
+    if not outpost["conflicts"]:
+        return []
+    held = outpost["policy"] == "manual"
+    detail = f"{name} has {counted(outpost['conflicts'], 'conflict')}" + ", which the policy manual leaves to a person" * held
+    fix = f"merge in a clone, with the commands from: gitquorum repo conflicts {quote(outpost['repo_id'])}"
+    return [_check("problem" if held else "note", detail, fix)]

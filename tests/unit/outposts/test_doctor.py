@@ -1,0 +1,115 @@
+"""What ``doctor`` says about an outpost that cannot go on without a person."""
+
+import asyncio
+import os
+import shlex
+from dataclasses import replace
+from types import SimpleNamespace
+from unittest.mock import patch
+
+from node.access import operators
+from node.command.client import acting_with
+from node.command.doctor import outposts
+from node.command.local.home import NodePlace
+from node.command.status import node_status
+from node.ports.nodes import NodeUpdate
+from node.protocol.outpost_reports import VOTERS_UNREACHABLE
+from tests.kit.insides import context
+from tests.kit.outposts import MAIN, WEB, world
+from tests.kit.runtime import A
+from tests.kit.site import OPERATOR
+from tests.kit.terminal import Terminal
+from tests.unit.outposts.test_reconciler import resolved
+
+
+async def findings(w, nodes=None, who="ada"):
+    """As on the machine of a local cluster."""
+
+    def check():
+        places = [NodePlace(node, int(w.site.url(node).rpartition(":")[2]), w.site.folder) for node in nodes or w.regions]
+        with acting_with(SimpleNamespace(secret=lambda _: w.tokens[who])):
+            return outposts.outposts_reconciled({each: node_status(replace(each, address=each.url)) for each in places})
+
+    return await asyncio.to_thread(check)
+
+
+def report(w):
+    return w.cluster[w.leader()].service.outposts.of(WEB)[0].report
+
+
+def limit_packs(w, node, size_bytes):
+    git = w.cluster[node].store._git
+    git.limits = replace(git.limits, pack_bytes_max=size_bytes)
+    w.cluster[node].store._shared.limits = git.limits
+
+
+async def test_a_backlog_above_the_pack_limit_and_a_lasting_failure_are_problems(tmp_path):
+    program = tmp_path / "pre-receive"
+    program.write_text("#!/bin/sh\n")
+    program.chmod(0o755)
+    async with world(tmp_path, pack_bytes_max=200_000, pre_receive=program) as w:
+        assert await findings(w) == []
+        await w.add_outpost(policy="manual")
+        near, bob = w.leader(), await w.clone("bob", w.leader())
+        limit_packs(w, near, 200_000)
+        with w.paused():
+            for name in "abc":
+                tip = await bob.commit(name, os.urandom(100_000).hex())
+                await bob.push()
+        await w.until(lambda: report(w).pack_bytes_needed)
+        await bob.push(f"{w.first}:refs/heads/small")
+        await w.until(lambda: "refs/heads/small" in w.refs() and report(w).unsent == 1)
+        (found,) = await findings(w)
+        needed = report(w).pack_bytes_needed
+        assert (found.state, f"{WEB}@eu" in found.detail, MAIN in found.detail) == ("problem", True, True)
+        assert found.commands == (f"gitquorum kill {near}", f"GITQUORUM_PACK_BYTES_MAX={needed} gitquorum start {near}")
+        assert await findings(w, who="bob") == []
+
+        program.chmod(0o644)
+        limit_packs(w, near, needed)
+        await w.until(lambda: report(w).problem and not report(w).pack_bytes_needed)
+        assert [each.state for each in await findings(w)] == ["note"]
+        with patch.object(outposts, "FAILING_S", 0.1):
+            (found,) = await findings(w)
+        assert (found.state, "has not been reconciled" in found.detail) == ("problem", True)
+        program.chmod(0o755)
+        assert (await w.equal())[MAIN] == tip
+        assert [each.state for each in await findings(w)] == ["ok"]
+
+        ada = await w.clone("ada", A)
+        with w.paused():
+            await ada.commit("us"), await bob.commit("eu")
+            await ada.push(), await bob.push()
+        await w.until(lambda: report(w).conflicts and not report(w).problem)
+        (found,) = await findings(w)
+        assert (found.state, found.fix.endswith(f"gitquorum repo conflicts {WEB}")) == ("problem", True)
+
+
+async def test_a_removal_that_waits_for_a_lost_region_ends_with_the_printed_command(tmp_path, capsys):
+    async with world(tmp_path) as w:
+        await w.add_outpost()
+        near, key, home = w.leader(), w.outpost().id, w.site.service
+        await w.cut()
+        await w.until(lambda: report(w).problem and home.outposts.of(WEB)[0].report is None)
+        assert [(each.state, "cannot reach home" in each.detail) for each in await findings(w)] == [("note", True)]
+        await home.delete(await resolved(w), by=OPERATOR, key=None)
+        await w.site.create(WEB)
+        (found,) = await findings(w)
+        assert (found.state, "restore the link" in found.fix, "accept-loss" in found.fix) == ("problem", True, False)
+
+        await home.nodes.update("operator", near, NodeUpdate(draining=True))
+        own = context(w.cluster[A].runtime).outposts.own
+        await w.until(lambda: key in own and own[key].problem == VOTERS_UNREACHABLE)
+        (found,) = await findings(w, [A])
+        assert (found.state, f"the removal of {WEB}@eu waits" in found.detail) == ("problem", True)
+        command = found.fix.partition("gitquorum ")[2]
+        assert shlex.split(command)[2] == key
+        shell, operator = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys), operator_secret(w)
+        await shell.run(command, code=1)
+        await shell.run(command.replace("--no-outpost eu", "--no-outpost us"), token=operator, code=2)
+        await shell.run(command, token=operator)
+        assert (await findings(w, [A]), w.lists.get(key).state) == ([], "abandoned")
+
+
+def operator_secret(w):
+    return operators.secret("gitquorum", A, w.cluster[A].clock.wall_ms() // 1000, w.cluster.signers[A].sign)
