@@ -234,11 +234,19 @@ async def _live(
 
     async def front() -> bool:
         def drain() -> None:
+            runtime.status.stopping = runtime.service.routing.stopping = True
             ssh.drain(0 if cut.is_set() else connections.limits.drain_s)
 
         async with ssh.open():
             return await serve_http(
-                app, config, connections=connections, certificate=certificate, peers=mutual, on_draining=drain, cut=cut
+                app,
+                config,
+                connections=connections,
+                certificate=certificate,
+                peers=mutual,
+                on_draining=drain,
+                busy=ssh.busy,
+                cut=cut,
             )
 
     task, told = asyncio.create_task(follow(), name="follow"), True

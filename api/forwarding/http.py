@@ -17,13 +17,14 @@ import msgspec
 from starlette.requests import ClientDisconnect
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from api.forwarding.upstream import CONTEXT_HEADER, PATH, SIGNATURE_HEADER, Outgoing, Upstream, VoterLost
+from api.forwarding.upstream import CONTEXT_HEADER, OFFER_HEADER, PATH, SIGNATURE_HEADER, Outgoing, Upstream, VoterLost
 from api.git.exchange import LINGER_S, NO_CACHE
 from api.git.pkt import FLUSH_PKT, pkt
 from api.git.receive_pack import LINGER_S as PUSH_LINGER_S
 from api.git.side_band import RESULT
 from api.problems import Problem, problem
 from api.request_log import log_entry_of
+from api.server.connection import RELAYED
 from node.config import Config
 from node.ports.errors import ReadUnavailable
 from node.ports.routing import Elsewhere, RoutedRequest
@@ -34,7 +35,7 @@ KEPT_BYTES_MAX = 64 * 1024
 _HTTP = f"{PATH}http"
 _HOP_BY_HOP = frozenset(
     (b"connection", b"keep-alive", b"te", b"trailer", b"transfer-encoding", b"upgrade", b"expect", b"host", b"date")
-) | {b"x-request-id", CONTEXT_HEADER.encode(), SIGNATURE_HEADER.encode()}
+) | {b"x-request-id", CONTEXT_HEADER.encode(), SIGNATURE_HEADER.encode(), OFFER_HEADER.encode()}
 _PRINTABLE = bytes(range(0x21, 0x7F)).replace(b"#", b"")
 _END: Message = {"type": "http.request", "body": b"", "more_body": False}
 
@@ -64,6 +65,8 @@ class HttpForwarding:
             if scope["type"] != "http":
                 return await app(scope, receive, send)
             request = scope.get("forwarded") or RoutedRequest(self._upstream.routing)
+            if request.repository is not None:
+                await self._upstream.consider(scope, request.repository)
             body = _Body(receive)
             try:
                 with request:
@@ -155,6 +158,7 @@ class _Relay:
 
     async def run(self, to: Elsewhere) -> Problem | ReadUnavailable | None:
         """Returns the error to report, unless the client has been answered."""
+        self._scope["state"][RELAYED] = True
         relaying = asyncio.create_task(self._relay(self._outgoing(to)))
         watching = asyncio.create_task(self._client_gone())
         try:

@@ -2,6 +2,10 @@
 
 The body is sent only after ``100 Continue``. So a voter that is down, frozen, overloaded or replaced never gets it, and the
 next one can be tried. Once a body has been sent, the outcome is the voter's answer, or unknown.
+
+A request is first only offered: a voter that is cut off from the others declines it before it reads or does anything. If no
+voter takes it, the first one that declined gets it after all. That one can still serve a local read, or name the nodes that a
+quorum lacks. Release 0.3.0 ignores the header of an offer, and never sends it.
 """
 
 import asyncio
@@ -17,12 +21,15 @@ from starlette.types import Scope
 from yarl import URL
 
 from api.problems import problem
+from api.request_log import log_entry_of
 from node.ports.errors import ReadUnavailable
 from node.ports.routing import RoutedRequest, Routing
 from node.protocol.ids import NodeId, RepoId, TxnId
 
 PATH = "/replicate/forward/"
 CONTEXT_HEADER, SIGNATURE_HEADER = "x-gitquorum-forwarded", "x-gitquorum-signature"
+OFFER_HEADER = "x-gitquorum-offer"
+"""``read`` or ``write`` in a request that the voter may decline, and ``declined`` in its answer if it does."""
 
 CONNECT_S, IDLE_S = 2.0, 12.0
 SILENT_S = 5.0
@@ -72,11 +79,12 @@ class Upstream:
     def __init__(self, routing: Routing, tls: Callable[[NodeId], ssl.SSLContext | None]) -> None:
         self.routing = routing
         self._tls = tls
-        self._session: aiohttp.ClientSession | None = None
+        self._sessions: dict[bool, aiohttp.ClientSession] = {}
+        """By whether each request gets a new connection."""
 
     async def close(self) -> None:
-        if self._session is not None:
-            await self._session.close()
+        for session in list(self._sessions.values()):
+            await session.close()
 
     @asynccontextmanager
     async def exchange(self, request: Outgoing) -> AsyncIterator[aiohttp.ClientResponse]:
@@ -87,13 +95,12 @@ class Upstream:
             VoterLost: also while the response is read.
         """
         failures: list[str] = []
-        nodes = _only(request.node) if request.node else self.routing.voters(request.repository, write=request.write)
-        async with aclosing(nodes) as voters:
-            async for node in voters:
-                attempt = _Attempt(self.routing, node, request)
+        async with aclosing(self._attempts(request)) as attempts:
+            async for attempt in attempts:
+                node, session = attempt.node, self._connections(fresh=attempt.acts_at_once)
                 tls = self._tls(node) if self.routing.url(node).startswith("https:") else None
                 try:
-                    async with attempt.watched(), await attempt.send(self._connections(), tls) as response:
+                    async with attempt.watched(), await attempt.send(session, tls) as response:
                         if not attempt.refused(response):
                             attempt.taken = True
                             yield response
@@ -105,6 +112,19 @@ class Upstream:
                     failures.append(f"{node} did not answer")
         raise ReadUnavailable(f"no node that stores this repository took the request ({', '.join(failures)}); try again")
 
+    async def _attempts(self, request: Outgoing) -> AsyncGenerator["_Attempt", None]:
+        if (last := request.node) is None:
+            try:
+                async with aclosing(self.routing.voters(request.repository, write=request.write)) as voters:
+                    async for node in voters:
+                        yield (attempt := _Attempt(self.routing, node, request, offer=True))
+                        last = last or (node if attempt.declined else None)
+            except ReadUnavailable:
+                if last is None:
+                    raise
+        if last is not None:
+            yield _Attempt(self.routing, last, request, offer=False)
+
     def accept(self, scope: Scope) -> tuple[RoutedRequest, bytes]:
         """The receiving side: the request's state and its context. Raises ``Problem`` unless a member has signed it."""
         headers: Mapping[bytes, bytes] = dict(scope["headers"])
@@ -115,9 +135,18 @@ class Upstream:
             raise problem("not-a-voter", "Only nodes of this cluster may forward requests.")
         return RoutedRequest(self.routing, *signed), context
 
-    def _connections(self) -> aiohttp.ClientSession:
-        self._session = self._session or aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_S),
+    async def consider(self, scope: Scope, repository: RepoId) -> None:
+        """The receiving side, after ``accept``: raises ``Problem`` to decline an offer."""
+        offer = dict(scope["headers"]).get(OFFER_HEADER.encode())
+        if offer is not None and await self.routing.cut_off(repository, write=offer == b"write"):
+            log_entry_of(scope).route = "peer"
+            raise problem("not-a-voter", "This node is cut off from the other voters.", headers={OFFER_HEADER: "declined"})
+
+    def _connections(self, *, fresh: bool) -> aiohttp.ClientSession:
+        """A stopping voter may close a kept-alive connection just as it is used. A write without a body would then have an
+        unknown outcome, so it takes a ``fresh`` one."""
+        self._sessions[fresh] = self._sessions.get(fresh) or aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(limit=0, force_close=fresh, keepalive_timeout=None if fresh else IDLE_S),
             cookie_jar=aiohttp.DummyCookieJar(),
             timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_S, sock_read=STALL_S),
             skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type", "User-Agent"),
@@ -125,11 +154,7 @@ class Upstream:
             request_class=_Request,
             read_bufsize=PIECE_BYTES,
         )
-        return self._session
-
-
-async def _only(node: NodeId) -> AsyncGenerator[NodeId, None]:
-    yield node
+        return self._sessions[fresh]
 
 
 class _Request(aiohttp.ClientRequest):
@@ -143,20 +168,22 @@ class _Request(aiohttp.ClientRequest):
 class _Attempt:
     """One request to one voter."""
 
-    def __init__(self, routing: Routing, node: NodeId, request: Outgoing) -> None:
+    def __init__(self, routing: Routing, node: NodeId, request: Outgoing, *, offer: bool) -> None:
         self._signature, self.txn = routing.sign(node, f"{request.target} {request.context}".encode())
         self.taken = False
         """Whether the voter has asked for the body, or has answered."""
+        self.declined = False
+        self.node = node
+        self._offer = [(OFFER_HEADER, "write" if request.write else "read")] if offer else []
         self._routing = routing
-        self._node = node
         self._request = request
 
     async def send(self, session: aiohttp.ClientSession, tls: ssl.SSLContext | None) -> aiohttp.ClientResponse:
         request = self._request
         return await session.request(
             request.method,
-            URL(f"{str(URL(self._routing.url(self._node))).rstrip('/')}{PATH}{request.target}", encoded=True),
-            headers=[*request.headers, (CONTEXT_HEADER, request.context), (SIGNATURE_HEADER, self._signature)],
+            URL(f"{str(URL(self._routing.url(self.node))).rstrip('/')}{PATH}{request.target}", encoded=True),
+            headers=[*request.headers, *self._offer, (CONTEXT_HEADER, request.context), (SIGNATURE_HEADER, self._signature)],
             data=request.body and self._body(request.body),
             expect100=request.body is not None,
             allow_redirects=False,
@@ -173,15 +200,16 @@ class _Attempt:
         if SIGNATURE_HEADER in response.headers:
             return False
         certain = response.status == HTTPStatus.MISDIRECTED_REQUEST
-        if (self.taken and not (certain and self._request.buffered)) or (self._acts_at_once and not certain):
-            raise VoterLost(self._node, self.txn)
+        if (self.taken and not (certain and self._request.buffered)) or (self.acts_at_once and not certain):
+            raise VoterLost(self.node, self.txn)
+        self.declined = OFFER_HEADER in response.headers
         return True
 
     def may_have_acted(self, error: Exception) -> bool:
-        return self._acts_at_once and not isinstance(error, aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError)
+        return self.acts_at_once and not isinstance(error, aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError)
 
     @property
-    def _acts_at_once(self) -> bool:
+    def acts_at_once(self) -> bool:
         return self._request.method == "POST" and self._request.body is None
 
     @asynccontextmanager
@@ -189,9 +217,9 @@ class _Attempt:
         """Raises ``TimeoutError`` when the voter's heartbeats fail. A slow request to a live voter has no deadline."""
 
         async def watch() -> None:
-            await self._routing.silence(self._node, 0)
-            if self.taken or self._acts_at_once:
-                await self._routing.silence(self._node, SILENT_S)
+            await self._routing.silence(self.node, 0)
+            if self.taken or self.acts_at_once:
+                await self._routing.silence(self.node, SILENT_S)
             deadline.reschedule(0)
 
         async with asyncio.timeout(None) as deadline:

@@ -44,6 +44,13 @@ UNSENT_BYTES = 64 * 1024
 """So much waits in the kernel unsent before this process is asked for more. Without it up to 4 MB are swallowed at once and
 asked for again only when a third has gone, and an honest reader at 64 KiB/s looks stalled for 20 s."""
 
+RELAYED = "relayed"
+"""Set in a request's ``state`` when another node serves it, and this one only passes it on."""
+
+_PEERS_PATH = "/replicate/"
+_FOR_CLIENTS = ("/replicate/forward/", "/replicate/delegate")
+"""The requests by which a peer makes this node serve a client."""
+
 
 class ConnectionPhase(Enum):
     """What a connection waits for."""
@@ -67,6 +74,8 @@ class Connections:
         self.limits = limits
         self.request_log = request_log or RequestLog()
         self.refused = 0
+        self.draining = False
+        """The node is stopping: a client's connection is closed after its next answer."""
         self.leaving: set[Connection] = set()
         """Connections that are still being sent their refusal. They take up no slot."""
         self.served: set[Any] = set()
@@ -288,7 +297,7 @@ class Connection(HttpToolsProtocol):
                 await send(message)
                 self.transport.uncork()
                 return
-            if self._phase is not ConnectionPhase.ANSWER:
+            if self._phase is not ConnectionPhase.ANSWER or (self._connections.draining and _is_for_client(scope)):
                 message = {**message, "headers": [*message.get("headers", ()), (b"connection", b"close")]}
             self.transport.cork()
             await send(message)
@@ -419,11 +428,32 @@ class Connection(HttpToolsProtocol):
         self._window_bytes, self._waited_s = 0, 0.0
         self._waiting_since = None if self._waiting_since is None else now
 
+    # ------------------------------------------------------------ draining
+
+    @property
+    def needs_peers(self) -> bool:
+        """Whether it has a request for which peers may have to connect to this node, to fetch a pack or to vote."""
+        cycle = self.cycle
+        if cycle is None or cycle.response_complete:
+            return False
+        return _is_for_client(cycle.scope) and RELAYED not in cycle.scope["state"]
+
+    @property
+    def expects_request(self) -> bool:
+        """Whether a request is on its way. A client retries one that a kept-alive connection drops, but not a first one."""
+        waits = self._phase is ConnectionPhase.HEAD or (self._phase is ConnectionPhase.IDLE and self.cycle is None)
+        return waits and self.loop.time() - self._since < self._limits.first_request_s
+
     def shutdown(self) -> None:
         """The server drains: idle connections go at once, the others after their answer."""
         if self._phase in (ConnectionPhase.IDLE, ConnectionPhase.HEAD):
             self.transport.end_of_input()
         super().shutdown()
+
+
+def _is_for_client(scope: Any) -> bool:
+    path: str = scope["path"]
+    return not path.startswith(_PEERS_PATH) or path.startswith(_FOR_CLIENTS)
 
 
 def framing_flaw(method: bytes, version: str, headers: Iterable[tuple[bytes, bytes]]) -> str | None:

@@ -40,7 +40,9 @@ class Limits:
     chunk_overhead_max: int = 64 * 1024
     """Bytes of chunk sizes, extensions and trailers allowed beyond sixteen for each byte of body."""
     drain_s: int = 10
-    """At SIGTERM: how long requests under way may take to finish."""
+    """At SIGTERM: how long requests under way may take to finish. Those that arrive meanwhile get at least as long."""
+    first_request_s: float = 1.0
+    """At SIGTERM: how long a connection that has just been made may take to send its request."""
 
     @classmethod
     def of(cls, config: Config) -> "Limits":

@@ -3,6 +3,10 @@
 uvicorn runs inside the caller's event loop (the stock asyncio one: it starts git processes in half of uvloop's time). Its
 habit of raising the captured signal again at the end would kill the process before the composition root has closed the
 journal, so signals are taken by the loop instead, and ``serve`` simply returns.
+
+Clients and peers share one port, and a push cannot finish unless peers can connect to fetch its pack. So draining has two
+steps. First the port stays open until no request needs it. A client that connects meanwhile is served, because a load balancer
+retries only connections that were never made. Then the port closes, and the remaining requests finish.
 """
 
 import asyncio
@@ -12,6 +16,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Any, cast
 from wsgiref.handlers import format_date_time
 
@@ -29,6 +34,7 @@ BACKLOG = 1024
 TICK_S, CROWDED_TICK_S = 1.0, 0.2
 """How often overdue connections are looked for, and the ``Date`` of answers moves on. uvicorn itself would tick ten times a
 second."""
+IDLE_POLL_S = 0.02
 
 log = structlog.get_logger(__name__)
 
@@ -43,18 +49,20 @@ async def serve(
     sockets: Sequence[socket.socket] | None = None,
     on_started: Callable[[], None] = lambda: None,
     on_draining: Callable[[], None] = lambda: None,
+    busy: Callable[[], bool] = lambda: False,
     stop: asyncio.Event | None = None,
     cut: asyncio.Event | None = None,
 ) -> bool:
-    """Serve until SIGTERM, SIGINT or ``stop``, then drain: no new connections, requests under way may finish. Or until ``cut``:
-    then no request is waited for. Returns whether a signal came, before that or meanwhile. With a ``certificate``: over TLS.
+    """Serve until SIGTERM, SIGINT or ``stop``, then drain. Or until ``cut``: then no request is waited for. Returns whether a
+    signal came, before that or meanwhile. With a ``certificate``: over TLS. ``busy`` says whether work that came through
+    another port needs this one to stay open.
 
     Raises:
         OSError: the address cannot be listened on.
     """
     connections = connections or Connections(Limits.of(config))
     listening = list(sockets) if sockets is not None else [listen(config.host, config.port)]
-    server = FrontServer(app, connections, certificate, peers, on_started, on_draining)
+    server = FrontServer(app, connections, certificate, peers, on_started, on_draining, busy)
     watchers = [
         asyncio.create_task(ends(event), name="serve-stop")
         for event, ends in ((stop, server.stop_when), (cut, server.cut_when))
@@ -77,6 +85,12 @@ def listen(host: str, port: int) -> socket.socket:
     return socket.create_server((host, port), family=family, backlog=BACKLOG)
 
 
+async def until_idle(busy: Callable[[], bool], latest_at: float) -> None:
+    """Waits until ``busy`` is false, or the event loop's clock reaches ``latest_at``."""
+    while busy() and asyncio.get_running_loop().time() < latest_at:  # noqa: ASYNC110 - only when a node stops
+        await asyncio.sleep(IDLE_POLL_S)
+
+
 class FrontServer(uvicorn.Server):
     """uvicorn's server with our connections, our clock for them and our signals."""
 
@@ -88,8 +102,11 @@ class FrontServer(uvicorn.Server):
         peers: PeerTls | None,
         on_started: Callable[[], None],
         on_draining: Callable[[], None],
+        busy: Callable[[], bool],
     ) -> None:
         self._on_draining = on_draining
+        self._busy = busy
+        self._cut = False
         self._connections, limits = connections, connections.limits
         self._certificate = certificate
         self._peers = peers
@@ -124,6 +141,7 @@ class FrontServer(uvicorn.Server):
     async def cut_when(self, event: asyncio.Event) -> None:
         """As if the process had died; draining that is under way ends, too."""
         await event.wait()
+        self._cut = True
         self._exit()
         while True:
             self._abort()
@@ -161,11 +179,43 @@ class FrontServer(uvicorn.Server):
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
         log.info("draining", connections=len(self.server_state.connections), requests=len(self.server_state.tasks))
+        loop, limits, served = asyncio.get_running_loop(), self._connections.limits, self._connections.served
+        self._connections.draining = True
         self._on_draining()
+        overdue = loop.call_later(limits.drain_s, self._cancel, set(self.server_state.tasks))
         try:
+            await until_idle(self._needs_port, overdue.when())
+            await self._close_port(sockets or ())
+            await until_idle(lambda: any(each.expects_request for each in served), loop.time() + limits.first_request_s)
             await super().shutdown(sockets=sockets)
         finally:
+            overdue.cancel()
             self._abort()
+
+    def _needs_port(self) -> bool:
+        connections = (*self._connections.served, *self._connections.leaving)
+        return not self._cut and (self._busy() or any(each.needs_peers for each in connections))
+
+    def _cancel(self, tasks: set[asyncio.Task[None]]) -> None:
+        if running := tasks & self.server_state.tasks:
+            log.warning("requests cut short", count=len(running))
+        for task in running:
+            task.cancel()
+
+    async def _close_port(self, listeners: Sequence[socket.socket]) -> None:
+        """Closing a listener resets the connections in its backlog, which their clients take as made. They are served."""
+        loop, accepted = asyncio.get_running_loop(), []
+        for listener in listeners:
+            loop.remove_reader(listener)
+        await asyncio.sleep(IDLE_POLL_S)  # asyncio drops what it has accepted if its server closes before it is set up
+        for listener in listeners:
+            with contextlib.suppress(OSError):
+                for _ in range(BACKLOG):
+                    accepted.append(listener.accept()[0])
+        for server in self.servers:
+            server.close()
+        protocol = partial(self._accept, config=self.config, server_state=self.server_state, app_state=self.lifespan.state)
+        await asyncio.gather(*(loop.connect_accepted_socket(protocol, each) for each in accepted), return_exceptions=True)
 
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:

@@ -41,13 +41,6 @@ class SshContext:
     budget: Budget
     rate_limiter: RateLimiter
     upstream: Upstream | None = None
-    requests: int = 0
-    """Under way. A client that is only thinking has none."""
-
-    async def finished(self, latest_at: float) -> None:
-        """Waits until no request is under way."""
-        while self.requests and asyncio.get_running_loop().time() < latest_at:  # noqa: ASYNC110 - once in a node's life
-            await asyncio.sleep(0.05)
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +66,6 @@ class Call:
         """
         ssh_context, log_entry = self.ssh_context, RequestLogEntry(new_request_id(), route, monotonic(), status=200)
         access, scope = ssh_context.service.access, self.channel.scope(log_entry)
-        ssh_context.requests += 1
         try:
             who = await admitted(access, self.by, self.right, self.name, scope, ssh_context.rate_limiter)
             exchange = self.channel.exchange(scope, pack=pack)
@@ -104,7 +96,6 @@ class Call:
             log_entry.tell("failed", repr(error))
             raise
         finally:
-            ssh_context.requests -= 1
             ssh_context.request_log.end(log_entry, scope)
 
     async def read(self, exchange: GitExchange) -> Register:

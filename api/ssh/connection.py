@@ -17,6 +17,8 @@ from node.ssh.ipc import Broke, Command, Goodbye, Known, Offered, Proved, Word
 
 IDLE_S = 60.0
 """A connection without a command is closed after so long."""
+NEXT_COMMAND_S = 1.0
+"""How long a stopping node waits for a connection's first command, or for its client to leave after the last one."""
 TRIES = 3
 """To ask a majority. A person who is thrown out has to type the passphrase again."""
 
@@ -41,6 +43,15 @@ class SshConnection:
         self._asked = False
         self._running = Tasks(door="ssh")
         self._readable = asyncio.Event()
+        self._idle_since: float | None = None
+        """``None`` until the client has signed in."""
+
+    @property
+    def busy(self) -> bool:
+        """Whether closing it would fail a command. A client that is still packing its push counts."""
+        if self._idle_since is None or len(self._running):
+            return True
+        return asyncio.get_running_loop().time() - self._idle_since < NEXT_COMMAND_S
 
     async def run(self, admit: Callable[["SshConnection", str], bool]) -> None:
         """``admit`` says whether there is room for this client, once it has signed in."""
@@ -101,7 +112,10 @@ class SshConnection:
     async def _serve(self, by: Credential) -> None:
         loop = asyncio.get_running_loop()
 
+        self._idle_since = loop.time()
+
         def ended(_: object) -> None:
+            self._idle_since = loop.time()
             if not len(self._running) and waiting:
                 idle.reschedule(loop.time() + IDLE_S)
 

@@ -63,7 +63,6 @@ async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, 
     config = ssh_context.config
     signed = _Context(to.repository, command, by.key, channel.address, config.client_url, to.read, config.consistency)
     context = json.dumps(msgspec.to_builtins(signed))
-    ssh_context.requests += 1
     try:
         request = Outgoing(to.repository, "POST", "ssh?", context, write=not to.read, body=body)
         async with ssh_context.upstream.exchange(request) as response:
@@ -77,8 +76,6 @@ async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, 
         raise Failed(lost.for_push(ssh_context.config.client_url) if pushes and spoke else f"{lost}; try again") from lost
     except (ReadUnavailable, ClientStalled) as error:
         raise Failed(str(error)) from error
-    finally:
-        ssh_context.requests -= 1
 
 
 async def _input(channel: Channel, padding_s: float) -> AsyncIterator[bytes]:
@@ -117,6 +114,7 @@ class ForwardedCommands:
         request, signed = self._upstream.accept(scope)
         context = msgspec.json.decode(signed, type=_Context)
         request.repository, request.consistency = context.repository, context.consistency
+        await self._upstream.consider(scope, context.repository)
         with request:
             try:
                 await require_local(context.repository, read=context.read)

@@ -13,7 +13,7 @@ from functools import partial
 
 import structlog
 
-from api.server.server import listen
+from api.server.server import listen, until_idle
 from api.ssh.call import SshContext
 from api.ssh.connection import SshConnection
 from api.ssh.connection_limiter import ConnectionLimiter, network_of
@@ -58,6 +58,7 @@ class SshListener:
         self._signed_in = ConnectionLimiter[SshConnection](SIGNED_IN_MAX, lead=2)
         self._listener: socket.socket | None = None
         self._watch, self._connections = Tasks(), Tasks()
+        self._open: set[SshConnection] = set()
         self._ends_at: float | None = None
         self._failures = Throttle("ssh connection refused")
 
@@ -81,14 +82,18 @@ class SshListener:
             await self._watch.end()
             self._close()
             if self._ends_at is not None:
-                await self._ssh_context.finished(self._ends_at)
+                await until_idle(self.busy, self._ends_at)
             await self._connections.end()
             await self._fork_server.close()
 
     def drain(self, time_s: float) -> None:
-        """The node stops. Requests under way get so long."""
+        """The node stops: the port closes, and running commands get ``time_s`` to finish."""
         self._ends_at = asyncio.get_running_loop().time() + time_s
         self._close()
+
+    def busy(self) -> bool:
+        """Whether a client is signing in or has a command."""
+        return any(connection.busy for connection in self._open)
 
     # ------------------------------------------------------------ the port
 
@@ -143,6 +148,7 @@ class SshListener:
                 if self._signing_in.make_room(network := network_of(address)):
                     connection = SshConnection(self._fork_server.fork(client, host_keys.private), address, self._ssh_context)
                     self._signing_in.take(connection, network)
+                    self._open.add(connection)
                     self._connections.spawn(connection.run(self._admit)).add_done_callback(partial(self._left, connection))
         except (BlockingIOError, ConnectionError):
             self._signing_in.refused += 1
@@ -161,5 +167,6 @@ class SshListener:
 
     def _left(self, connection: SshConnection, _: object) -> None:
         connection.close()
+        self._open.discard(connection)
         self._signing_in.leave(connection)
         self._signed_in.leave(connection)

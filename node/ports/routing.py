@@ -30,6 +30,10 @@ class Routing(Protocol):
 
     def unpin(self, repository: RepoId) -> None: ...
 
+    async def cut_off(self, repository: RepoId, *, write: bool) -> bool:
+        """Whether this node reaches too few other nodes to serve a request for the repository."""
+        ...
+
     def defers(self, repository: RepoId) -> bool:
         """Whether this node votes on the repository, and another live voter is ranked before it."""
         ...

@@ -8,10 +8,12 @@ from hashlib import sha256
 from node.access.records import REGISTER
 from node.access.signed import Form
 from node.common.bounded_dict import BoundedDict
+from node.peers.majority import VotersChanged
 from node.ports.errors import Busy, NodeError
 from node.ports.routing import current
 from node.protocol.ids import NodeId, RepoId, TxnId
 from node.replica.context import Context
+from node.replica.host import ReplicaHost
 from node.replica.registry import Registry
 from node.service.concurrency_limiter import ConcurrencyLimiter
 from node.service.disk import Disk
@@ -19,6 +21,8 @@ from node.service.disk import Disk
 TRIES = 3
 """How many voters are offered one request, before and again after the repository is located anew."""
 WATCH_S = 0.25
+FRESH_BEATS = 1.5
+"""A peer that has answered within so many heartbeat intervals is taken to be reachable without a question."""
 
 SIGNATURE_S = 600
 """How long a signature is valid. It is as tolerant of clocks as an operator's secret."""
@@ -27,9 +31,11 @@ _FORM = Form("forwarded", 4)
 
 
 class NodeRouting:
-    """Of one node."""
+    """The routing decisions of one node."""
 
     def __init__(self, context: Context, registry: Registry, writes: ConcurrencyLimiter, disk: Disk) -> None:
+        self.stopping = False
+        """The node was told to stop, and leaves new requests to other voters."""
         self._context = context
         self._locator = context.locator
         self._registry = registry
@@ -66,10 +72,40 @@ class NodeRouting:
             replica = await self._registry.get(repository)
         except NodeError:
             return not forwarded
+        if self.stopping and not (request and request.pinned) and self._has_stand_in(replica):
+            return False
         if read and not replica.votes and context.keeps_read_replica(repository):
             stuck = self._disk.problem and not context.peers.silent.issuperset(replica.voters.nodes)
             return replica.has_copy and not (replica.aside or stuck or repository in context.transfers.incoming)
         return replica.votes and not (forwarded and (replica.aside or self._overloaded(repository)))
+
+    def _has_stand_in(self, replica: ReplicaHost) -> bool:
+        return not self._context.peers.silent.issuperset(replica.voters.others(self._context.config.me))
+
+    async def cut_off(self, repository: RepoId, *, write: bool) -> bool:
+        """Heartbeats take seconds to notice a cut, above all in an idle cluster. So voters without a recent one are asked."""
+        context = self._context
+        if not context.catalog.source.known:
+            return True
+        try:
+            replica = await self._registry.get(repository)
+            if not replica.votes:
+                return False
+            voters, peers = replica.voters, context.peers
+            others = set(voters.others(context.config.me)) - (peers.suspected if write else peers.silent - peers.late)
+            if 1 + len(others) < (context.quorum(repository, voters) if write else voters.majority):
+                return True
+            if 1 + len(others & self._heard_lately()) < voters.majority:
+                await context.majority.answers(voters, replica.status())
+        except VotersChanged:
+            return False
+        except NodeError:
+            return True
+        return False
+
+    def _heard_lately(self) -> set[NodeId]:
+        fresh_s, states = FRESH_BEATS * self._context.config.heartbeat_s, self._context.peers.heartbeats.states()
+        return {peer.node for peer in states if peer.last_seen_s is not None and peer.last_seen_s <= fresh_s}
 
     def _overloaded(self, repository: RepoId) -> bool:
         try:

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 
 from api.app import create_app
 from api.forwarding.upstream import Upstream
@@ -27,6 +28,8 @@ class ForwardingSite(Site):
         """By node, middleware for the requests that are forwarded to it: ``fault(app, scope, receive, send)``."""
         self.cuts = {node: asyncio.Event() for node in cluster.nodes}
         """Setting one drops that node's connections and closes its port."""
+        self.stops = {node: asyncio.Event() for node in cluster.nodes}
+        """Setting one drains that node's server, as SIGTERM does."""
         super().__init__(cluster, folder)
 
     def _app(self, node):
@@ -55,6 +58,10 @@ class ForwardingSite(Site):
 
         return watched
 
+    def drain(self, node):
+        runtime = self.cluster[node].runtime
+        runtime.status.stopping = runtime.service.routing.stopping = True
+
     def url(self, node):
         return self.cluster.config(node).urls[node]
 
@@ -82,7 +89,14 @@ async def forwarding_site(folder, nodes=NODES, **settings):
         site = ForwardingSite(cluster, folder)
         for node in nodes:
             stack.push_async_callback(site.workers[node].close)
-            serving = serve(site.apps[node], cluster.config(node), sockets=[sockets[node]], cut=site.cuts[node])
+            serving = serve(
+                site.apps[node],
+                cluster.config(node),
+                sockets=[sockets[node]],
+                cut=site.cuts[node],
+                stop=site.stops[node],
+                on_draining=partial(site.drain, node),
+            )
             site.servers[node] = asyncio.create_task(serving)
         try:
             yield site

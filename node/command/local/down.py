@@ -14,7 +14,7 @@ from node.command.observability import programs
 from node.command.output import Output
 from node.command.repos import counted
 
-STOP_TIMEOUT_S = 15.0
+STOP_TIMEOUT_S = 30.0
 NAMES_MAX = 10
 
 

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from hashlib import sha256
 
 import pytest
+from yarl import URL
 
 from api.forwarding import upstream
 from api.git.pkt import FLUSH_PKT, pkt
@@ -15,7 +16,7 @@ from node.access import operators
 from node.command.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
 from node.crypto.host_keys import HostKeys, new_pair
 from node.ports.service import TokenRequest
-from node.service import access
+from node.service import access, routing
 from tests.cluster.harness import free_port_range, git
 from tests.kit.asgi import ask
 from tests.kit.forwarding import NODES, forwarding_site
@@ -173,6 +174,78 @@ async def test_a_push_fails_over_until_its_body_is_sent_and_never_after(site, mo
         assert answer.status == 503, "silence is not absence"
 
 
+def cut_off(site, node):
+    """The node loses the other voters, and keeps the node that forwards."""
+    site.cluster.network.cut |= {frozenset((node, other)) for other in site.voters if other != node}
+
+
+async def requests_of_every_kind(site, branch):
+    """Returns their statuses, and what became of the push."""
+    content = os.urandom(100_000)
+    file = f"/{WEB}.git/info/lfs/objects/{sha256(content).hexdigest()}"
+    answers = [
+        await call(site, "GET", f"/{WEB}.git/info/refs?service=git-upload-pack"),
+        await call(site, "GET", f"/repos/{WEB}/refs"),
+        await call(site, "GET", f"/api/v3/repos/{WEB}/branches"),
+        await call(site, "GET", f"/{WEB}/raw/main/README.md"),
+        await call(site, "PUT", file, content),
+        await call(site, "GET", file),
+    ]
+    return {answer.status for answer in answers}, meaning((await push(site, push_body(branch))).body)[0]
+
+
+async def test_a_voter_that_is_cut_off_leaves_forwarded_requests_to_the_others(site, monkeypatch):
+    first, second, _ = site.voters
+    cut_off(site, first)
+    with monkeypatch.context() as patch:
+        patch.setattr(routing, "FRESH_BEATS", 0)  # as in an idle cluster, whose heartbeats have not noticed the cut
+        assert (await call(site, "GET", f"/repos/{WEB}/refs")).status == 200
+    await until(lambda: second in site.cluster[first].runtime._context.peers.silent, every_s=0.02)
+    site.forwarded.clear()
+    assert await requests_of_every_kind(site, "one") == ({200}, Fate.ACKNOWLEDGED)
+    assert site.forwarded == [first, second] * 7
+    assert (await call(site, "DELETE", f"/repos/{WEB}")).status == 200
+
+
+async def test_the_last_voter_still_serves_local_reads_and_explains_a_failed_push(site):
+    last, *others = site.voters
+    site.cluster.network.down.update(others)
+    peers = [site.cluster[node].runtime._context.peers for node in (last, site.outsider)]
+    await until(lambda: all(each.silent >= set(others) for each in peers), every_s=0.02)
+    for path in (f"/repos/{WEB}/refs", f"/api/v3/repos/{WEB}/branches", f"/{WEB}/raw/main/README.md"):
+        assert (await call(site, "GET", path, X_Gitquorum_Consistency="local")).status == 200
+    assert site.forwarded == [last] * 6
+    said = (await push(site, push_body("one"))).body
+    assert meaning(said)[0] is Fate.REFUSED
+    assert all(f"{node} unreachable".encode() in said for node in others)
+
+
+async def test_a_stopping_voter_finishes_its_push_and_passes_on_new_requests(site):
+    first, second, _ = site.voters
+    body = push_body("slow")
+    reader, writer = await asyncio.open_connection("127.0.0.1", URL(site.url(first)).port)
+    writer.write(
+        f"POST /{WEB}.git/git-receive-pack HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {site.ada.token}\r\n"
+        f"Content-Type: application/x-git-receive-pack-request\r\nContent-Length: {len(body)}\r\n\r\n".encode()
+        + body[:-30]
+    )
+    await until(lambda: site.cluster[first].service.routing._locator.pins, every_s=0.02)
+    site.stops[first].set()
+    await until(lambda: site.cluster[first].service.routing.stopping)
+
+    assert (await call(site, "GET", "/readyz", node=first)).status == 503
+    assert await requests_of_every_kind(site, "forwarded") == ({200}, Fate.ACKNOWLEDGED)
+    assert site.forwarded == [first, second] * 7
+    site.forwarded.clear()
+    assert meaning((await push(site, push_body("passed-on"), node=first)).body)[0] is Fate.ACKNOWLEDGED
+    assert site.forwarded == [second]
+
+    writer.write(body[-30:])
+    assert b"ok refs/heads/slow" in await reader.read()
+    writer.close()
+    await site.servers[first]
+
+
 async def test_a_signature_is_good_for_one_request_to_one_node(site):
     routing, (voter, other, _) = site.cluster[site.outsider].service.routing, site.voters
     context = '{"method": "GET", "scheme": "http", "host": null, "address": "127.0.0.1"}'
@@ -279,6 +352,14 @@ async def test_stock_git_over_http_and_ssh(site):
                 assert (clone / "README.md").read_bytes() == content
         assert "README.md" in (await run("archive", f"--remote={ssh}", "main")).out
         assert set(site.forwarded) == {first}
+
+        cut_off(site, first)
+        peers = site.cluster[first].runtime._context.peers
+        await until(lambda: len(peers.silent) == 2, every_s=0.02)
+        await run("push", ssh, "main:beside-the-cut")
+        assert "beside-the-cut" in (await run("ls-remote", ssh)).out
+        site.cluster.network.cut.clear()
+        await until(lambda: not peers.suspected, every_s=0.02)
 
         for voter, url in zip(site.voters, (ssh, http), strict=False):
             site.faults[voter] = dying_before(site, voter, b"unpack ok")

@@ -523,6 +523,42 @@ async def test_draining_finishes_what_is_under_way_and_closes_the_idle(tmp_path:
     assert now() - began < 2.5
 
 
+async def test_peers_can_connect_for_as_long_as_a_draining_server_has_a_client(tmp_path: Path) -> None:
+    """The client's request ends only after a peer has connected, as a large push does."""
+    begun, fetched = asyncio.Event(), asyncio.Event()
+
+    async def app(scope: Any, receive: Any, send: Any) -> None:
+        if scope["type"] == "lifespan":
+            return await lifespan(receive, send)
+        if scope["path"] == "/push":
+            begun.set()
+            await fetched.wait()
+        await send({"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"0")]})
+        await send({"type": "http.response.body"})
+
+    async def meanwhile(server: Server) -> None:
+        await asyncio.sleep(0.3)
+        assert (await server.say(b"GET /new HTTP/1.1\r\nHost: a\r\n\r\n"))[0] == 200, "served, and not kept alive"
+        peer, late = await server.connect(), await server.connect()
+        for _ in range(2):
+            await peer.send(b"POST /replicate/download HTTP/1.1\r\nHost: a\r\n\r\n")
+            assert (await peer.answer())[0] == 200
+        fetched.set()
+        await asyncio.sleep(0.3)
+        await late.send(b"GET /late HTTP/1.1\r\nHost: a\r\n\r\n")
+        assert (await late.until_closed())[0] == 200, "a connection that was made gets its first request answered"
+        await peer.until_closed()
+
+    limits = replace(QUICK, keep_alive_s=30, header_timeout_s=30, drain_s=10, first_request_s=10)
+    async with serving(tmp_path, limits, app=app) as server:
+        pushing = await server.connect()
+        await pushing.send(b"GET /push HTTP/1.1\r\nHost: a\r\n\r\n")
+        await begun.wait()
+        others = asyncio.create_task(meanwhile(server))
+    await others
+    assert (await pushing.until_closed())[0] == 200
+
+
 async def test_an_answer_that_outlasts_the_draining_is_cut_without_a_traceback(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -49,7 +49,6 @@ async def test_a_push_may_be_silent_before_its_commands_and_its_pack_but_not_wit
         cut.stdin.write(command(here.tip, "cut") + pack_of()[:15])
         assert b"nothing of the request body came for 1 s" in (await cut.wait()).stderr
         await asyncio.sleep(0.5)
-        assert not here.ssh_context.requests
         hook.stdin.write(command(here.tip, "hook") + pack_of())
         packing.stdin.write(pack_of())
         assert b"ok refs/heads/hook" in (await hook.wait()).stdout
@@ -135,18 +134,20 @@ async def test_a_key_has_the_rights_of_its_holder_and_its_own_limits(here: SshSi
     assert "the account ada is disabled" in (await here.git("ls-remote", here.url, ok=False)).err
 
 
-async def test_a_node_that_stops_finishes_the_push_that_is_under_way(tmp_path: Path) -> None:
+@pytest.mark.parametrize("sent", [0, 15], ids=["while git packs", "within the pack"])
+async def test_a_node_that_stops_finishes_the_push_that_is_under_way(tmp_path: Path, sent: int) -> None:
     async def finish() -> bytes:
         await until(lambda: not here.listener._listener)
-        process.stdin.write(pack_of()[15:])
+        await asyncio.sleep(0.2)
+        process.stdin.write(pack_of()[sent:])
         said: bytes = (await process.wait()).stdout
         return said
 
     async with ssh_site(tmp_path) as here:
         connection = await here.connect("ada")
         process = await started(connection, "receive-pack")
-        process.stdin.write(command(here.tip, "late") + pack_of()[:15])
-        await until(lambda: here.request_log.told["refs", "ok"] == 2 and here.ssh_context.requests)
+        process.stdin.write(command(here.tip, "late") + pack_of()[:sent])
+        await until(lambda: here.request_log.told["refs", "ok"] == 2)
         finishing = asyncio.create_task(finish())
         here.listener.drain(60)
     assert b"ok refs/heads/late" in await finishing

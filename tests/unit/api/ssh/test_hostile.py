@@ -16,6 +16,7 @@ from asyncssh.connection import SSHClientConnection
 from asyncssh.packet import String, UInt32
 from cryptography.hazmat.primitives.asymmetric import rsa
 
+from api.git.budget import Share
 from api.git.pkt import FLUSH_PKT, pkt
 from api.ssh import connection as ssh_connection
 from api.ssh import listener, negotiation
@@ -221,7 +222,7 @@ async def test_a_client_that_does_not_read_fills_no_memory_and_keeps_no_turn(tmp
             await here.git("clone", "--bare", here.url, "copy")
             assert child.memory_info().rss - before < 6 * 1024**2
             connection.abort()
-        await until(lambda: not here.ssh_context.requests and not children())
+        await until(lambda: not here.listener.busy() and not children())
         assert here.request_log.told["clone", "left"] == 1
         assert not here.site.service.loads["fetches"].running
 
@@ -261,13 +262,19 @@ async def test_the_port_is_open_only_while_the_node_serves_and_a_peer_knows_its_
 
 async def test_a_command_ends_with_its_channel_also_while_it_waits(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
     """S10. Else a client could open and close channels, and leave any number of commands in the node."""
-    monkeypatch.setattr(here.ssh_context.budget, "held", 2**40)
+    waits = asyncio.Event()
+
+    async def wait_for_room(*_: object) -> None:
+        waits.set()
+        await asyncio.Future()
+
+    monkeypatch.setattr(Share, "take", wait_for_room)
     async with here.connect("ada") as connection:
         process = await started(connection, "upload-pack")
         process.stdin.write(pkt(f"want {here.tip}".encode()) * 2000)
-        await until(lambda: here.ssh_context.requests)
+        await until(waits.is_set)
         process.close()
-        await until(lambda: not here.ssh_context.requests)
+        await until(lambda: here.request_log.told["clone", "left"])
     assert here.request_log.told["clone", "left"] == 1
 
 
