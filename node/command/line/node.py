@@ -106,6 +106,21 @@ def remove(context: typer.Context, name: NodeName, yes: Yes = False, node: At = 
 
 
 @app.command()
+def replace(
+    context: typer.Context,
+    names: Annotated[list[str], typer.Argument(help="Ids (node-2) or numbers (2) of the lost nodes.", metavar="NODE…")],
+    yes: Yes = False,
+    as_json: Json = False,
+) -> None:
+    """In a local cluster: start nodes whose folders are lost again, with new keys and no data. Needs no majority."""
+    from node.command.local.replace import replace_nodes
+
+    output = Output(as_json)
+    confirm_on_terminal("The old keys stop working, and the other nodes restart. Continue?", yes=yes)
+    output.result(replace_nodes(home_of(context), names, output))
+
+
+@app.command()
 def update(
     context: typer.Context,
     name: NodeName,
