@@ -4,6 +4,7 @@ Files are read and written by ``cryptography``; signing and verifying is libsodi
 time of OpenSSL's. Two of them are on the way of every linearizable read, and more on that of every push.
 """
 
+import errno
 import os
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Mapping, Sequence
@@ -81,10 +82,15 @@ def write_private(path: Path) -> str:
     """Make a new private key at ``path`` (mode 0600, never over an existing file); return its public key."""
     key = Ed25519PrivateKey.generate()
     pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+    if os.path.lexists(path):
+        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
+    draft = path.with_name(f"{path.name}.new")  # a command that is killed must not leave an empty key
+    draft.unlink(missing_ok=True)
+    with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
         file.write(pem)
         file.flush()
         os.fsync(file.fileno())
+    draft.replace(path)
     return public_text(key)
 
 
