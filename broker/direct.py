@@ -130,7 +130,7 @@ class HttpPeers:
         sealed = self._seal(to, message)
         wanted = message.size_bytes - message.offset
         try:
-            async with self._stream(sealed, stall_s) as response:
+            async with await self._response(sealed, stall_s) as response:
                 if response.status != 200:
                     raise _refusal(sealed, sealed.kind.word, response.status, await response.content.read(REFUSAL_BYTES_MAX))
                 async for chunk in response.content.iter_chunked(CHUNK_BYTES):
@@ -197,6 +197,19 @@ class HttpPeers:
             self.codec.refused["wrong answer"] += 1
             raise NoAnswer(f"the answer of {sealed.receiver} was refused: {wrong}")
         return {tagged.id: cast(DirectReply, tagged.message) for tagged in opened.messages}
+
+    async def _response(self, sealed: Sealed, stall_s: float) -> aiohttp.ClientResponse:
+        """aiohttp 3.14 may leave a download's read timer running on the idle connection. That fails the next download at once,
+        and is then closed. So a timeout that comes too early is tried again."""
+        clock = asyncio.get_running_loop().time
+        due_at = clock() + stall_s
+        for _ in range(FILE_CONNECTIONS_PER_PEER):
+            try:
+                return await self._stream(sealed, stall_s)
+            except aiohttp.SocketTimeoutError:
+                if clock() >= due_at:
+                    raise
+        return await self._stream(sealed, stall_s)
 
     def _stream(self, sealed: Sealed, stall_s: float) -> "aiohttp.client._RequestContextManager":
         word = sealed.kind.word

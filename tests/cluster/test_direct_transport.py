@@ -134,6 +134,16 @@ async def test_a_pack_is_streamed_from_its_offset(cluster: DirectCluster) -> Non
     assert await drained(cluster.peers[ONE], Download(REPO, PACK, False, 300)) == BYTES[300:1000]
 
 
+async def test_a_read_timer_that_has_expired_on_an_idle_connection_fails_no_download(cluster: DirectCluster) -> None:
+    await cluster.start(ONE)
+    await cluster.start(TWO, download=serving([BYTES[:1000]]))
+    await drained(cluster.peers[ONE])
+    connector: Any = cluster.peers[ONE]._sessions["download"].connector
+    (((idle, _),),) = connector._conns.values()
+    idle._on_read_timeout()
+    assert await drained(cluster.peers[ONE]) == BYTES[:1000]
+
+
 async def test_a_stream_that_stalls_ends_too_early_or_too_late_is_an_error(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO, download=serving([BYTES[:400], BYTES[400:1000]], pause_s=2 * PATIENCE_S))
