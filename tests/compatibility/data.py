@@ -10,32 +10,21 @@ import tarfile
 
 from tests.cluster.harness import Work, free_port_range, git, refs_of, run, wait
 from tests.compatibility import receiver
-from tests.compatibility.fixtures import NODES, TIMEOUT_S
+from tests.compatibility.fixtures import FAR_NODE, GROWN_BASE_PORT, NODES, TIMEOUT_S
 
 ARCHIVE_BYTES_MAX = 500_000
 MISSED_CHANGES = 270
 """A node that has missed more than 256 asks for a snapshot."""
+TRASH_DAYS = 3650
+"""The longest retention. The fixtures' trash is erased when it ends."""
 
 
 def record(cluster, target):
-    accounts = cluster.cli("user", "--help", ok=False).code == 0
-    cluster.base_port = free_port_range(len(NODES))
-    cluster.cli("up", "--broker", "direct", "--base-port", str(cluster.base_port), *(["--admin", "alice"] if accounts else []))
-    if accounts:
-        _make_token_permanent(cluster)
-    cluster.wait_ready()
-    cluster.expected |= {"base_port": cluster.base_port, "token": cluster.token}
-    work = _repositories(cluster)
-    if accounts:
-        _accounts(cluster)
-        _large_files(cluster)
-        _swept(cluster, work)
+    work = _found(cluster, free_port_range(len(NODES)), len(NODES))
+    if cluster.token:
         cluster.cli("backup", "backup")
     _describe(cluster)
-    for node in NODES:
-        for name in cluster.expected["repositories"]:
-            cluster.read(node, f"/repos/{name}")
-    cluster.cli("down")
+    _stop(cluster)
     _archive(cluster, target / "clean.tar.xz", "backup")
 
     cluster.cli("up")
@@ -43,6 +32,55 @@ def record(cluster, target):
     _leave_node_behind(cluster, work)
     _kill_in_a_push(cluster, work)
     _archive(cluster, target / "killed.tar.xz")
+
+
+def record_grown(cluster, target):
+    work = _found(cluster, GROWN_BASE_PORT, 1)
+    _grow(cluster, work)
+    _outpost(cluster, work)
+    cluster.cli("backup", "backup")
+    _describe(cluster)
+    _stop(cluster)
+    cluster.expected["unsent"] = {"refs/heads/unsent": _push_while_home_is_down(cluster, work, "unsent")}
+    _archive(cluster, target / "grown.tar.xz", "backup")
+
+
+def has_command(cluster, name):
+    return cluster.cli(name, "--help", ok=False).code == 0
+
+
+def _found(cluster, base_port, founders):
+    """Starts a cluster, lets it grow to three nodes if it has fewer, and fills it."""
+    accounts = has_command(cluster, "user")
+    cluster.base_port = base_port
+    admin = ["--admin", "alice"] if accounts else []
+    cluster.cli("up", "--nodes", str(founders), "--broker", "direct", "--base-port", str(base_port), *admin)
+    if accounts:
+        _make_token_permanent(cluster)
+    if founders < len(NODES):
+        _create(cluster, "alice/early")
+        early = Work.init(cluster.folder / "early")
+        early.commit("pushed before the cluster grew")
+        early.git("push", cluster.remote(1, "alice/early"), "main")
+        cluster.cli("up", "--nodes", str(len(NODES)))
+        cluster.cli("node", "list", "--watch")
+    cluster.wait_ready()
+    cluster.expected |= {"base_port": base_port, "token": cluster.token}
+    work = _repositories(cluster)
+    if accounts:
+        _accounts(cluster)
+        _large_files(cluster)
+        _swept(cluster, work)
+    if has_command(cluster, "quota"):
+        _level_2(cluster, work)
+    return work
+
+
+def _stop(cluster):
+    for node in cluster.nodes:
+        for name in cluster.expected["repositories"]:
+            cluster.read(node, f"/repos/{name}")
+    cluster.cli("down")
 
 
 def _make_token_permanent(cluster):
@@ -58,7 +96,8 @@ def _create(cluster, name, **more):
 
 
 def _delete(cluster, name):
-    response = cluster.http(2, "DELETE", f"/repos/{name}")
+    permanent = "?permanent=true" if has_command(cluster, "quota") else ""
+    response = cluster.http(2, "DELETE", f"/repos/{name}{permanent}")
     assert response.status == 200, response
 
 
@@ -127,6 +166,87 @@ def _swept(cluster, work):
     cluster.cli("repo", "sweep", "alice/swept", "--now", "--yes")
 
 
+def _level_2(cluster, work):
+    """A transfer, the trash, a name that is used again, quotas, a token for some refs, and webhooks in other formats."""
+    for name in ("alice/former", "alice/trashed", "alice/.github"):
+        _create(cluster, name)
+        work.git("push", cluster.remote(1, name), "main~:refs/heads/main", "main~:refs/bugs/1")
+    trashed = refs_of(work.git("ls-remote", cluster.remote(1, "alice/trashed")).out)
+    for line in (
+        f"repo trash --days {TRASH_DAYS}",
+        "repo rename alice/former acme/renamed",
+        "repo delete alice/trashed --yes",
+        "repo create alice/trashed",
+        "quota set acme 50GiB",
+        "quota set acme/renamed 1",
+        f"hook add github {receiver.ORIGIN}/github --repos alice/project --format github",
+        f"hook add slack {receiver.ORIGIN}/slack --repos alice/project --format slack",
+    ):
+        cluster.cli(*line.split())
+    job = cluster.cli("token", "create", "job", "--repo", "alice/project", "--refs", "bot/*", "--days", "0")
+    cluster.expected |= {
+        "renamed": {"alice/former": "acme/renamed"},
+        "trash": cluster.read(1, "/-/trash"),
+        "trashed_refs": {"alice/trashed": trashed},
+        "quotas": {"/-/quotas/acme": 50 * 2**30, "/repos/acme/renamed/quota": 1},
+        "job_token": job.out.strip(),
+        "hook_formats": ["github", "slack"],
+    }
+
+
+def _grow(cluster, work):
+    """node-4 signs changes before it is removed, so only a retired key verifies that part of the history."""
+    cluster.cli("up", "--nodes", str(FAR_NODE))
+    for line in ("home us", f"update node-{FAR_NODE} --region eu", "list --watch"):
+        cluster.cli("node", *line.split())
+    names = ("alice/project", "alice/busy", "alice/again", "alice/early", "alice/.github", "alice/swept")
+    voted = next(name for name in names if "node-4" in cluster.read(1, f"/repos/{name}/voters")["voters"])
+    work.git("push", cluster.remote(4, voted), "main~:refs/heads/through-node-4")
+    for line in ("drain node-4 --watch", "remove node-4 --yes", "list --watch"):
+        cluster.cli("node", *line.split())
+    cluster.cli("down")
+    config = cluster.home / f"node-{FAR_NODE}" / "node.toml"
+    config.write_text(f"access_max_age_s = 86400\n{config.read_text()}")
+    cluster.expected["nodes"] = [*NODES, FAR_NODE]
+    cluster.cli("up")
+    cluster.wait_ready()
+
+
+def _outpost(cluster, work):
+    """Leaves a conflict ref in alice/far."""
+    _create(cluster, "alice/far")
+    work.git("push", cluster.remote(1, "alice/far"), "main~:refs/heads/main")
+    cluster.cli("repo", "edit", "alice/far", "--outpost", "eu", "--writes", "always")
+    wait(
+        lambda: "X-Gitquorum-Outpost" in cluster.http(FAR_NODE, "GET", "/repos/alice/far/refs").headers, TIMEOUT_S, "an outpost"
+    )
+    cluster.cli("down")
+    _push_while_home_is_down(cluster, work, "main")
+    for node in NODES:
+        cluster.cli("start", str(node))
+    wait(lambda: cluster.read(1, "/health")["write_ready"], TIMEOUT_S, "a quorum")
+    work.git("checkout", "--detach", "main~")
+    work.commit("pushed at home")
+    work.git("push", cluster.remote(1, "alice/far"), "HEAD:refs/heads/main")
+    cluster.cli("up")
+    cluster.wait_ready()
+    wait(lambda: cluster.read(1, "/repos/alice/far/conflicts")["conflicts"], TIMEOUT_S, "a conflict")
+    cluster.expected["conflicts"] = cluster.read(1, "/repos/alice/far/conflicts")["conflicts"]
+
+
+def _push_while_home_is_down(cluster, work, branch):
+    cluster.cli("start", str(FAR_NODE))
+    work.git("checkout", "--detach", "main~")
+    commit = work.commit("pushed to the outpost")
+    url = cluster.remote(FAR_NODE, "alice/far")
+    pushed = wait(
+        lambda: not (ran := work.git("push", url, f"HEAD:refs/heads/{branch}", ok=False)).code and ran, 60, "a push", 1
+    )
+    assert "taken by the outpost eu" in pushed.err
+    cluster.cli("down")
+    return commit
+
+
 def _leave_node_behind(cluster, work):
     cluster.kill(3)
     for number in range(MISSED_CHANGES):
@@ -165,6 +285,8 @@ def _describe(cluster):
     }
     if cluster.token:
         cluster.expected["access"] = cluster.read(1, "/access")["records"]
+    if "nodes" in cluster.expected:
+        cluster.expected["node_list"] = cluster.read(1, "/-/nodes")
 
 
 def _archive(cluster, path, *more):

@@ -2,6 +2,8 @@
 
     clean.tar.xz    three nodes, stopped by ``gitquorum down``; with a backup, if the release had backups
     killed.tar.xz   the same cluster later: node-3 is hundreds of changes behind, and the others were killed in a push
+    grown.tar.xz    if the release could grow: another cluster, which node-1 founded alone. node-2 and node-3 were added, node-4
+                    was added and removed, and node-5 is in a second region, with an outpost that has a push to send home
 
 Each archive has ``.gitquorum/``, and ``expected.json`` with what the release itself said about the data. The keys and tokens
 in them were generated for these archives and protect nothing.
@@ -15,6 +17,7 @@ import sys
 from collections import namedtuple
 from contextlib import closing
 from dataclasses import dataclass, field
+from functools import cached_property
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -24,6 +27,9 @@ FOLDER = Path(__file__).parent / "releases"
 RELEASES = sorted(path.name for path in FOLDER.glob("*/"))
 STATES = ("clean", "killed")
 NODES = (1, 2, 3)
+FAR_NODE = 5
+GROWN_BASE_PORT = 10940
+"""Signed history holds the addresses of a grown cluster, so its ports are fixed. Run it only within ``receiver.receiving``."""
 TIMEOUT_S = 180
 
 Response = namedtuple("Response", "status headers body")
@@ -39,8 +45,19 @@ class Installation(Cluster):
     """Of an admin; empty if the cluster has no accounts."""
     expected: dict = field(default_factory=dict, repr=False)
 
+    @property
+    def nodes(self):
+        return self.expected.get("nodes", NODES)
+
+    @cached_property
+    def operator_token(self):
+        """It is valid for ten minutes."""
+        return self.cli("token", "operator").out.split()[0]
+
     def cli(self, *arguments, ok=True, timeout_s=TIMEOUT_S, env=None):
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
+        inherited |= {"HOME": str(self.folder), "XDG_CONFIG_HOME": str(self.folder / ".config")}  # login writes there
+        inherited.pop("GIT_CONFIG_GLOBAL", None)
         command = [self.python, "-P", "-m", "node", "-C", str(self.home), *arguments]
         return run(command, {**inherited, **self.settings, **(env or {})}, self.folder, timeout_s, ok)
 
@@ -79,16 +96,22 @@ class Installation(Cluster):
         return self.url(node, name).replace("//", f"//git:{token}@" if token else "//")
 
     def ready(self):
-        reports = [self.read(node, "/health") for node in NODES]
+        reports = [self.read(node, "/health") for node in self.nodes]
         return all(each["write_ready"] and all(peer["state"] == "alive" for peer in each["peers"]) for each in reports)
 
 
+def richest(release):
+    """The state in which the release used the most features, and made a backup if it could."""
+    return "grown" if (FOLDER / release / "grown.tar.xz").exists() else "clean"
+
+
 def unpack(release, state, folder):
-    """The stopped cluster in ``folder/.gitquorum``. Only its ports are changed, to free ones."""
+    """The stopped cluster in ``folder/.gitquorum``. Only its ports are changed, to free ones, unless it has grown."""
     folder.mkdir(parents=True, exist_ok=True)
     run(["tar", "--no-same-owner", "-xpf", "-"], os.environ, folder, stdin=_archive(release, state))
     expected = json.loads((folder / "expected.json").read_text())
-    cluster = Installation(folder, base_port=free_port_range(len(NODES)), token=expected["token"], expected=expected)
+    base_port = expected["base_port"] if state == "grown" else free_port_range(len(NODES))
+    cluster = Installation(folder, base_port=base_port, token=expected["token"], expected=expected)
     shift = cluster.base_port - expected["base_port"]
     port = re.compile(r'(port = |"port": |127\.0\.0\.1(?::|%3a))(\d{5})')
     for pattern in ("cluster.json", "git-credentials", "prometheus.yml", "node-*/node.toml"):

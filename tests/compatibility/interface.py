@@ -1,9 +1,10 @@
 """Describes the interface of a gitquorum as a set of facts. A later release may add facts, and must keep all earlier ones.
 
-declared.txt   commands, flags, settings, metrics, log events, the documented function
+declared.txt   commands, flags, settings, metrics, log events, chart values, the documented function
 observed.txt   the OpenAPI document, and the results of ``calls.txt``: exit codes, statuses, headers, fields and their types
 """
 
+import base64
 import json
 import os
 import re
@@ -11,7 +12,9 @@ from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
 
-from tests.cluster.harness import Work, git, run, wait
+import yaml
+
+from tests.cluster.harness import Work, git, run
 from tests.compatibility import receiver
 from tests.compatibility.fixtures import FOLDER, TIMEOUT_S
 
@@ -21,6 +24,7 @@ DRILL_TOKEN = "a-drill-token-for-this-test"
 
 _TYPES = {dict: "object", list: "array", str: "string", bool: "boolean", int: "number", float: "number"}
 _HEADERS = re.compile(r"x-gitquorum-.*|x-request-id|location|link|etag|allow")
+_FOR_OPERATORS = ("/-/nodes", "/-/invitations", "/-/recover")
 _VARYING = re.compile(r"phases_ms$")
 """Objects whose keys depend on timing."""
 
@@ -34,7 +38,19 @@ def declared(python, checkout):
     facts = set(run([python, "-P", str(HERE / "declared.py")], os.environ, checkout).out.splitlines())
     for name, kind, labels in re.findall(r"^\| `(\w+)` \| (counter|gauge|histogram) \|(.*?)\|", _manual(checkout), re.M):
         facts |= {f"metric {name} is a {kind}", *(f"metric {name} has {label}" for label in re.findall(r"`(\w+)`", labels))}
-    return facts
+    return facts | set(_chart_values(checkout / "chart"))
+
+
+def _chart_values(chart):
+    if not chart.exists():
+        return
+    yield from (f"chart value {field}" for field in _fields(yaml.safe_load((chart / "values.yaml").read_text())))
+    templates = "".join(path.read_text() for path in (chart / "templates").iterdir())
+    yield from (f"chart value ${path} is used" for path in re.findall(r"\.Values((?:\.\w+)+)", templates))
+    pending = [("$", json.loads((chart / "values.schema.json").read_text()))]
+    for path, schema in pending:
+        yield from (f"chart value {path} may be {value}" for value in schema.get("enum", ()))
+        pending += [(f"{path}.{name}", inner) for name, inner in schema.get("properties", {}).items()]
 
 
 def documented_events(checkout):
@@ -47,7 +63,7 @@ def _manual(checkout):
 
 
 def observed(cluster, release, calls):
-    """Starts the release's clean fixture, and makes the calls. Those that the program does not know yield no facts."""
+    """Starts the release's fixture, and makes the calls. Those that the program does not know yield no facts."""
     known = recorded(release, "declared")
     drills = {"GITQUORUM_DRILLS": "true"} if "setting drills" in known else {"GITQUORUM_DRILL_TOKEN": DRILL_TOKEN}
     cluster.settings = receiver.SETTINGS | drills
@@ -57,17 +73,19 @@ def observed(cluster, release, calls):
         facts = set(_openapi(cluster.read(1, "/openapi.json")))
         values = _prepare(cluster)
         if "hook_secret" in cluster.expected:
-            wait(lambda: deliveries, TIMEOUT_S, "the push is announced")
+            for hook in ("events", *cluster.expected.get("hook_formats", ())):
+                receiver.announcement(deliveries, hook, values["COMMIT"])
         if "setting metrics_port" in known:
             facts.update(_metrics(cluster))
         for call in calls:
             filled = re.sub(r"\$(\w+)", lambda found: values[found[1]], call)
             results = _command(cluster, filled, known) if call.startswith("gitquorum") else _request(cluster, filled)
             facts.update(f"{call} => {result}" for result in results)
-    for headers, body in deliveries:
+    for hook, headers, body in deliveries:
         event = json.loads(body)
-        facts.update(f"webhook header {name}" for name in headers if name.startswith("webhook-"))
-        facts.update(f"webhook {event['type']} {field}" for field in _fields(event))
+        kind = f"{hook} {headers.get('x-github-event', 'message')}" if hook in ("github", "slack") else event["type"]
+        facts.update(f"webhook header {name}" for name in headers if name.startswith(("webhook-", "x-github-", "x-hub-")))
+        facts.update(f"webhook {kind} {field}" for field in _fields(event))
     return facts
 
 
@@ -79,6 +97,12 @@ def _prepare(cluster):
     return {
         "COMMIT": work.commit(),
         "TRANSACTION": work.git("push").transaction,
+        "TREE": work.tip("HEAD^{tree}"),
+        "BLOB": work.tip("HEAD:file"),
+        "TAG": work.tip("v1"),
+        "KEY": base64.b64encode(bytes(range(32))).decode(),
+        "URL": cluster.url(1),
+        "PORT": str(cluster.base_port),
         "RECEIVER": receiver.ORIGIN,
         "FILE": cluster.expected.get("large_files", {}).get("alice/art", {}).get("logo.bin", ""),
     }
@@ -89,13 +113,13 @@ def _command(cluster, call, known):
     is_group = any(re.fullmatch(f"command gitquorum {words[1]} [a-z-]+", fact) and " -" not in fact for fact in known)
     if f"command {' '.join(words[: 3 if is_group else 2])}" not in known:
         return
-    ran = cluster.cli(*words[1:], ok=False)
+    ran = cluster.cli(*words[1:], ok=False, env={"GITQUORUM_TOKEN": cluster.token} if words[1] == "login" else None)
     (cluster.folder / "last-output").write_text(ran.out)
     if words[1] != "doctor":  # its exit code depends on the machine
         yield f"exit {ran.code}"
     if "--json" in words and ran.out:
         yield from _fields(ran.json())
-    if words[1] == "up":
+    if words[1] == "up" and "--regions" not in words:  # that one is another cluster
         cluster.wait_ready()
 
 
@@ -106,6 +130,8 @@ def _request(cluster, call):
         method, headers = "GET", {"Accept": "text/html", "Cookie": _sign_in(cluster)}
     elif "/info/lfs/" in path:
         headers = dict.fromkeys(("Accept", "Content-Type"), "application/vnd.git-lfs+json")
+    elif method != "GET" and path.startswith(_FOR_OPERATORS):
+        headers = {"Authorization": f"Bearer {cluster.operator_token}"}
     response = cluster.http(1, method, path, json.loads(body[0]) if body else None, headers)
     problem = response.body.get("type") if isinstance(response.body, dict) else None
     if problem in ("/problems/no-such-path", "/problems/method-not-allowed", "/problems/dumb-http", "/problems/not-acceptable"):

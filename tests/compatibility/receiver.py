@@ -15,13 +15,13 @@ SETTINGS = {"GITQUORUM_HOOK_TARGETS": json.dumps([ORIGIN])}
 
 @contextmanager
 def receiving():
-    """Yields a list that grows by (headers, body) with each delivery."""
+    """Yields a list that grows by (hook, headers, body) with each delivery. The hook is the URL's path."""
     deliveries = []
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self):
             headers = {name.lower(): value for name, value in self.headers.items()}
-            deliveries.append((headers, self.rfile.read(int(headers["content-length"]))))
+            deliveries.append((self.path.lstrip("/"), headers, self.rfile.read(int(headers["content-length"]))))
             self.send_response(204)
             self.end_headers()
 
@@ -40,3 +40,12 @@ def receiving():
         finally:
             server.shutdown()
             thread.join()
+
+
+def announcement(deliveries, hook, commit):
+    """Waits until the hook has announced the commit, and returns (headers, body). Slack's format abbreviates it."""
+
+    def found():
+        return [(headers, body) for path, headers, body in deliveries if path == hook and commit[:7].encode() in body]
+
+    return wait(found, 180, f"the hook {hook} announces {commit}")[0]

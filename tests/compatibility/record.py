@@ -12,7 +12,7 @@ from contextlib import closing
 from pathlib import Path
 
 from tests.compatibility import data, interface, receiver
-from tests.compatibility.fixtures import FOLDER, STATES, Installation, unpack
+from tests.compatibility.fixtures import FOLDER, STATES, Installation, richest, unpack
 
 
 def record(release, checkout, scratch):
@@ -21,8 +21,13 @@ def record(release, checkout, scratch):
     if not all((target / f"{state}.tar.xz").exists() for state in STATES):
         with receiver.receiving(), closing(Installation(scratch, python=python, settings=receiver.SETTINGS)) as cluster:
             data.record(cluster, target)
+    (scratch / "grown").mkdir()
+    cluster = Installation(scratch / "grown", python=python, settings=receiver.SETTINGS)
+    if data.has_command(cluster, "node") and not (target / "grown.tar.xz").exists():
+        with receiver.receiving(), closing(cluster):
+            data.record_grown(cluster, target)
     _write(target / "declared.txt", interface.declared(python, checkout) | interface.documented_events(checkout))
-    cluster = unpack(release, "clean", scratch / "interface")
+    cluster = unpack(release, richest(release), scratch / "interface")
     cluster.python = python
     _write(target / "observed.txt", interface.observed(cluster, release, interface.CALLS))
 

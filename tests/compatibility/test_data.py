@@ -1,6 +1,7 @@
 """What a release stored opens in this one, with nothing missing (U1)."""
 
 import hashlib
+import json
 import shutil
 import tempfile
 import tomllib
@@ -12,30 +13,61 @@ from standardwebhooks import Webhook
 
 from tests.cluster.harness import Work, git, refs_of, wait
 from tests.compatibility import interface, receiver
-from tests.compatibility.fixtures import NODES, RELEASES, TIMEOUT_S, Installation, unpack
+from tests.compatibility.fixtures import FAR_NODE, RELEASES, TIMEOUT_S, Installation, richest, unpack
 
 WITH_BACKUPS = [release for release in RELEASES if "command gitquorum backup" in interface.recorded(release, "declared")]
+GROWN = [release for release in RELEASES if richest(release) == "grown"]
+LONG = (pytest.mark.slow, pytest.mark.long)
+"""For a fixture whose content is also in the release's grown and killed ones."""
 
 pytestmark = pytest.mark.cluster
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", [pytest.param(each, marks=LONG if each in GROWN else ()) for each in RELEASES])
 @pytest.mark.xdist_group("webhook port")
 def test_a_stopped_cluster_starts_with_everything_and_replicates_a_push(release, tmp_path):
     with receiver.receiving() as deliveries, closing(unpack(release, "clean", tmp_path)) as cluster:
         cluster.settings = receiver.SETTINGS
         start(cluster)
-        commit = push(cluster)
-        if secret := cluster.expected.get("hook_secret"):
-            headers, body = wait(lambda: [each for each in deliveries if commit.encode() in each[1]], TIMEOUT_S, "a webhook")[0]
-            assert Webhook(secret).verify(body, headers)["data"]["repository"] == "alice/project"
+        check_webhooks(cluster, deliveries, push(cluster))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", GROWN)
+@pytest.mark.xdist_group("webhook port")
+def test_a_grown_cluster_keeps_everything_before_and_after_it_is_finalized(release, tmp_path):
+    with receiver.receiving() as deliveries, closing(unpack(release, "grown", tmp_path)) as cluster:
+        cluster.settings = receiver.SETTINGS
+        expected = cluster.expected["repositories"]
+        expected["alice/far"]["refs"] |= cluster.expected["unsent"]
+        cluster.up()
+        cluster.wait_ready()
+        wait_until_home_has(cluster, expected["alice/far"]["refs"])
+        for node in (1, FAR_NODE):
+            check_node(cluster, node)
+        check_regions(cluster, "before")
+
+        assert cluster.cli("upgrade", "finalize", "--json").json()["state"] == "finalized"
+        cluster.cli("down")
+        cluster.up()
+        cluster.wait_ready()
+        for node in (3, FAR_NODE):
+            check_node(cluster, node)
+        check_regions(cluster, "after")
+        check_webhooks(cluster, deliveries, push(cluster))
+        check_undelete(cluster)
+        cluster.cli("verify")
+        cluster.cli("audit")
+        cluster.cli("backup", "backup")
+        cluster.cli("backup", "verify", "backup")
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("release", RELEASES)
-def test_a_killed_cluster_recovers_and_can_be_verified_audited_backed_up_and_rejoined(release, tmp_path):
+def test_a_killed_cluster_recovers_and_can_be_finalized_verified_audited_backed_up_and_rejoined(release, tmp_path):
     with closing(unpack(release, "killed", tmp_path)) as cluster:
         start(cluster)
+        assert cluster.cli("upgrade", "finalize", "--json").json()["state"] == "finalized"
         cluster.cli("verify")
         cluster.cli("audit", "--node", "3")
         cluster.cli("backup", "backup")
@@ -54,7 +86,10 @@ def test_a_killed_cluster_recovers_and_can_be_verified_audited_backed_up_and_rej
 @pytest.mark.slow
 @pytest.mark.parametrize("release", WITH_BACKUPS)
 def test_a_backup_is_restored_into_a_new_cluster(release, tmp_path):
-    old = unpack(release, "clean", tmp_path / "old")
+    old = unpack(release, richest(release), tmp_path / "old")
+    old.expected.pop("nodes", None)
+    for each in old.expected["repositories"].values():
+        each["refs"] = {ref.replace("refs/conflicts/", "refs/recovered/"): oid for ref, oid in each["refs"].items()}
     with closing(Installation(tmp_path / "new", token=old.token, expected=old.expected)) as cluster:
         cluster.up()
         cluster.cli("backup", "verify", str(old.folder / "backup"))
@@ -62,15 +97,23 @@ def test_a_backup_is_restored_into_a_new_cluster(release, tmp_path):
         check_repositories(cluster, 2)
         check_large_files(cluster, 2)
         check_rights(cluster, 2)
+        check_quotas(cluster, 2)
         push(cluster)
 
 
 def start(cluster):
     cluster.cli("up", "--selfcheck")
     cluster.wait_ready()
-    for node in NODES:
+    for node in cluster.nodes:
         check_node(cluster, node)
-        assert cluster.read(node, "/health")["incarnation"] == 1, "it gave up its own data and rejoined"
+    check_no_data_was_given_up(cluster)
+
+
+def check_no_data_was_given_up(cluster):
+    """A node that joined a running cluster began with its second incarnation."""
+    for node in cluster.nodes:
+        incarnation = 2 if "node_list" in cluster.expected and node != 1 else 1
+        assert cluster.read(node, "/health")["incarnation"] == incarnation, f"node-{node} gave up its data and rejoined"
         assert '"damage found"' not in cluster.log(node)
 
 
@@ -78,7 +121,7 @@ def push(cluster):
     work = clone(cluster, 1, "alice/project")
     commit = work.commit()
     work.git("push")
-    for node in NODES:
+    for node in cluster.nodes:
         assert refs_of(work.git("ls-remote", cluster.remote(node, "alice/project")).out)["refs/heads/main"] == commit
     return commit
 
@@ -104,6 +147,68 @@ def check_node(cluster, node):
         for name, locks in cluster.expected["locks"].items():
             found = cluster.read(node, f"/{name}.git/info/lfs/locks")["locks"]
             assert restricted(found, locks) == locks
+    if "trash" in cluster.expected:
+        check_names(cluster, node)
+        check_quotas(cluster, node)
+        check_job_token(cluster, node)
+
+
+def check_names(cluster, node):
+    assert restricted(cluster.read(node, "/-/trash"), cluster.expected["trash"]) == cluster.expected["trash"]
+    for former, name in cluster.expected["renamed"].items():
+        assert clone(cluster, node, former, "--mirror").refs() == cluster.expected["repositories"][name]["refs"]
+
+
+def check_undelete(cluster):
+    for name, refs in cluster.expected["trashed_refs"].items():
+        cluster.cli("repo", "undelete", name, "--as", f"{name}-back")
+        assert clone(cluster, 2, f"{name}-back", "--mirror").refs() == refs
+
+
+def check_quotas(cluster, node):
+    for path, limit in cluster.expected.get("quotas", {}).items():
+        assert cluster.read(node, path)["quota_bytes"] == limit
+    for name in cluster.expected.get("renamed", {}).values():
+        work = clone(cluster, node, name)
+        work.commit()
+        assert "quota exceeded" in work.git("push", ok=False).err
+
+
+def check_job_token(cluster, node):
+    """It may write only bot/*."""
+    work, url = clone(cluster, node, "alice/project"), cluster.remote(node, "alice/project", cluster.expected["job_token"])
+    assert "[remote rejected]" in work.git("push", url, "main:other", ok=False).err
+    work.git("push", url, "main:bot/x")
+    work.git("push", url, ":bot/x")
+
+
+def check_regions(cluster, branch):
+    """The list of nodes is unchanged, and the outpost keeps its conflict and sends a new push home."""
+    check_no_data_was_given_up(cluster)
+    listed, expected = cluster.read(2, "/-/nodes"), cluster.expected["node_list"]
+    assert all(listed[key] == expected[key] for key in ("home", "replicas", "read_replicas"))
+    kept = [{key: each[key] for key in ("node_id", "url", "public_keys", "state", "region")} for each in expected["nodes"]]
+    assert restricted(listed["nodes"], kept) == kept
+    conflicts = cluster.expected["conflicts"]
+    assert restricted(cluster.read(2, "/repos/alice/far/conflicts")["conflicts"], conflicts) == conflicts
+    work, refs = clone(cluster, FAR_NODE, "alice/far"), cluster.expected["repositories"]["alice/far"]["refs"]
+    refs[f"refs/heads/{branch}"] = work.commit()
+    assert "taken by the outpost eu" in work.git("push", "origin", f"main:{branch}").err
+    wait_until_home_has(cluster, refs)
+
+
+def wait_until_home_has(cluster, refs):
+    url = cluster.remote(1, "alice/far")
+    wait(lambda: refs_of(git("ls-remote", url, cwd=cluster.folder).out) == refs, TIMEOUT_S, "the outpost's push is home", 0.2)
+
+
+def check_webhooks(cluster, deliveries, commit):
+    if secret := cluster.expected.get("hook_secret"):
+        headers, body = receiver.announcement(deliveries, "events", commit)
+        assert Webhook(secret).verify(body, headers)["data"]["repository"] == "alice/project"
+    if "hook_formats" in cluster.expected:
+        assert json.loads(receiver.announcement(deliveries, "github", commit)[1])["after"] == commit
+        assert "alice/project" in json.loads(receiver.announcement(deliveries, "slack", commit)[1])["text"]
 
 
 def check_repositories(cluster, node):

@@ -10,7 +10,7 @@ import pytest
 
 from node.config import Config
 from tests.compatibility import interface
-from tests.compatibility.fixtures import RELEASES, unpack
+from tests.compatibility.fixtures import RELEASES, richest, unpack
 
 ROOT = Path(__file__).parents[2]
 
@@ -22,7 +22,10 @@ OBSOLETE_EVENTS = {
 }
 """Failures of steps that no longer exist."""
 
-pytestmark = pytest.mark.parametrize("release", RELEASES)
+CALLED_AGAIN = {"bc91165"}
+"""Continuous integration leaves out these releases' calls, because it makes them all for a later release."""
+
+for_each_release = pytest.mark.parametrize("release", RELEASES)
 
 
 def declared_by(release, kind):
@@ -31,12 +34,14 @@ def declared_by(release, kind):
     return found
 
 
-def test_commands_flags_settings_metrics_and_functions_remain(release):
+@for_each_release
+def test_commands_flags_settings_metrics_chart_values_and_functions_remain(release):
     earlier = {fact for fact in interface.recorded(release, "declared") if not fact.startswith(("event ", "value "))}
     gone = interface.missing(earlier, interface.declared(sys.executable, ROOT))
     assert not gone, "\n".join(gone)
 
 
+@for_each_release
 def test_a_configuration_that_spells_out_every_old_default_is_accepted(release, tmp_path):
     path = unpack(release, "clean", tmp_path).home / "node-1" / "node.toml"
     text = path.read_text()
@@ -48,6 +53,7 @@ def test_a_configuration_that_spells_out_every_old_default_is_accepted(release, 
         assert loaded[name] in (json.loads(value), str(path.parent / value.strip('"'))), name
 
 
+@for_each_release
 def test_the_name_of_every_log_event_is_still_in_the_source(release):
     """Most events need a rare fault, so this reads the source."""
     strings = {
@@ -63,9 +69,10 @@ def test_the_name_of_every_log_event_is_still_in_the_source(release):
 @pytest.mark.slow
 @pytest.mark.cluster
 @pytest.mark.xdist_group("webhook port")
+@pytest.mark.parametrize("release", [pytest.param(r, marks=pytest.mark.long if r in CALLED_AGAIN else ()) for r in RELEASES])
 def test_requests_commands_and_webhooks_give_what_they_gave(release, tmp_path):
     earlier = interface.recorded(release, "observed")
     made = {fact.partition(" => ")[0] for fact in earlier}
     calls = [call for call in interface.CALLS if call in made]
-    gone = interface.missing(earlier, interface.observed(unpack(release, "clean", tmp_path), release, calls))
+    gone = interface.missing(earlier, interface.observed(unpack(release, richest(release), tmp_path), release, calls))
     assert not gone, "\n".join(gone)
