@@ -117,6 +117,8 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/drill/isolation"): ADMIN,
     ("PUT", "/drill/isolation"): ADMIN,
     ("DELETE", "/drill/isolation"): ADMIN,
+    ("GET", "/-/stranded"): ADMIN,
+    ("GET", "/-/stored/{owner}/{repo}"): ADMIN,
     ("POST", "/-/recover"): OPERATOR,
     ("POST", "/rejoin"): OPERATOR,
     ("GET", "/-/nodes"): ADMIN,
@@ -168,7 +170,7 @@ class Authorizer:
             elif path.startswith(("/scrub/", "/repair/")) and access.snapshot.lists.enabled:
                 lists, typed = access.snapshot.lists, named(request)
                 is_id = lists.get(typed.key) and not lists.holder(typed.key)  # alarms name ids, but a present name comes first
-                request.state.name = typed if is_id else lists.resolve(typed)
+                request.state.name = typed if is_id or "id" in request.query_params else lists.resolve(typed)
             who = request.state.who = await admitted(access, by, needs.right, name, request.scope, self._rate_limiter)
             self._rate_limiter.count(client_of(access, who, request.scope))
             repository = named(request).key if "repo" in request.path_params else ""

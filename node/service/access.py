@@ -158,10 +158,10 @@ class Access:
         return found if confirmed else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
 
     def _may_be_recovered(self, repository: RepoId) -> bool:
-        """It needs a majority for the list and none for the repository, whose lost voters were drained and which has no
-        outposts. A mere outage must not slow down local reads."""
+        """It needs a majority for the list and none for the repository, whose lost voters were drained. A mere outage must
+        not slow down local reads."""
         silent, listing = self._context.peers.silent, self._catalog.get(repository)
-        if not silent or listing is None or listing.outposts or silent.intersection(self._catalog.wanted(repository)):
+        if not silent or listing is None or silent.intersection(self._catalog.wanted(repository)):
             return False
 
         def lost(voters: VoterSet) -> bool:

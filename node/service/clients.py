@@ -104,7 +104,6 @@ class ClientService:
         outcomes = Outcomes(context, registry, records, access, reads.limiter)
         self.transaction, self.outcome_at = outcomes.transaction, outcomes.at
         self.names = names = NameService(context, access, reads, writes, edits, writer, quotas)
-        self.recovery = RecoveryService(context, registry, writes, writer)
         self.create, self.delete = names.create, names.delete
         self.edit_access, self.create_token = edits.edit, edits.create_token
         self.files = LargeFileService(context, relays, bucket, disk, writes, access, quotas)
@@ -112,6 +111,7 @@ class ClientService:
         self.fork = Forks(context, registry, distributor, reads, writes, access, names, quotas).fork
         carrier = Carrier(context, registry, distributor, relays, writes, pushes)
         self.outposts = OutpostService(context, registry, access, reads, carrier, pushes.protector, names.transitions)
+        self.recovery = RecoveryService(context, registry, reads, writes, writer, carrier)
         self.hooks = HookService(context, access, edits, sender)
         self.access_log = AccessLogReader(context, registry, reads).page
 

@@ -103,7 +103,7 @@ class NameService:
         reuse, former = True, catalog.get(catalog.id_of(name.key))
         home = catalog.home_of(parent.repository) if parent else home
         home = "" if home == self._context.nodes.home else home
-        if parent and former and former.state != "live":
+        if parent and former and former.state not in ("live", "abandoned"):
             reuse = (await self._context.locator.find(catalog.id_of(name.key))).voters.nodes == parent.voters.nodes
 
         def reserve(access: Snapshot) -> Tags:

@@ -10,6 +10,7 @@ from node.access import node_edits as edits
 from node.access.node_edits import NodeChangeRefused
 from node.access.nodes import Invitation, NodeList, NodeRecord
 from node.access.records import REGISTER, RecordRefused
+from node.access.references import reference_in
 from node.config import Config, Member, plain
 from node.crypto.invitations import InvitationText, JoinRequest
 from node.crypto.keys import read_public
@@ -240,9 +241,12 @@ class NodeService:
     async def _check_not_voting(self, node: NodeId, repositories: list[RepoId], advice: str) -> None:
         found = await self._context.locator.find_all(repositories, fresh=True)  # P8: a majority must have the handover
         for repository in repositories:
-            name, location = self._context.catalog.name_of(repository), found.get(repository)
+            name, location = reference_in(self._context.catalog.lists, repository), found.get(repository)
             if location is None:
-                raise NodeChangeRefused(f"too few voters of {name} answer, and {node} may be one of them")
+                raise NodeChangeRefused(
+                    f"too few voters of {name} answer, and {node} may be one of them; if they are lost for good, see: "
+                    f"gitquorum repo recover --id {repository} (or --all)"
+                )
             if node in location.voters.nodes:
                 raise NodeChangeRefused(f"{node} still votes on {name}; {advice}")
 

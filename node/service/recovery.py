@@ -1,176 +1,242 @@
 """Recovers a repository that has lost a majority of its voters, from this node's copy.
 
-No quorum could sign a handover, so the copy continues under a new id, which returning voters know nothing of:
+No quorum could sign a handover, so the old ID is abandoned. Returning voters know nothing of what takes its place:
 
-1. The new id is listed as ``abandoned``, with this node as its only voter, and filled like a fork.
-2. It becomes ``recovering``, and the rebalancer gives it its other voters.
-3. One write gives it the name and abandons the old id. No label can be written (N5).
+    live, trash             The copy continues under a new ID (``successor.py``), with the same name, state and outposts.
+    outpost                 Its unsent pushes become conflict refs at home (``outpost_salvage.py``). If this node cannot write
+                            them there, the copy continues as a repository of its own.
+    any other, or no copy   Nothing is kept.
 
-The new id follows from the copy's position, so a repeated request continues the work. The old copies stay on their disks.
+The last step is one write of the list of repositories. No label can be written (N5). The new ID follows from the copy's
+position, so a repeated request continues the work. The old copies stay on their disks.
 """
 
-import asyncio
-import dataclasses
+from collections.abc import Callable
 from contextlib import suppress
-from hashlib import sha256
-from typing import Any
+from dataclasses import dataclass, replace
 
 import structlog
-from msgspec.structs import replace
 
-from node.access.lists import Listing
-from node.access.naming import SEGMENT_MAX, Tags, listed
+from node.access import recovery as edits
+from node.access.lists import Listing, Lists
+from node.access.naming import Tags
 from node.access.records import REGISTER
+from node.access.references import reference_in
 from node.access.snapshot import Snapshot
-from node.ports.errors import ReadUnavailable, RepositoryAbsent, TransportError
-from node.ports.recovery import RecoveryRefused, RecoveryReport
-from node.protocol.change import PACKS_PER_REQUEST_MAX, ChangeKind, RefUpdate, Request
-from node.protocol.ids import ZERO_OID, NodeId, RepoId
-from node.protocol.lfs import FILES_PER_REQUEST_MAX, LargeFile, LfsUpdate
-from node.protocol.messages import Query
+from node.common.offload import offloaded
+from node.ports.errors import PackRefused, ReadUnavailable, RepositoryAbsent
+from node.ports.recovery import RecoveryRefused, RecoveryReport, Stored
+from node.ports.service import Consistency
+from node.protocol.ids import RepoId
+from node.protocol.lfs import LargeFile
 from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
+from node.protocol.outpost_refs import visible
+from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.registry import Registry
-from node.service.fork import portions
 from node.service.lists import ListWriter
-from node.service.write import Writes, always
+from node.service.outpost_salvage import Salvage, unsent_refs
+from node.service.outposts.carrier import Carrier
+from node.service.read import Reads
+from node.service.successor import Successors
+from node.service.survey import Survey, recover_command
+from node.service.write import Writes
 
-ANSWER_S = 3.0
 REFS_SHOWN = 20
+NAMESAKES_SHOWN = 8
 
 log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class _Job:
+    """One request, after its checks."""
+
+    actor: str
+    accept_loss: bool
+    stored: Stored
+    listing: Listing
+    source: Register
+    """The copy that is kept. It does not exist if there is none."""
+    missing: frozenset[LargeFile]
+    report: RecoveryReport
+    """The plan of a recovery that keeps nothing."""
 
 
 class RecoveryService:
     """``ports.Recovery``."""
 
-    def __init__(self, context: Context, registry: Registry, writes: Writes, writer: ListWriter) -> None:
+    def __init__(
+        self, context: Context, registry: Registry, reads: Reads, writes: Writes, writer: ListWriter, carrier: Carrier
+    ) -> None:
         self._context = context
         self._catalog = context.catalog
         self._registry = registry
-        self._writes = writes
+        self._reads = reads
         self._writer = writer
+        self._carrier = carrier
+        self._successors = Successors(context, registry, writes, writer)
+        self._survey = Survey(context, registry)
+        self.stranded, self.stored = self._survey.stranded, self._survey.stored
 
-    async def recover(self, actor: str, name: RepositoryName, *, accept_loss: bool) -> RecoveryReport:
-        context, catalog = self._context, self._catalog
+    async def recover(self, actor: str, name: RepositoryName, *, accept_loss: bool, by_id: bool = False) -> RecoveryReport:
+        repository, listing = await self._find(name, by_id)
+        stored = await self._survey.examine(repository, silent_too=True)
+        if listing.state == "abandoned":
+            return replace(_empty_report(stored), state="done")
+        if stored.has_majority:
+            hint = "" if by_id else self._namesakes(repository)
+            raise RecoveryRefused(
+                f"a majority of its voters answers ({', '.join(stored.answering)}), so it needs no recovery{hint}"
+            )
+        if accept_loss and (first := await self._survey.prerequisite(stored)):
+            raise RecoveryRefused(f"{first.reference} must be recovered first: {recover_command(first)}")
+        if listing.state not in ("live", "trash", "outpost"):
+            nothing = Register(repository, listing.voters)
+            return await self._give_up(_Job(actor, accept_loss, stored, listing, nothing, frozenset(), _empty_report(stored)))
+        successor = None if stored.source else await self._survey.best_successor(repository)
+        job = await self._job(actor, accept_loss, stored, listing, successor)
+        if successor and successor.has_majority:
+            return await self._continue(job, successor.id)
+        if listing.state == "outpost" and not successor and (report := await self._salvage(job)):
+            return report
+        if not (job.source.exists or listing.outposts):  # H11: outposts need a home for their refs, even an empty one
+            return await self._give_up(job)
+        return await self._continue(job, None)
+
+    # ------------------------------------------------------------ checks
+
+    async def _find(self, name: RepositoryName, by_id: bool) -> tuple[RepoId, Listing]:
+        catalog = self._catalog
         if not catalog.complete or name.key == REGISTER.key:
             raise RecoveryRefused(f"every node stores {name}: start the lost nodes with empty disks, and use gitquorum rejoin")
         try:
             await catalog.refresh()
         except ReadUnavailable as error:
-            raise ReadUnavailable(f"{REGISTER}: {error}; if the home region is lost, use --all") from error
-        listing = catalog.get(old_id := catalog.id_of(name.key))
-        if listing is None or listing.state in ("abandoned", "recovering"):
+            raise ReadUnavailable(f"{REGISTER}: {error}; if its voters are lost for good, use --all") from error
+        listing = catalog.get(repository := name.key if by_id else catalog.id_of(name.key))
+        if listing is None and by_id:
+            raise RepositoryAbsent(f"no repository has the ID {repository}")
+        if listing is None or (not by_id and listing.state in ("abandoned", "recovering")):
             raise RepositoryAbsent(f"repository {name} does not exist")
-        if listing.outposts or listing.outpost_of:  # H11: they may have more than any copy of home
-            raise RecoveryRefused(
-                "outposts are not recovered: save their refs with 'gitquorum repo mirror' in each region, and remove them with "
-                "'gitquorum repo edit --no-outpost REGION --accept-loss'"
-            )
-        replica = await self._registry.get(old_id)
-        if replica.aside:
-            raise RecoveryRefused(f"the copy on {context.config.me} is set aside: {replica.aside}")
-        old, doubt = replica.register, replica.voter.record.in_doubt
-        lost = await self._lost_voters(old)
-        new_id = self._new_id(old) if old.exists and listing.state in ("live", "trash") else None
-        missing = set(await context.store.files.lacking([each.file for each in old.files.values() if not each.file.upload]))
-        in_doubt = tuple(update.ref for request in (doubt.requests if doubt else ()) for update in request.updates)[:REFS_SHOWN]
-        report = RecoveryReport("planned", old_id, new_id, old.position.version, len(old.refs), lost, in_doubt, len(missing))
-        if not accept_loss:
-            return report
-        if new_id and not await self._copied(actor, old, new_id, missing):
-            return dataclasses.replace(report, state="copying")
-        await self._writer.change(actor, lambda access: _rebound(access, old_id, new_id, listing))
-        log.warning("repository recovered", repository=old_id, version=report.version, kept=new_id)
-        return dataclasses.replace(report, state="done")
+        return repository, listing
 
-    async def _lost_voters(self, old: Register) -> tuple[NodeId, ...]:
-        """Refuses unless too many are lost, and no other node has a newer copy."""
-        context = self._context
-        versions = {context.config.me: old.position.version}
+    def _namesakes(self, repository: RepoId) -> str:
+        """Names the earlier holders of a name, one of which the operator may have meant."""
+        lists, found = self._catalog.lists, []
+        listing = lists.get(repository)
+        for _ in range(NAMESAKES_SHOWN):
+            if listing is None or (listing := lists.get(earlier := listing.follows)) is None:
+                break
+            if listing.state != "abandoned":
+                found.append(reference_in(lists, earlier))
+        return f"; its name was used before by {', '.join(found)}" if found else ""
 
-        async def ask(node: NodeId) -> None:
-            with suppress(TransportError):
-                status = await context.peers.ask(node, Query(old.repository), timeout_s=ANSWER_S)
-                if status.committed.version or not status.set_aside:
-                    versions[node] = status.committed.version
+    async def _job(self, actor: str, accept_loss: bool, stored: Stored, listing: Listing, successor: Stored | None) -> _Job:
+        """Refuses unless this node has the best copy. ``successor`` stands in for a repository of which no copy is left."""
+        context, holder, report = self._context, successor or stored, _empty_report(stored)
+        if holder.source is None or holder.has_majority:
+            return _Job(actor, accept_loss, stored, listing, Register(stored.id, VoterSet(stored.voters)), frozenset(), report)
+        own = next((each for each in holder.copies if each.node == context.config.me), None)
+        if own and own.set_aside:
+            raise RecoveryRefused(f"the copy on {own.node} is set aside: {own.set_aside}; use --from {holder.source}")
+        if own is None or own.version < holder.version:
+            raise RecoveryRefused(f"{holder.source} has a newer copy, at version {holder.version}: use --from {holder.source}")
+        replica = await self._registry.get(holder.id)
+        source, doubt = replica.register, replica.voter.record.in_doubt
+        missing = await context.store.files.lacking([each.file for each in source.files.values() if not each.file.upload])
+        in_doubt = tuple(update.ref for request in (doubt.requests if doubt else ()) for update in request.updates)
+        report = replace(report, refs_in_doubt=in_doubt[:REFS_SHOWN], missing_files=len(missing))
+        return _Job(actor, accept_loss, stored, listing, source, frozenset(missing), report)
 
-        await asyncio.gather(*map(ask, context.nodes.others))
-        alive = [node for node in old.voters.nodes if node in versions]
-        if len(alive) >= old.voters.majority:
-            raise RecoveryRefused(f"a majority of its voters answers ({', '.join(alive)}), so it needs no recovery")
-        if (best := max(versions, key=versions.__getitem__)) != context.config.me:
-            raise RecoveryRefused(f"{best} has a newer copy, at version {versions[best]}: use --from {best}")
-        return tuple(node for node in old.voters.nodes if node not in versions)
+    # ------------------------------------------------------------ the three outcomes
 
-    def _new_id(self, old: Register) -> RepoId:
-        """Refuses if the copy could not be completed."""
-        context = self._context
-        if len(old.packs) > PACKS_PER_REQUEST_MAX:
-            raise RecoveryRefused("it has too many packs: save it with 'gitquorum repo mirror --local', and import that")
-        if dead := sorted(context.peers.heartbeats.unanswering.intersection(self._catalog.wanted(old.repository))):
+    async def _give_up(self, job: _Job) -> RecoveryReport:
+        return await self._finish(job, job.report, lambda lists: edits.abandoned(lists, [job.stored.id]))
+
+    async def _continue(self, job: _Job, made: RepoId | None) -> RecoveryReport:
+        """Continues under a new ID. ``made`` is that ID if an earlier recovery has made the copy."""
+        stored, old_id = job.stored, job.stored.id
+        if dead := self._survey.undrained(stored):
             raise RecoveryRefused(f"its copies would go to {', '.join(dead)} again: run 'gitquorum node drain' for each first")
-        suffix = sha256(f"{context.config.me} {old.position.digest}".encode()).hexdigest()[:12]
-        owner, _, name = old.repository.partition("/")
-        return RepoId(f"{owner}/{name[: SEGMENT_MAX - len(suffix) - 1]}-{suffix}")
+        new_id = made or edits.successor_id(old_id, f"{self._context.config.me} {job.source.position.digest}")
+        name = f"{stored.name.partition('/')[0]}/{new_id.partition('/')[2]}" if stored.home_id else stored.name
+        refs = len(await offloaded(job.source.refs, lambda: visible(job.source.refs)))
+        report = replace(job.report, new_id=new_id, refs=refs, kept_in=name)
+        if job.accept_loss:
+            if not made:
+                await self._successors.make(job.actor, old_id, new_id, job.source, job.missing)
+            if not await self._successors.is_replicated(new_id):
+                return replace(report, state="copying")
+        now, names = self._catalog.lists, [str(old_id)]
+        if job.listing.last:  # it may have been renamed
+            names = await offloaded(now.entries, lambda: edits.former_names(now, old_id))
 
-    async def _copied(self, actor: str, old: Register, new_id: RepoId, missing: set[LargeFile]) -> bool:
-        """Steps 1 and 2. Whether the new id has all its voters."""
-        catalog = self._catalog
-        hidden = Listing(
-            (self._context.config.me,),
-            new_id,
-            "abandoned",
-            catalog.placement_id(old.repository),
-            catalog.home_of(old.repository),
-        )
-        growing = replace(hidden, state="recovering")
-        await self._writer.change(actor, lambda now: {} if new_id in now.lists.entries else listed(now.lists, new_id, hidden))
-        if catalog.get(new_id) == hidden:
-            await self._fill(actor, old, new_id, missing)
-            await self._writer.change(
-                actor, lambda now: listed(now.lists, new_id, growing) if now.lists.get(new_id) == hidden else {}
-            )
-        if catalog.get(new_id) != growing:
-            raise RecoveryRefused(f"the id {new_id} is in use")
-        return len((await self._context.locator.find(new_id)).voters.nodes) >= len(catalog.wanted(new_id))
+        def edit(lists: Lists) -> Tags:
+            if not stored.home_id:
+                return edits.succeeded(lists, old_id, new_id, names)
+            if lists.holder(name):
+                raise RecoveryRefused(f"the name {name} is in use: rename that repository")
+            return edits.detached(lists, old_id, new_id, name)
 
-    async def _fill(self, actor: str, old: Register, new_id: RepoId, missing: set[LargeFile]) -> None:
-        context = self._context
+        return await self._finish(job, report, edit)
 
-        async def submit(kind: ChangeKind, **parts: Any) -> None:
-            txn, at_ms = context.entropy.txn_id(), context.clock.wall_ms()
-            request = Request(txn, actor, context.config.me, at_ms, parent=old.repository, **parts)
-            outcome = await self._writes.submit(kind, RepositoryName.parse(new_id), request, always, atomic=True)
-            if outcome.kind is not OutcomeKind.COMMITTED:
-                raise ReadUnavailable(f"the copy is unfinished: {outcome.reason}; try again")
+    async def _salvage(self, job: _Job) -> RecoveryReport | None:
+        """Keeps an outpost's refs at home. Returns ``None`` if they need a repository of their own instead."""
+        context, stored, outpost = self._context, job.stored, job.source
+        assert stored.home_id is not None, "every outpost has a home"
+        if not outpost.exists:
+            return None
+        unsent = len(await unsent_refs(outpost))
+        report = replace(job.report, refs=unsent, kept_in=stored.name if unsent else "")
+        if unsent and self._survey.successors(stored.id):
+            return None
+        replica = await self._registry.get(stored.home_id)
+        if not (replica.votes or context.keeps_read_replica(stored.home_id)):
+            return None if unsent else await self._give_up(job)
+        if not job.accept_loss:
+            return report
+        if not replica.has_copy:
+            return replace(report, state="copying")
+        home = await self._reads.read(RepositoryName.parse(stored.home_id), Consistency.LINEARIZABLE)
+        outpost = replace(outpost, files=outpost.files.changed({file.sha256: None for file in job.missing}))
+        salvage = Salvage(context, self._carrier, stored.region, outpost, home)
+        with suppress(PackRefused):
+            kept = await salvage.keep_unsent() + await salvage.keep_forgotten()
+            return await self._give_up(replace(job, report=replace(report, refs=kept, kept_in=stored.name if kept else "")))
+        return None
 
-        replica = await self._registry.get(new_id)
-        new = replica.register
-        if not new.exists:
-            await submit(ChangeKind.CREATE, head=old.head)
-        files = [each.file for name, each in old.files.items() if name not in new.files and each.file not in missing]
-        for first in range(0, len(files), FILES_PER_REQUEST_MAX):
-            await submit(ChangeKind.UPLOAD, lfs=LfsUpdate(adds=tuple(files[first : first + FILES_PER_REQUEST_MAX])))
-        refs = sorted((ref for ref in old.refs if ref not in new.refs), key=lambda ref: ref == old.head)
-        packs = old.needs(0).packs if refs else ()
-        await (await self._registry.get(old.repository)).place()
-        if problem := await replica.packs.stage(await replica.packs.link(packs, old.repository), ()):
-            raise RecoveryRefused(f"the copy on {context.config.me} is incomplete: {problem}")
-        for portion in portions(refs):
-            updates = tuple(RefUpdate(ref, ZERO_OID, old.refs[ref].oid, old.refs[ref].peeled) for ref in portion)
-            await submit(ChangeKind.UPDATE, updates=updates, packs=packs, head=old.head if portion[-1] == old.head else None)
-            packs = ()
+    async def _finish(self, job: _Job, report: RecoveryReport, edit: Callable[[Lists], Tags]) -> RecoveryReport:
+        """Writes the list, if the operator has accepted the loss. The copies of other attempts are abandoned too."""
+        if not job.accept_loss:
+            return report
+        old_id = job.stored.id
+
+        def change(access: Snapshot) -> Tags:
+            if access.lists.get(old_id) != job.listing:
+                raise RecoveryRefused("it was renamed, deleted or recovered meanwhile")
+            tags = edits.abandoned(access.lists, (each for each in self._survey.successors(old_id) if each != report.new_id))
+            return tags | edit(access.lists.updated(tags))
+
+        await self._writer.change(job.actor, change)
+        log.warning("repository recovered", repository=old_id, version=report.version, kept=report.new_id)
+        return replace(report, state="done")
 
 
-def _rebound(access: Snapshot, old_id: RepoId, new_id: RepoId | None, before: Listing) -> Tags:
-    """Step 3. Settings and hooks go by name, so they stay as they are."""
-    lists = access.lists
-    if lists.get(old_id) != before:
-        raise RecoveryRefused("it was renamed, deleted or recovered meanwhile")
-    tags = listed(lists, old_id, replace(before, state="abandoned", pending=False, settings=None))
-    if new_id is None or (new := lists.get(new_id)) is None:
-        return tags
-    return tags | listed(lists.updated(tags), new_id, replace(before, nodes=new.nodes, placed_by=new.placed_by, pending=False))
+def _empty_report(stored: Stored) -> RecoveryReport:
+    return RecoveryReport(
+        state="planned",
+        old_id=stored.id,
+        new_id=None,
+        version=stored.version,
+        refs=0,
+        lost_voters=tuple(node for node in stored.voters if node not in stored.answering),
+        refs_in_doubt=(),
+        missing_files=0,
+        old_state=stored.state,
+        reference=stored.reference,
+        kept_in="",
+        old_copies=tuple(sorted(each.node for each in stored.copies)),
+        unusable_copies=tuple(each.node for each in stored.copies if each.set_aside and each.version > stored.version),
+    )

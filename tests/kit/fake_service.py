@@ -26,7 +26,7 @@ from node.ports.levels import MemberLevels, UpgradeState
 from node.ports.lfs import Forked
 from node.ports.nodes import ClusterReport
 from node.ports.quotas import QuotaUsage
-from node.ports.recovery import RecoveryRefused
+from node.ports.recovery import RecoveryRefused, Stored, StoredPage
 from node.ports.service import (
     AccessControl,
     AccessLogPage,
@@ -74,7 +74,13 @@ def make_config(tmp_path: Path, **settings: Any) -> Config:
 
 
 class FakeRecovery:
-    async def recover(self, actor, name, *, accept_loss):
+    async def stranded(self, after="", *, voter=None):
+        return StoredPage((), None)
+
+    async def stored(self, repository):
+        return Stored(repository, repository, "live", repository, (), (), (), True, (), None, 0)
+
+    async def recover(self, actor, name, *, accept_loss, by_id=False):
         raise RecoveryRefused("a majority of its voters answers")
 
 

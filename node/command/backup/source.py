@@ -42,7 +42,11 @@ class Source:
         self.url = url
         self._headers = LOCAL if local else {}
         self._connection = connection_to(url, SILENCE_S)
-        self.signers = self._signers()
+        try:
+            self.signers = self._signers()
+        except CommandError:
+            self.close()
+            raise
         self._listed = False
 
     def _signers(self) -> Signers:
@@ -112,7 +116,7 @@ class Source:
         try:
             return value_in(content.splitlines(), repository, self.signers), content
         except HistoryRefused as error:
-            raise CommandError(f"{repository}: {error}; check the node with: gitquorum verify {repository}") from error
+            raise CommandError(f"{repository}: {error}; check the node with: gitquorum verify --id {repository}") from error
 
     def changes(self, repository: RepoId, since: int, until: int) -> Iterator[Change]:
         """After version ``since``, up to one that this node has shown."""

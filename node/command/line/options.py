@@ -20,6 +20,7 @@ from node.text.printable import printable_lines
 Json = Annotated[bool, typer.Option("--json", help="Print the result as JSON on stdout. Progress goes to stderr.")]
 NodeName = Annotated[str, typer.Argument(help="Id (node-2) or number (2) of a node.", metavar="NODE")]
 RepoName = Annotated[str, typer.Argument(help="owner/name", metavar="OWNER/REPO")]
+ById = Annotated[bool, typer.Option("--id", help="The argument is an ID, as repo trash and messages show it.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 At = Annotated[
     str | None,

@@ -6,13 +6,12 @@ from typing import Annotated, Literal
 
 import typer
 
-from node.command.line.options import At, Json, RepoName, Yes, commands, confirm, confirm_on_terminal, url_of
+from node.command.line.options import At, ById, Json, RepoName, Yes, commands, confirm, confirm_on_terminal, url_of
 from node.command.output import CommandError, Exit, Output
 
 app = commands("Manage repositories and their permissions.")
 
 Who = Annotated[str, typer.Argument(help="An account or a group.", metavar="NAME")]
-ById = Annotated[bool, typer.Option("--id", help="The argument is an id from repo trash, not a name.")]
 Role = Annotated[Literal["read", "write", "admin", "none"], typer.Argument(help="none revokes access.")]
 
 
@@ -78,13 +77,17 @@ def mirror(
     name: RepoName,
     folder: Annotated[Path | None, typer.Argument(help="Destination. Default: REPO.git in this folder.")] = None,
     local: Annotated[bool, typer.Option("--local", help="Read from the node without a quorum. The data may be stale.")] = False,
+    by_id: ById = False,
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Create or update a local bare mirror of a repository."""
-    from node.command import mirror
+    """Create or update a local bare mirror of a repository.
 
-    mirror.mirror(url_of(context, node), name, folder, Output(as_json), local=local)
+    With --id, a cluster admin can also save one that is in the trash, an outpost, or the old copy that a recovery has left.
+    """
+    from node.command import mirror, mirror_id
+
+    (mirror_id.mirror_id if by_id else mirror.mirror)(url_of(context, node), name, folder, Output(as_json), local=local)
 
 
 @app.command("list")
@@ -104,21 +107,25 @@ def show(context: typer.Context, name: RepoName, node: At = None, as_json: Json 
 
 
 @app.command()
-def where(context: typer.Context, name: RepoName, node: At = None, as_json: Json = False) -> None:
+def where(context: typer.Context, name: RepoName, by_id: ById = False, node: At = None, as_json: Json = False) -> None:
     """Show which nodes store a repository, and where it is moving."""
     from node.command import where as locating
 
-    locating.where(url_of(context, node), name, Output(as_json))
+    (locating.where_id if by_id else locating.where)(url_of(context, node), name, Output(as_json))
 
 
 @app.command()
 def recover(
     context: typer.Context,
-    source: Annotated[
-        str, typer.Option("--from", help="The node whose copy continues; with --all, its region.", metavar="NODE")
-    ],
     name: Annotated[str | None, typer.Argument(help="The repository.", metavar="OWNER/NAME")] = None,
-    everything: Annotated[bool, typer.Option("--all", help="Every repository that has lost its majority.")] = False,
+    by_id: ById = False,
+    source: Annotated[
+        str | None,
+        typer.Option(
+            "--from", help="The node whose copy continues; with --all, its region. Default: the newest copy.", metavar="NODE"
+        ),
+    ] = None,
+    everything: Annotated[bool, typer.Option("--all", help="Every stored repository that has lost its majority.")] = False,
     into: Annotated[
         Path | None, typer.Option(help="With --all, if the home region is lost: where to write the backup.", metavar="FOLDER")
     ] = None,
@@ -126,16 +133,19 @@ def recover(
     node: At = None,
     as_json: Json = False,
 ) -> None:
-    """Continue a repository from one copy, after most of its nodes are lost for good."""
+    """Continue a repository from one copy, after most of its nodes are lost for good.
+
+    --id and --all also cover the trash, erased repositories and outposts, which would keep those nodes from being removed.
+    """
     from node.command import recover as recovering
     from node.command.recover_all import recover_all
 
-    if everything == (name is not None) or (into and not everything):
+    if everything == (name is not None) or (into and not everything) or (by_id and everything):
         raise CommandError("name one repository, or give --all; --into needs --all", Exit.USAGE)
     if name is None:
         recover_all(url_of(context, node), source, into, Output(as_json), accept_loss=accept_loss)
     else:
-        recovering.recover(url_of(context, node), name, source, Output(as_json), accept_loss=accept_loss)
+        recovering.recover(url_of(context, node), name, source, Output(as_json), accept_loss=accept_loss, by_id=by_id)
 
 
 @app.command()

@@ -144,6 +144,8 @@ TABLE = {
     ("GET", "/drill/isolation"): ROOTS,
     ("PUT", "/drill/isolation"): ROOTS,
     ("DELETE", "/drill/isolation"): ROOTS,
+    ("GET", "/-/stranded"): ROOTS,
+    ("GET", "/-/stored/{owner}/{repo}"): ROOTS,
     ("POST", "/-/recover"): OPERATORS,
     ("POST", "/rejoin"): OPERATORS,
     ("GET", "/-/nodes"): ROOTS,

@@ -1,0 +1,14 @@
+"""Keeps work that grows with its input off the event loop."""
+
+import asyncio
+from collections.abc import Callable, Sized
+from typing import TypeVar
+
+INLINE_MAX = 1000
+
+T = TypeVar("T")
+
+
+async def offloaded(items: Sized, work: Callable[[], T]) -> T:
+    """Runs ``work`` in a thread, unless ``items`` are so few that a thread would cost more."""
+    return work() if len(items) <= INLINE_MAX else await asyncio.to_thread(work)

@@ -1,0 +1,216 @@
+"""Every kind of stored repository gets out of a lost majority, so that its dead voters can be removed."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from unittest.mock import patch
+
+import pytest
+
+from node.access.node_edits import NodeChangeRefused
+from node.access.records import REGISTER
+from node.access.recovery import may_succeed, successor_id
+from node.ports.errors import RepositoryAbsent
+from node.ports.recovery import RecoveryRefused
+from node.protocol.set_aside import Cause, SetAside
+from node.service import successor, survey
+from tests.kit.insides import registry
+from tests.kit.moves import node_ids
+from tests.kit.names import OPERATOR, Client, committed, parse
+from tests.kit.runtime import A, B, C, Cluster, simulated
+from tests.unit.membership.test_rejoin_by_repository import FIVE, D, E, created_on, lose_disk, restored
+
+
+@asynccontextmanager
+async def stored_on_abc(nodes=FIVE):
+    """A cluster, a client at C, and the ID of a repository with one push."""
+    async with Cluster(nodes, replicas=3, trash_days=7) as cluster:
+        key = (await created_on(cluster, A, B, C)).key
+        await cluster.settle(30 if len(nodes) > len(FIVE) else 1)
+        yield cluster, Client(cluster, C), key
+
+
+async def lose(cluster, *nodes, through=C):
+    for node in nodes:
+        await cluster[node].crash()
+    await cluster.settle(3)
+    for node in nodes:
+        await cluster.drain(node, through)
+
+
+async def recover(cluster, key, node=C, accept_loss=True):
+    """Does what ``repo recover --id`` does."""
+    service = cluster[node].service.recovery
+    async with asyncio.timeout(120):
+        while (report := await service.recover("op", parse(key), accept_loss=accept_loss, by_id=True)).state == "copying":  # noqa: ASYNC110
+            await asyncio.sleep(1)
+    return report
+
+
+async def stranded(cluster, node=D, **options):
+    found, after = [], ""
+    while after is not None:
+        page = await cluster[node].service.recovery.stranded(after, **options)
+        found, after = [*found, *page.repositories], page.next
+    return found
+
+
+async def recover_all_and_remove(cluster, *dead, through=D):
+    reports = {each.id: await recover(cluster, each.id, each.source or through) for each in await stranded(cluster, through)}
+    await cluster.rebalanced(through)
+    for node in dead:
+        await cluster[through].service.nodes.remove("op", node)
+    assert await stranded(cluster, through) == []
+    return reports
+
+
+@simulated
+async def test_a_trashed_repository_whose_name_is_reused_stays_in_the_trash_and_can_be_undeleted():
+    async with stored_on_abc() as (cluster, client, key):
+        committed(await client.delete(key))
+        committed(await client.create(key))
+        committed(await client.push(key, 7))
+        namesake = client.lists.id_of(key)
+        await cluster.settle(1)
+        assert await stranded(cluster) == []
+        assert {each.id for each in await stranded(cluster, voter=A)} == {key, namesake, REGISTER.key}
+        await lose(cluster, A, B)
+        await cluster.settle(10)
+
+        with pytest.raises(NodeChangeRefused, match=rf"{key} \(in the trash, --id {key}\).* repo recover --id {key} "):
+            await cluster[C].service.nodes.remove("op", A)
+        with patch.object(survey, "EXAMINED_MAX", 1):
+            old, new = await stranded(cluster)
+        assert (old.id, old.state, old.voters, old.answering, old.source, old.version) == (key, "trash", (A, B, C), (C,), C, 3)
+        assert old.commands == (f"gitquorum repo recover --id {key} --from node-3 --accept-loss",)
+        assert new.reference == f"{key} (--id {namesake})"
+
+        await recover(cluster, namesake)
+        with pytest.raises(RecoveryRefused, match=f"needs no recovery; its name was used before by .*--id {key}"):
+            await client.service.recovery.recover("op", parse(key), accept_loss=True)
+        kept = (await recover_all_and_remove(cluster, A, B))[key].new_id
+        assert (await recover(cluster, key)).old_state == "abandoned", "repeating it is no error"
+        assert [(each, listing.name) for each, listing in await client.service.names.trash(OPERATOR, "", 9)] == [(kept, key)]
+        committed(await client.undelete(kept, "alice/back"))
+        assert (await client.main("alice/back"), await client.main(key)) == (1, 7)
+
+
+@pytest.mark.parametrize("state", ["erased", "erasing", "half-created"])
+@simulated
+async def test_a_repository_without_content_is_given_up_and_its_name_is_free(state):
+    async with stored_on_abc() as (cluster, client, key):
+        if state == "erasing":
+            committed(await client.delete(key))
+        elif state == "erased":
+            committed(await client.delete(key, permanent=True))
+        else:
+            key = next(name for n in range(99) if set(cluster[C].runtime.nodes.place(name := f"bob/r{n}")) == {A, B, C})
+        await cluster[A].crash()
+        await cluster[B].crash()
+        if state == "erasing":
+            await client.service.names.purge(key, by=OPERATOR)
+        elif state == "half-created":
+            await client.create(key)
+        await lose(cluster)
+        for node in (A, B):
+            await cluster.drain(node, C)
+        report = (await recover_all_and_remove(cluster, A, B))[key]
+        assert (report.old_state, report.new_id) == (state.replace("half-created", "live"), None)
+        committed(await client.create("carol/parent"))
+        parent = await cluster.read(C, parse("carol/parent"))
+        committed(await client.service.names.create(parse(key), by=OPERATOR, head=None, key=None, parent=parent))
+        assert await client.main(key) == 0
+
+
+@simulated
+async def test_the_former_names_of_a_recovered_repository_keep_working():
+    async with stored_on_abc() as (cluster, client, key):
+        committed(await client.rename(key, "alice/second"))
+        committed(await client.rename("alice/second", "alice/third"))
+        await lose(cluster, A, B)
+        await recover_all_and_remove(cluster, A, B)
+        assert [await client.main(name) for name in (key, "alice/second", "alice/third")] == [1, 1, 1]
+        with pytest.raises(RepositoryAbsent, match="no repository has the ID"):
+            await recover(cluster, "alice/third")
+
+
+@simulated
+async def test_the_commands_drain_the_dead_nodes_first_and_a_voter_without_its_data_does_not_count():
+    async with stored_on_abc() as (cluster, client, key):
+        await cluster[A].crash()
+        await lose_disk(cluster[B])
+        await restored(cluster[B], parse(key))
+        await cluster.settle(3)
+        for node in (B, D):
+            (found,) = await stranded(cluster, node)
+            assert (found.answering, found.unrestored, found.commands[0]) == ((C,), (B,), "gitquorum node drain node-1")
+        await cluster.drain(A, C)
+        await recover_all_and_remove(cluster, A)
+        await restored(cluster[B])
+        assert await client.main(key) == 1
+
+
+@simulated
+async def test_the_access_records_are_listed_without_a_majority():
+    async with stored_on_abc() as (cluster, _, key):
+        for node in (A, B, E):
+            await cluster[node].crash()
+        await cluster.settle(3)
+        assert {each.id: bool(each.commands) for each in await stranded(cluster)} == {key: True, REGISTER.key: False}
+
+
+@simulated
+async def test_a_node_that_has_deleted_its_copy_is_not_taken_for_a_source():
+    async with stored_on_abc() as (cluster, _, key):
+        await cluster.drain(C)
+        await cluster.rebalanced()
+        voters = (await cluster[C].service.recovery.stored(key)).voters
+        for node in voters:
+            await cluster[node].crash()
+        await cluster.settle(3)
+        found = await cluster[C].service.recovery.stored(key)
+        assert (await cluster[C].replica(parse(key))).status().committed.version > 0
+        assert (found.voters, found.source, found.copies) == (voters, None, ())
+
+
+@simulated
+async def test_a_copy_that_is_set_aside_is_named_and_does_not_block_the_recovery():
+    async with stored_on_abc() as (cluster, _, key):
+        await lose(cluster, A, B)
+        await cluster[C].journal.set_aside(key, SetAside(Cause.HISTORY, "two values"))
+        await registry(cluster[C].runtime).reload(key, "set aside")
+        report = (await recover_all_and_remove(cluster, A, B))[key]
+        assert (report.new_id, report.unusable_copies) == (None, (C,))
+
+
+@simulated
+async def test_an_interrupted_recovery_is_finished_from_its_copy_after_its_source_is_lost_too():
+    async with stored_on_abc(node_ids(7)) as (cluster, client, key):
+        await lose(cluster, A, B)
+        first = await client.service.recovery.recover("op", parse(key), accept_loss=True)
+        assert first.state == "copying"
+        await cluster.settle(15)
+        await lose(cluster, C, through=D)
+        assert (await recover_all_and_remove(cluster, A, B, C))[key].new_id == first.new_id
+        assert await Client(cluster, D).main(key) == 1
+
+
+@simulated
+async def test_more_packs_than_one_request_holds_are_recovered():
+    async with stored_on_abc() as (cluster, client, key):
+        for new in (2, 3):
+            committed(await cluster.push(C, new, new - 1, content=b"%d" % new, name=parse(key)))
+        packs = set((await cluster.read(C, parse(key))).packs)
+        await lose(cluster, A, B)
+        with patch.object(successor, "PACKS_PER_REQUEST_MAX", 1):
+            await recover(cluster, key)
+        assert len(packs) == 3
+        assert set((await cluster.read(C, await client.resolve(key))).packs) == packs
+
+
+@pytest.mark.parametrize("length", [3, 40, 50, 51, 64])
+def test_an_id_shows_that_recoveries_have_led_to_it(length):
+    later = first = f"acme/{'x' * length}"
+    for seed in "abc":
+        later = successor_id(later, seed)
+        assert may_succeed(later, first)
+    assert not may_succeed(successor_id("acme/xxx-3f9a2c1b", "a"), "acme/xxx")

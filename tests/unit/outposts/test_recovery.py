@@ -1,0 +1,93 @@
+"""An outpost, or its home, loses its majority for good. Whatever a surviving node has of it keeps a ref."""
+
+import json
+from unittest.mock import patch
+
+import pytest
+
+from node.ports.errors import PackRefused
+from node.ports.nodes import PlacementUpdate
+from node.protocol.set_aside import Cause, SetAside
+from node.service.outposts.carrier import Carrier
+from tests.kit.insides import context, registry
+from tests.kit.operator_terminal import OperatorTerminal
+from tests.kit.outposts import MAIN, WEB, world
+from tests.kit.runtime import A
+from tests.unit.api.test_regions import switch_off
+
+pytestmark = pytest.mark.slow
+
+
+async def refs_of(shell, name):
+    return {each["name"]: each["oid"] for each in (await shell.rest("GET", f"/repos/{name}/refs")).body["refs"]}
+
+
+async def remove(w, shell, node, through):
+    await w.cluster.rebalanced(through, 60)
+    await shell.run(f"node remove {node}")
+
+
+@pytest.mark.parametrize("home", ["trash", *(pytest.param(each, marks=pytest.mark.long) for each in ("live", "refusing"))])
+async def test_the_unsent_pushes_of_a_lost_outpost_are_kept(tmp_path, capsys, home):
+    async with world(tmp_path, ("us", "eu", "eu")) as w:
+        shell = OperatorTerminal(w.site, A, w.tokens["ada"], capsys)
+        await w.site.service.nodes.set_placement("operator", PlacementUpdate(replicas=2))
+        await w.add_outpost()
+        outpost, dead = w.outpost().id, w.leader()
+        (survivor,) = set(w.nodes("eu")) - {dead}
+        bob = await w.clone("bob", dead)
+        with w.paused():
+            unsent = await bob.commit("eu")
+            await bob.push()
+            await w.until(lambda: registry(w.cluster[survivor].runtime).peek(outpost).applied_register.refs[MAIN].oid == unsent)
+            await switch_off(w.site, [dead])
+        if home == "trash":
+            await shell.run(f"repo delete {WEB} --yes")
+        await shell.run(f"node drain {dead}")
+        assert f"{WEB} (outpost, --id {outpost})" in (await shell.run(f"node remove {dead}", code=1)).err
+        assert "kept: 1 ref that home lacks" in (await shell.run(f"repo recover --id {outpost}")).out
+
+        if home == "refusing":
+            with patch.object(Carrier, "push", side_effect=PackRefused("too large")):
+                name = json.loads((await shell.run(f"repo recover --id {outpost} --accept-loss --json")).out)["kept_in"]
+            assert (await refs_of(shell, name), await refs_of(shell, WEB)) == ({MAIN: unsent}, {MAIN: w.first})
+        else:
+            await shell.run("repo recover --all --accept-loss")
+            if home == "trash":
+                await shell.run(f"repo undelete {WEB}")
+            assert await refs_of(shell, WEB) == {MAIN: w.first, f"refs/conflicts/eu/heads/main/{unsent[:10]}": unsent}
+            assert unsent[:10] in (await shell.run(f"repo conflicts {WEB}")).out
+        assert w.lists.get(WEB).outposts == ()
+        await remove(w, shell, dead, A)
+
+
+@pytest.mark.parametrize("copy_is_left", [pytest.param(True, marks=pytest.mark.long), False])
+async def test_a_home_is_recovered_with_its_outpost(tmp_path, capsys, copy_is_left):
+    async with world(tmp_path, ("us", "us", "us", "eu")) as w:
+        await w.add_outpost()
+        far, outpost = w.leader(), w.outpost().id
+        (dead,) = context(w.cluster[far].runtime).catalog.wanted(WEB)
+        shell, bob = OperatorTerminal(w.site, far, w.tokens["ada"], capsys), await w.clone("bob", far)
+        sent = await bob.commit("sent")
+        await bob.push()
+        await w.equal()
+        await switch_off(w.site, [dead])
+        unsent = await bob.commit("unsent")
+        await bob.push("main:topic")
+        if not copy_is_left:
+            await w.cluster[far].journal.set_aside(WEB, SetAside(Cause.HISTORY, "two values"))
+            await registry(w.cluster[far].runtime).reload(WEB, "set aside")
+        await shell.run(f"node drain {dead}")
+        await shell.run(f"repo recover {WEB} --accept-loss")
+
+        def refs(key):
+            replica = registry(w.cluster[far].runtime).peek(key)
+            return (
+                {ref: each.oid for ref, each in replica.applied_register.refs.items() if "/home/" not in ref} if replica else {}
+            )
+
+        new_id = context(w.cluster[far].runtime).catalog.id_of(WEB)
+        wanted = {MAIN if copy_is_left else f"refs/conflicts/eu/heads/main/{sent[:10]}": sent, "refs/heads/topic": unsent}
+        await w.until(lambda: refs(new_id).items() >= wanted.items() and refs(new_id) == refs(outpost))
+        assert (new_id != WEB, refs(new_id)) == (True, wanted)
+        await remove(w, shell, dead, far)
