@@ -1,6 +1,7 @@
 """``/scrub`` and ``/repair``: check and repair this node's data; for ``gitquorum verify`` and ``gitquorum repair``.
 
-Not part of the public API, so not in its document. Only a cluster admin may use them.
+Not part of the public API, so not in its document. Only a cluster admin may use them. The path has a present name, or else
+an ID. With ``?id`` it always has an ID.
 """
 
 import json
@@ -19,7 +20,7 @@ class RepairRoutes:
 
     def __init__(self, integrity: IntegrityCheck) -> None:
         self._integrity = integrity
-        self.router = APIRouter(dependencies=[Depends(only())], include_in_schema=False)
+        self.router = APIRouter(dependencies=[Depends(only("id"))], include_in_schema=False)
         add = self.router.add_api_route
         one = "{owner}/{repo}"
         add("/scrub", self.state, methods=["GET"])

@@ -22,6 +22,7 @@ from urllib.parse import quote
 from rich.console import Group
 
 from node.access.records import REGISTER
+from node.access.references import reference
 from node.command.client import NodeSilent, at_once, get
 from node.command.copies import copies
 from node.command.journals import copied
@@ -92,6 +93,7 @@ def dataloss(home: Home, output: Output) -> dict[str, Any]:
         | {
             "repo_id": listed[name].name.lower() if name in listed else name,
             "id": name,
+            "reference": reference(name, listed[name].name.lower(), listed[name].state) if name in listed else name,
             "certain": _certain(name, sources, known),
         }
         for name in names
@@ -298,7 +300,7 @@ def _verdict(result: dict[str, Any], sources: list[Source]) -> str:
     if not result["certain"]:
         blind = ", ".join(source.id for source in sources if source.how == "nothing" or source.forgot or source.unrestored)
         parts.append(f"pushes that only {blind} held cannot be named: there may have been some")
-        unsure = [each["repo_id"] for each in result["repositories"] if not each["certain"]]
+        unsure = [each["reference"] for each in result["repositories"] if not each["certain"]]
         if 0 < len(unsure) < len(result["repositories"]):
             parts.append(f"this concerns {', '.join(unsure[:SHOWN_MAX])}" + " and more: --json" * (len(unsure) > SHOWN_MAX))
     return "; ".join(parts)
@@ -308,18 +310,18 @@ def _human(result: dict[str, Any]) -> Group:
     rows = [(node["id"], node["source"], node["repositories"], node["problem"]) for node in result["nodes"]]
     parts: list[Any] = [table(("node", "source", "repositories", "reason"), rows), ""]
     places = [
-        (repo["repo_id"], repo["version"], *(f"v{r['version']}" if r["version"] else "–" for r in repo["replicas"]))
+        (repo["reference"], repo["version"], *(f"v{r['version']}" if r["version"] else "–" for r in repo["replicas"]))
         for repo in result["repositories"]
     ]
     heads = [node["id"] for node in result["nodes"] if node["source"] != "nothing"]
     parts.append(table(("repository", "kept version", *heads), places))
-    lost = [(repo["repo_id"], each) for repo in result["repositories"] for each in repo["lost"]]
+    lost = [(repo["reference"], each) for repo in result["repositories"] for each in repo["lost"]]
     if lost:
         found = [(repo, e["node_id"], e["ref"], e["oid"] or "deleted", e["kept"] or "–") for repo, e in lost[:SHOWN_MAX]]
         parts += ["", table(("repository", "only on", "ref", "would be lost", "would stay"), found)]
         if len(lost) > SHOWN_MAX:
             parts.append(f"… and {len(lost) - SHOWN_MAX} more: --json")
-    undecided = [(repo["repo_id"], each) for repo in result["repositories"] for each in repo["undecided"]]
+    undecided = [(repo["reference"], each) for repo in result["repositories"] for each in repo["undecided"]]
     if undecided:
         found = [(repo, e["node_id"], e["ref"], e["oid"] or "–", e["kept"] or "–") for repo, e in undecided[:SHOWN_MAX]]
         parts += ["", table(("repository", "accepted on", "ref", "may have been acknowledged", "would stay"), found)]

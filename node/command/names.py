@@ -10,6 +10,7 @@ from node.command.writes import settled, write
 
 TRASH = "/-/trash"
 LOOK = "gitquorum repo trash"
+SHOWN_MAX = 10
 WRITE_S = 60.0
 """The first such write in a cluster lists all its repositories."""
 
@@ -63,7 +64,10 @@ def _find(url: str, name: str, *, by_id: bool) -> dict[str, Any]:
     if not found:
         raise CommandError(f"{name} is not in the trash, or you do not administer its owner; see: {LOOK}", Exit.NOT_FOUND)
     if len(found) > 1:
-        raise CommandError(f"{len(found)} deleted repositories were named {name}: choose with --id; see: {LOOK}", Exit.USAGE)
+        choices = ", ".join(f"--id {each['id']} (deleted on {_minute(each['deleted_at'])} UTC)" for each in found[:SHOWN_MAX])
+        raise CommandError(
+            f"{len(found)} deleted repositories were named {name}: choose with {choices}; see: {LOOK}", Exit.USAGE
+        )
     return found[0]
 
 

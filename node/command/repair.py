@@ -4,28 +4,27 @@ The repair may mean that the node rejoins. ``--yes`` runs it. The scrub does the
 who do not want to wait for it.
 """
 
+from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
 from node.access.records import REGISTER
 from node.command.client import NodeAnswer, get, refuse, request
-from node.command.local.home import Home
+from node.command.local.home import Home, NodePlace
 from node.command.output import CommandError, Exit, Output
+from node.command.stored import stored
 from node.command.verify import parse
 
 TIMEOUT_S = 3600.0
 
 
-def repair(home: Home, name: str, node_name: str, output: Output, *, yes: bool) -> dict[str, Any]:
+def repair(home: Home, name: str, node_name: str, output: Output, *, yes: bool, by_id: bool = False) -> dict[str, Any]:
     """A dry run unless ``yes``."""
     node = home.load().node(node_name)
-    path = f"/repair/{quote(str(parse(name)))}"
-    known = get(node.url, f"/repos/{quote(str(parse(name)))}/replicas", local=True)
-    if known.status == 404:  # a repository that never existed has no damage
-        raise refuse(known, f"{name} on {node.id}")
-    voters = [each["node_id"] for each in known.body.get("replicas", ())] if known.ok else []
-    if voters and node.id not in voters and parse(name).key != REGISTER.key:
-        raise CommandError(f"{node.id} does not store {name}: use --node with one of {', '.join(voters)}", Exit.NOT_FOUND)
+    path = f"/repair/{quote(str(parse(name)))}" + "?id" * by_id
+    holders = _holders_of_id(node.url, name) if by_id else _holders(node, name)
+    if holders and node.id not in holders and parse(name).key != REGISTER.key:
+        raise CommandError(f"{node.id} does not store {name}: use --node with one of {', '.join(holders)}", Exit.NOT_FOUND)
     if not yes:
         answer = get(node.url, path, TIMEOUT_S)
         if not answer.ok:
@@ -48,6 +47,21 @@ def repair(home: Home, name: str, node_name: str, output: Output, *, yes: bool) 
     if report["problem"]:
         raise CommandError(f"{name} on {node.id} is not repaired: {report['problem']}", Exit.FAILED)
     return dict(report)
+
+
+def _holders(node: NodePlace, name: str) -> list[str]:
+    """The voters, or none if they are unknown. Raises ``CommandError`` for a repository that never existed."""
+    known = get(node.url, f"/repos/{quote(str(parse(name)))}/replicas", local=True)
+    if known.status == 404:
+        with suppress(CommandError):  # an ID that is nobody's name
+            return _holders_of_id(node.url, name)
+        raise refuse(known, f"{name} on {node.id}")
+    return [each["node_id"] for each in known.body.get("replicas", ())] if known.ok else []
+
+
+def _holders_of_id(url: str, repository: str) -> list[str]:
+    found = stored(url, repository)
+    return sorted({*found.voters, *(each.node for each in found.copies)})
 
 
 def _untouched(plan: NodeAnswer) -> str:

@@ -6,6 +6,7 @@ something was found (repaired or not), or the replicas differ.
 
 import sys
 import time
+from contextlib import suppress
 from functools import partial
 from typing import Any
 from urllib.parse import quote
@@ -16,6 +17,7 @@ from node.command.client import NodeSilent, at_once, first_alive, get, refuse, r
 from node.command.local.home import Home, NodePlace
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repos import list_repos
+from node.command.stored import stored
 from node.protocol.names import BadRepositoryName, RepositoryName
 
 POLL_S = 0.2
@@ -25,15 +27,20 @@ CATCH_UP_S = 10.0
 """How long lagging replicas get, for all repositories together."""
 
 
-def verify(home: Home, name: str | None, output: Output) -> dict[str, Any]:
+def verify(home: Home, name: str | None, output: Output, *, by_id: bool = False) -> dict[str, Any]:
     """Raises ``CommandError`` (FAILED) after the result if anything was found."""
-    path = "/scrub" if name is None else f"/scrub/{quote(str(parse(name)))}"
+    if by_id and name is None:
+        raise CommandError("--id needs the ID of a repository", Exit.USAGE)
+    path = "/scrub" if name is None else f"/scrub/{quote(str(parse(name)))}" + "?id" * by_id
+    if by_id and name is not None:  # the scrub of an unknown ID would find nothing wrong
+        stored(first_alive((node.url for node in home.load().nodes), local=home.exists), name)
     nodes = at_once(lambda node: _scrub(node, path, output), home.load().nodes)
     alive = [node for node in nodes if not node["problem"]]
     if not alive:
         first_alive((node["url"] for node in nodes), local=home.exists)  # raises if none is reachable
         raise CommandError("; ".join(f"{node['id']}: {node['problem']}" for node in nodes), Exit.UNAVAILABLE)
-    replicas = _compare(alive[0]["url"], name, {node["id"] for node in alive})
+    replicas = _compare(alive[0]["url"], name, {node["id"] for node in alive}, by_id=by_id)
+    _add_references(alive[0]["url"], [report for node in nodes for report in node["reports"]])
     found = sum(len(node["reports"]) for node in nodes)
     silent = [node["id"] for node in nodes if node["problem"]]
     clean = not found and not silent and not any(node["skipped"] for node in nodes) and all(r["agree"] for r in replicas)
@@ -75,13 +82,14 @@ def _scrub(node: NodePlace, path: str, output: Output) -> dict[str, Any]:
     return {**result, "reports": reports, "repositories": state["repositories"], "skipped": state["skipped"]}
 
 
-def _compare(url: str, name: str | None, answering: set[str]) -> list[dict[str, Any]]:
+def _compare(url: str, name: str | None, answering: set[str], *, by_id: bool = False) -> list[dict[str, Any]]:
     """Every repository's position on each of its voters.
 
     While pushes run, the replicas may never be at the same version. So each must only reach the newest one of the first answer.
     """
+    replicas_of = _stored_replicas if by_id else _replicas
     names = [str(parse(name))] if name is not None else [repo["repo_id"] for repo in list_repos(url, sys.maxsize)[0]]
-    found = dict(zip(names, at_once(partial(_replicas, url), names), strict=True))
+    found = dict(zip(names, at_once(partial(replicas_of, url), names), strict=True))
     targets = {repo: max(each["version"] or 0 for each in replicas) for repo, replicas in found.items()}
 
     def worth_asking_again(repo: str) -> bool:
@@ -95,15 +103,36 @@ def _compare(url: str, name: str | None, answering: set[str]) -> list[dict[str, 
     deadline = time.monotonic() + CATCH_UP_S
     while time.monotonic() < deadline and (behind := list(filter(worth_asking_again, names))):
         time.sleep(POLL_S)
-        found.update(zip(behind, at_once(partial(_replicas, url), behind), strict=True))
+        found.update(zip(behind, at_once(partial(replicas_of, url), behind), strict=True))
     return [{"repo_id": repo, "agree": _consistent(found[repo]) and reached(repo), "replicas": found[repo]} for repo in names]
 
 
 def _replicas(url: str, repo: str) -> list[dict[str, Any]]:
     answer = get(url, f"/repos/{quote(repo)}/replicas", local=True)
+    if answer.status == 404:
+        with suppress(CommandError):  # an ID that is nobody's name
+            return _stored_replicas(url, repo)
     if not answer.ok:
         raise refuse(answer, repo)
     return list(answer.body["replicas"])
+
+
+def _stored_replicas(url: str, repository: str) -> list[dict[str, Any]]:
+    """Like ``_replicas``, by ID and in any state."""
+    found = stored(url, repository)
+    held = {each.node: {"version": each.version, "digest": each.digest, "applied": each.applied} for each in found.copies}
+    empty, silent = {"version": 0, "digest": "", "applied": 0}, dict.fromkeys(("version", "digest", "applied"))
+    return [{"node_id": node} | held.get(node, empty if node in found.answering else silent) for node in found.voters]
+
+
+def _add_references(url: str, reports: list[dict[str, Any]]) -> None:
+    """Reports name repositories by ID. This adds the text for people, where a node can tell it."""
+    references = {report["repository"]: report["repository"] for report in reports}
+    for repository in filter(None, references):
+        with suppress(CommandError, NodeSilent):
+            references[repository] = stored(url, repository).reference
+    for report in reports:
+        report["reference"] = references[report["repository"]]
 
 
 def _consistent(replicas: list[dict[str, Any]]) -> bool:
@@ -139,7 +168,7 @@ def _human(result: dict[str, Any]) -> Group:
     ]
     parts: list[Any] = [table(("node", "checked", "damaged", "repaired", "problem"), rows)]
     found = [
-        (node["id"], report["repository"] or "the journal's file", "; ".join(report["found"]), report["problem"] or "repaired")
+        (node["id"], report["reference"] or "the journal's file", "; ".join(report["found"]), report["problem"] or "repaired")
         for node in result["nodes"]
         for report in node["reports"]
     ]

@@ -17,6 +17,7 @@ from typing import NamedTuple
 import structlog
 
 from node.access.records import REGISTER
+from node.access.references import reference_in
 from node.common.bounded_dict import BoundedDict
 from node.common.logs import Throttle
 from node.maintenance.handovers import Handovers
@@ -262,7 +263,7 @@ class Rebalancer:
         if failure := self._failures.get(job.repository):
             due_at = max(due_at, failure.retry_at)
             if failure.pause_s > RETRY_S:  # a first failure is usually a lost race
-                tally.problem = f"{job.repository}: {failure.reason}"
+                tally.problem = f"{reference_in(self._context.catalog.lists, job.repository)}: {failure.reason}"
         if due_at <= self._context.clock.now():
             tally.jobs.append(job)
         else:

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 import structlog
 
+from node.access.references import reference_in
 from node.common.tasks import Tasks
 from node.membership.pack_check import report_missing_packs
 from node.membership.record_survey import survey
@@ -51,7 +52,10 @@ class Restorer:
         """For /health; empty if nothing is left."""
         if not self.left:
             return ""
-        stuck = f" ({self._obstacle[1]})" if self._obstacle and self._obstacle[0] in self.left else ""
+        stuck = ""
+        if self._obstacle and self._obstacle[0] in self.left:
+            repository, reason = self._obstacle
+            stuck = f" ({reason}), such as {reference_in(self._context.catalog.lists, repository)}"
         return f"{len(self.left)} {'repository' if len(self.left) == 1 else 'repositories'} to be restored{stuck}"
 
     def enter(self) -> None:

@@ -75,8 +75,8 @@ class Overview(Protocol):
         """Free bytes, as each node last said."""
         ...
 
-    def alarms(self) -> Sequence[tuple[RepoId, str]]:
-        """The newest first."""
+    def alarms(self) -> Sequence[tuple[str, str]]:
+        """The repository as messages name it, and the reason. The newest first."""
         ...
 
     def largest(self) -> Mapping[str, int] | None:

@@ -1,5 +1,7 @@
 """The latest alarm of each repository, for /health."""
 
+from node.access.lists import Lists
+from node.access.references import reference_in
 from node.common.bounded_dict import BoundedDict
 from node.protocol.ids import RepoId
 
@@ -31,10 +33,9 @@ class Alarms:
     def clear(self) -> None:
         self._reasons.clear()
 
-    @property
-    def last(self) -> str:
+    def last(self, lists: Lists) -> str:
         """The latest alarm in words, or empty."""
         if not self._reasons:
             return ""
         repository, reason = next(reversed(self._reasons.items()))
-        return f"alarm on {repository}: {reason}"
+        return f"alarm on {reference_in(lists, repository)}: {reason}"

@@ -10,6 +10,7 @@ from functools import cache
 from statistics import median
 
 from node.access.records import REGISTER
+from node.access.references import reference_in
 from node.common.bounded_dict import BoundedDict
 from node.maintenance.usage import Usage
 from node.ports.journal import Committed, TransactionRecord
@@ -56,8 +57,9 @@ class NodeOverview:
     def disks(self) -> Mapping[NodeId, int | None]:
         return {**self.free_bytes, self._context.config.me: self._disk.free_bytes}
 
-    def alarms(self) -> Sequence[tuple[RepoId, str]]:
-        return self._context.alarms.newest_first()
+    def alarms(self) -> Sequence[tuple[str, str]]:
+        lists = self._context.catalog.lists
+        return [(reference_in(lists, repository), reason) for repository, reason in self._context.alarms.newest_first()]
 
     def largest(self) -> Mapping[str, int] | None:
         sizes = self._usage.sizes()

@@ -165,7 +165,16 @@ class NodeStatus:
         if broker and context.peers.on_fallback:
             broker += "; messages go over HTTP"
         if self._partial and (count := context.transfers.progress.without_quorum):
-            return context.alarms.last or f"no quorum is reachable for {count} of this node's repositories"
+            return (
+                context.alarms.last(context.catalog.lists) or f"no quorum is reachable for {count} of this node's repositories"
+            )
         certificate = self._certificate.problem if self._certificate else ""
         bucket = f"lfs_store is not used: {self._bucket.problem}" if self._bucket and self._bucket.problem else ""
-        return context.alarms.last or self._access.problem or self.ssh.problem or certificate or bucket or broker
+        return (
+            context.alarms.last(context.catalog.lists)
+            or self._access.problem
+            or self.ssh.problem
+            or certificate
+            or bucket
+            or broker
+        )

@@ -17,6 +17,7 @@ from typing import Any
 
 from node.access.lists import Lists, key_of
 from node.access.records import REGISTER, tag_of
+from node.access.references import reference_in
 from node.command.backup.folder import Backup, Damaged, Folder, Saved, writing
 from node.command.backup.names import lists_in
 from node.command.backup.progress import Progress, megabytes
@@ -60,9 +61,8 @@ def backup(url: str, path: Path, keep: int | None, output: Output) -> dict[str, 
     if made.missed:
         raise CommandError(f"backup {number} has missed {len(made.missed)} repositories: run it again, with another --node")
     if run.incomplete:
-        raise CommandError(
-            f"backup {number} lacks large files of {', '.join(sorted(run.incomplete))}: see docs/lfs.md, Lost files"
-        )
+        incomplete = ", ".join(map(run.reference, sorted(run.incomplete)))
+        raise CommandError(f"backup {number} lacks large files of {incomplete}: see docs/lfs.md, Lost files")
     return result
 
 
@@ -118,6 +118,9 @@ class Run:
         outposts = {key: (lists.home_id(key), outpost.region) for key in saved if (outpost := lists.outpost(key))}
         return Backup(at, self._source.signers, saved, self._missed, unsure, named, outposts)
 
+    def reference(self, repository: RepoId) -> str:
+        return reference_in(self._lists, repository)
+
     def _is_wanted(self, key: RepoId) -> bool:
         return self._lists.is_live(self._lists.home_id(key) if self._lists.outpost(key) else key)
 
@@ -172,7 +175,7 @@ class Run:
                     self._saved[name] = Saved(register.position, self._folder.put([content], "snapshot"))
                 return
             if lacking == failed:
-                raise CommandError(f"{name}: {lacking} is damaged on this node; repair it with: gitquorum verify {name}")
+                raise CommandError(f"{name}: {lacking} is damaged on this node; repair it with: gitquorum verify --id {name}")
             failed = lacking
         raise CommandError(f"{name}: its packs are replaced faster than they can be copied")
 

@@ -27,7 +27,11 @@ def answers(monkeypatch: pytest.MonkeyPatch, known: NodeAnswer, found: tuple[str
         asked.append(f"{method} {path}")
         return NodeAnswer(200, {"found": list(found), "actions": ["pack fetched"], "problem": ""})
 
+    def stored(url: str, repository: str) -> None:
+        raise CommandError(f"no repository has the ID {repository}", Exit.NOT_FOUND)
+
     monkeypatch.setattr(command, "get", get)
+    monkeypatch.setattr(command, "stored", stored)
     monkeypatch.setattr(command, "request", post)
     return asked
 

@@ -6,6 +6,7 @@ import os
 
 import pytest
 
+from node.access.lists import Lists
 from node.ports.errors import PermissionDenied, ReadUnavailable
 from node.storage.errors import refusal
 from node.storage.journal.journal import SqliteJournal
@@ -45,11 +46,11 @@ async def test_a_folder_that_cannot_be_synced_does_not_fail_the_disk(node, denie
     alarms = context(node.runtime).alarms
     denied.add(f"{node.store.path(str(NAME))}/objects/pack")
     assert await node.push(MAIN, packed(tmp_path / "packs", "one", size=2000)[0])
-    await until(lambda: "alice/project.git/objects/pack belongs to" in alarms.last, every_s=0.02)
-    assert "chown -R" in alarms.last
+    await until(lambda: "alice/project.git/objects/pack belongs to" in alarms.last(Lists()), every_s=0.02)
+    assert "chown -R" in alarms.last(Lists())
     assert not node.journal.failed
     denied.clear()
-    await until(lambda: not alarms.last, every_s=0.02)
+    await until(lambda: not alarms.last(Lists()), every_s=0.02)
     async with asyncio.timeout(30):
         while await node.journal.unsynced():  # noqa: ASYNC110  (the journal records the sync after the alarm has ended)
             await asyncio.sleep(0.02)

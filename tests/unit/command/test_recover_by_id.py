@@ -1,0 +1,80 @@
+"""The commands name a repository as ``--id ID``, and accept that back in any state."""
+
+import asyncio
+import json
+import re
+
+import pytest
+from structlog.testing import capture_logs
+
+from tests.cluster.harness import git
+from tests.kit.forwarding import forwarding_site
+from tests.kit.moves import node_ids
+from tests.kit.operator_terminal import OperatorTerminal
+from tests.kit.site import site
+from tests.kit.terminal import terminal
+from tests.unit.api.test_regions import switch_off
+
+pytestmark = pytest.mark.slow
+
+WEB = "acme/web"
+
+
+async def tip_of(where, folder):
+    return (await asyncio.to_thread(git, "ls-remote", str(where), "main", cwd=folder)).out.split()[0]
+
+
+async def test_a_trashed_repository_is_checked_saved_and_recovered_by_id(tmp_path, capsys):
+    with capture_logs():
+        async with forwarding_site(tmp_path, node_ids(5)) as here:
+            tip = await here.create(WEB, {"README.md": "old\n"})
+            outsider, (*dead, survivor) = await here.places(WEB)
+            shell = OperatorTerminal(here, outsider, (await here.account("ada", admin=True)).token, capsys)
+            await shell.run(f"backup {tmp_path / 'saved'}")
+            await shell.run(f"repo delete {WEB} --yes")
+            await shell.run(f"repo create {WEB}")
+            checked = json.loads((await shell.run(f"verify --id {WEB} --json")).out)["repositories"][0]
+            assert [each["version"] for each in checked["replicas"]] == [3, 3, 3], "its namesake is at version 1"
+            assert "not damaged" in (await shell.run(f"repair --id {WEB} --node {survivor}")).out
+            for command in ("verify", "repo where", "repo recover", "repo mirror", f"repair --node {survivor}"):
+                await shell.run(f"{command} --id acme/none", code=3)
+            guest = (await here.account("eve")).token
+            for command in ("verify", "repo where", "repo recover", "repo mirror"):
+                refusal = (await shell.run(f"{command} --id {WEB}", token=guest, code=1)).err
+                assert "trash" not in refusal
+
+            await switch_off(here, dead)
+            for node in dead:
+                await shell.run(f"node drain {node}")
+            shown = (await shell.run(f"repo where --id {WEB}")).out
+            assert f"{WEB} (in the trash, --id {WEB})" in shown
+            await shell.run(f"repo mirror --id {WEB} {tmp_path / 'copy.git'} --local --node {survivor}")
+            assert await tip_of(tmp_path / "copy.git", tmp_path) == tip
+
+            done = (await shell.run(re.search("gitquorum (repo recover .*)", shown)[1])).out
+            await shell.run(re.search("gitquorum (repo undelete .*)", done)[1] + " --as acme/back")
+            assert await tip_of(shell.remote("acme/back"), tmp_path) == tip
+            assert "nothing was changed" in (await shell.run("repo recover --all")).out
+            await shell.run("repo recover --all --accept-loss")
+            await here.cluster.rebalanced(outsider, 60)
+            for node in dead:
+                await shell.run(f"node remove {node}")
+            assert f"{WEB}: it is now acme/back" in (await shell.run(f"restore {tmp_path / 'saved'}")).out
+
+
+@pytest.mark.long
+async def test_without_a_majority_for_the_access_records_the_survivors_are_saved_for_a_new_cluster(tmp_path, capsys):
+    with capture_logs():
+        async with forwarding_site(tmp_path) as here:
+            tips = {name: await here.create(name, {"name": name}) for name in (WEB, "acme/gone")}
+            outsiders = [(await here.places(name))[0] for name in tips]
+            survivor, *dead = sorted(here.cluster.nodes, key=outsiders.__contains__)
+            shell = OperatorTerminal(here, survivor, (await here.account("ada", admin=True)).token, capsys)
+            await shell.run("repo delete acme/gone --yes")
+            await switch_off(here, dead)
+            assert "rejoin --accept-loss" in (await shell.run("repo recover --all", code=1)).err
+            told = (await shell.run(f"repo recover --all --accept-loss --into {tmp_path / 'saved'}")).out
+            assert "not in the backup: acme/gone (in the trash" in told
+    async with site(tmp_path / "new") as new, terminal(new, capsys) as rescue:
+        await rescue.run(f"restore {tmp_path / 'saved'}")
+        assert await tip_of(rescue.remote(WEB), tmp_path) == tips[WEB]
