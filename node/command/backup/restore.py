@@ -3,19 +3,24 @@ Each one's branch protection follows, and accounts come last. The result lists e
 
 Each repository begins a new history. The ``Idempotency-Key`` of its creation names the snapshot, so a later try knows it as
 its own. That try adds the refs that no change has named since. It never moves a ref, and never brings a deleted one back.
+
+A saved repository whose name belongs to another one (``identity.py``) is not restored, and the command fails.
 """
 
 import secrets
-from collections.abc import Sequence
+import shlex
+from collections.abc import Iterable, Sequence
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from node.access.naming import SEGMENT_MAX
 from node.access.records import REGISTER, SYSTEM, RecordRefused
 from node.command import selfcheck
 from node.command.access.records import repository_key
 from node.command.backup.folder import Backup, Damaged, Folder, file_of, reading
+from node.command.backup.identity import Identity
 from node.command.backup.objects import objects_of
 from node.command.backup.outposts import RECOVERED_PREFIX, merged
 from node.command.backup.progress import Progress
@@ -27,37 +32,59 @@ from node.command.importing.ref_batches import portions, written
 from node.command.importing.report import listed
 from node.command.lfs import upload_all
 from node.command.output import CommandError, Exit, Output
-from node.command.repos import counted
+from node.command.repos import counted, repository_name
 from node.command.writes import settled
-from node.protocol.change import ChangeKind
+from node.protocol.change import Change, ChangeKind
 from node.protocol.ids import RepoId
 from node.protocol.names import RESTORE_KEY_PREFIX
 from node.protocol.register import Register
 
+SUGGESTED_SUFFIX = "-restored"
+
 
 def restore(
-    url: str, path: Path, output: Output, *, number: int | None = None, only: Sequence[str] = (), trust_names: bool = False
+    url: str,
+    path: Path,
+    output: Output,
+    *,
+    number: int | None = None,
+    only: Sequence[str] = (),
+    trust_names: bool = False,
+    as_: str | None = None,
 ) -> dict[str, Any]:
-    """Raises ``CommandError``; after the result, if a repository has failed."""
+    """``as_`` is a new name for the one repository in ``only``.
+
+    Raises ``CommandError``; after the result, if a repository has failed.
+    """
+    if as_ is not None and len(only) != 1:
+        raise CommandError("--as needs exactly one repository: add --only OWNER/REPO", Exit.USAGE)
+    if as_ is not None and repository_name(as_).key == REGISTER.key:
+        raise CommandError(f"{REGISTER} is reserved: choose another name for --as", Exit.USAGE)
+    moved = None if as_ is None else (repository_key(only[0]), repository_name(as_).key)
     with reading(path) as folder, closing(Source(url)) as source:
         number = number or folder.numbers()[-1]
         if number not in folder.numbers():
             raise CommandError(f"{path} has no backup {number}; see: gitquorum backup verify {path}", Exit.NOT_FOUND)
         try:
             backup = folder.backup(number)
-            rights = Rights(source, folder, backup, trust_names=trust_names)
+            rights = Rights(source, folder, backup, trust_names=trust_names, moved=moved)
         except (Damaged, RecordRefused) as error:
             raise CommandError(f"nothing was restored: {error}; choose another backup with --number") from error
-        run = Run(source, folder, backup, output)
+        identity = Identity(source, folder, backup, same_cluster=rights.same_cluster)
+        run = Run(source, folder, backup, identity, f"gitquorum restore {shlex.quote(str(path))} --number {number}", output)
         names = sorted(set(map(repository_key, only))) or [name for name in sorted(run.ids) if not _is_system(name)]
         if absent := [name for name in names if name not in run.ids or name == REGISTER.key]:
             raise CommandError(f"backup {number} has no {absent[0]} to restore: check the name and --number", Exit.NOT_FOUND)
+        if as_ is not None:
+            names = [run.rename(names[0], as_)]
         output.progress(f"restoring backup {number} of {backup.at}")
         for name in map(backup.key_of, backup.missed):
             output.warning(f"this backup has missed {name}: it has an older state of it, or none")
-        renamed = {} if only else rights.renamed(backup)
+        renamed = {} if only else identity.renamed()
         run.existing += renamed
-        run.left_out += (f"{old}: it is now {new}; for a second copy, use --only {old}" for old, new in renamed.items())
+        run.left_out += (
+            f"{old}: it is now {new}; for a second copy, use --only {old} --as NAME" for old, new in renamed.items()
+        )
         run.all([name for name in names if name not in renamed], rights)
         said = "accounts and grants are not restored with --only" if only else rights.restore(run.own, run.others())
         left_out = [*run.left_out, *rights.left_out(run.own, accounts=not only)]
@@ -77,7 +104,8 @@ def restore(
     summary = f"restored {counted(len(run.restored), 'repository', 'repositories')}; {len(run.existing)} already existed"
     output.result(result, "\n".join([summary, said, *listed(left_out)]))
     if run.failed:
-        raise CommandError(f"{len(run.failed)} repositories are not restored, for the reasons above; it is safe to try again")
+        failed = counted(len(run.failed), "repository is", "repositories are")
+        raise CommandError(f"{failed} not restored, for the reasons above; it is safe to try again")
     if run.lacking:
         raise CommandError(f"the backup lacks {counted(run.lacking, 'large file')}: see docs/lfs.md, Lost files")
     return result
@@ -87,10 +115,21 @@ def _is_system(name: str) -> bool:
     return name.startswith(f"{SYSTEM}/")
 
 
+def _named(changes: Iterable[Change]) -> set[str]:
+    """The refs and large files that these changes have written."""
+    named: set[str] = set()
+    for each in (each for change in changes for each in change.requests):
+        named.update((update.ref for update in each.updates), (file.sha256 for file in (each.lfs.adds if each.lfs else ())))
+    return named
+
+
 class Run:
     """One restore under way."""
 
-    def __init__(self, source: Source, folder: Folder, backup: Backup, output: Output) -> None:
+    def __init__(
+        self, source: Source, folder: Folder, backup: Backup, identity: Identity, command: str, output: Output
+    ) -> None:
+        """``command`` restores from the same backup, for advice."""
         self.ids = {backup.key_of(each): each for each in backup.repositories if each not in backup.outposts}
         """By name: the id in the backup. On this cluster the repository may get another one."""
         self.restored: list[str] = []
@@ -104,7 +143,16 @@ class Run:
         self._source = source
         self._folder = folder
         self._backup = backup
+        self._identity = identity
+        self._command = command
         self._output = output
+        self._new_name = ""
+        """Given by ``--as``."""
+
+    def rename(self, name: RepoId, new: str) -> RepoId:
+        """Restricts the run to one repository, which gets a new name. Returns that name in lower case."""
+        self.ids, self._new_name = {RepoId(new.lower()): self.ids[name]}, new
+        return RepoId(new.lower())
 
     @property
     def own(self) -> set[str]:
@@ -133,11 +181,15 @@ class Run:
         saved = self._backup.repositories[self.ids[name]]
         mark = f"{RESTORE_KEY_PREFIX}{saved.position.digest}-"
         found = self._source.named(name)
-        named = set() if found is None else self._named(name, found, mark)
-        if named is None:
-            if found and found.position != saved.position:
-                self.left_out.append(f"{name}: it exists, and keeps its current refs and settings")
-            return False
+        named: set[str] = set()
+        if found is not None:
+            changes = self._source.changes(found.repository, found.deleted_at_version, found.position.version)
+            creation = next(change for change in changes if change.kind is ChangeKind.CREATE)  # a handover may precede it
+            if not (key := creation.requests[0].key or "").startswith(mark):
+                self._keep(name, found, key)
+                return False
+            self._begun.add(name)
+            named = _named(changes)
         outposts = {
             region: self._value(each) for each, (home, region) in self._backup.outposts.items() if home == self.ids[name]
         }
@@ -148,7 +200,7 @@ class Run:
             self.left_out.append(
                 f"{name}: conflicts and pushes that were not home; merge {counted(count, 'ref')} in {RECOVERED_PREFIX}"
             )
-        wanted = replace(wanted, name=self._backup.names.get(self.ids[name], wanted.name))
+        wanted = replace(wanted, name=self._new_name or self._backup.names.get(self.ids[name], wanted.name))
         refs = {str(ref): str(value.oid) for ref, value in wanted.refs.items() if ref not in named}
         files = {sha256: file_of(sha256, "lfs") for sha256 in wanted.files if sha256 not in named}
         self.left_out += (f"{name}: lock on {lock.path} ({lock.holder})" for lock in wanted.locks.values())
@@ -170,6 +222,21 @@ class Run:
         rights.protections.finish(name)
         return True
 
+    def _keep(self, name: RepoId, found: Register, creation_key: str) -> None:
+        """Leaves an existing repository as it is. Raises ``CommandError`` unless it is the saved one."""
+        saved_id = self.ids[name]
+        if self._new_name:
+            raise CommandError("this name is in use: choose another one for --as")
+        if not (self._identity.continues(saved_id, found) or self._identity.was_restored(saved_id, creation_key)):
+            owner, _, short = name.partition("/")
+            other = f"{owner}/{short[: SEGMENT_MAX - len(SUGGESTED_SUFFIX)]}{SUGGESTED_SUFFIX}"
+            advice = f"restore it under another name: {self._command} --only {name} --as {other}"
+            if self._identity.state(saved_id) == "trash":
+                advice += f"; or bring it back from the trash: gitquorum repo undelete --id {saved_id} --as {other}"
+            raise CommandError(f"another repository has its name now; {advice}")
+        if found.position != self._backup.repositories[saved_id].position:
+            self.left_out.append(f"{name}: it exists, and keeps its current refs and settings")
+
     def _value(self, repository: RepoId) -> Register:
         return saved_value(self._folder, repository, self._backup.repositories[repository], self._backup.signers)
 
@@ -182,18 +249,6 @@ class Run:
             self.lacking += 1
             return False
         return True
-
-    def _named(self, name: RepoId, present: Register, mark: str) -> set[str] | None:
-        """The refs and large files written since its creation. ``None``: no restore of this snapshot has created it."""
-        changes = self._source.changes(present.repository, present.deleted_at_version, present.position.version)
-        creation = next(change for change in changes if change.kind is ChangeKind.CREATE)  # a handover may precede it
-        if not (creation.requests[0].key or "").startswith(mark):
-            return None
-        self._begun.add(name)
-        named: set[str] = set()
-        for each in (each for change in changes for each in change.requests):
-            named.update((update.ref for update in each.updates), (file.sha256 for file in (each.lfs.adds if each.lfs else ())))
-        return named
 
     def _create(self, wanted: Register, mark: str) -> None:
         body, key = {"repo_id": wanted.name, "head": wanted.head}, mark + secrets.token_hex(8)

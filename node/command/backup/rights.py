@@ -32,12 +32,20 @@ from node.protocol.ids import RepoId
 class Rights:
     """The saved records, and those of the cluster when the restore begins. Raises ``Damaged`` and ``CommandError``."""
 
-    def __init__(self, source: Source, folder: Folder, backup: Backup, *, trust_names: bool = False) -> None:
+    def __init__(
+        self, source: Source, folder: Folder, backup: Backup, *, trust_names: bool = False, moved: tuple[str, str] | None = None
+    ) -> None:
+        """``moved``: the saved name of the one repository to restore, and the name that it gets."""
         self._trust_names = trust_names
         self._source = source
         self._unsure = set(map(backup.key_of, backup.unsure))
         self._listed = bool(backup.names)
         self._saved = _saved(folder, backup)
+        if moved is not None:
+            old, new = moved
+            others = {name: record for name, record in self._saved.items() if name not in moved}
+            self._saved = others | ({new: self._saved[old]} if old in self._saved else {})
+            self._unsure = {RepoId(new)} if old in self._unsure else set()
         closed = get(source.url, "/whoami").body.get("access") == "tokens"
         if self._saved and not closed:
             raise CommandError("this cluster lets everybody read everything, and the saved one did not", Exit.USAGE)
@@ -61,12 +69,10 @@ class Rights:
     def _is_new(self) -> bool:
         return not self._same and len(self._own) <= 1 and all(record.get("admin") for record in self._own.values())
 
-    def renamed(self, backup: Backup) -> dict[RepoId, RepoId]:
-        """On the cluster that was backed up: the present names of the saved repositories that have another one by now."""
-        now = self._source.names() if self._same else {}
-        return {
-            backup.key_of(each): now[each] for each in backup.repositories if now.get(each) not in (None, backup.key_of(each))
-        }
+    @property
+    def same_cluster(self) -> bool:
+        """Whether this is the cluster that was backed up."""
+        return self._same
 
     def stranger(self, repository: str) -> str:
         """The account or group here that would own it, and may not be the one that owned it; or empty."""

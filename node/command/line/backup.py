@@ -66,6 +66,9 @@ def restore(
     only: Annotated[
         list[str] | None, typer.Option(metavar="OWNER/REPO", help="Only this repository, and no accounts. Repeatable.")
     ] = None,
+    as_: Annotated[
+        str | None, typer.Option("--as", metavar="OWNER/NEW", help="With one --only: restore it under this name.")
+    ] = None,
     trust_names: Annotated[
         bool,
         typer.Option("--trust-names", help="On another cluster: its accounts and groups may own what is named under them."),
@@ -76,4 +79,4 @@ def restore(
     """Restore missing repositories from a backup, and on a new cluster also the accounts. Overwrites nothing."""
     from node.command.backup.restore import restore as bring_back
 
-    bring_back(url_of(context, node), folder, Output(as_json), number=number, only=only or (), trust_names=trust_names)
+    bring_back(url_of(context, node), folder, Output(as_json), number=number, only=only or (), trust_names=trust_names, as_=as_)

@@ -1,0 +1,79 @@
+"""Decides whether a repository of the cluster is the one that a backup has saved, or only has its name.
+
+Neither a name nor an ID proves it. A name passes on after a rename or a deletion, and the ID of an erased repository is used
+again for the next one of its name. A recovery, in turn, continues a repository under another ID.
+"""
+
+from contextlib import suppress
+from functools import cached_property
+
+from node.access.recovery import may_succeed
+from node.command.backup.folder import Backup, Damaged, Folder
+from node.command.backup.source import Source
+from node.command.copies import copies
+from node.protocol.ids import RepoId
+from node.protocol.names import RESTORE_KEY_PREFIX
+from node.protocol.register import Register
+
+
+class Identity:
+    """``same_cluster``: the backup was made of this cluster. Methods raise ``CommandError`` and ``NodeSilent``."""
+
+    def __init__(self, source: Source, folder: Folder, backup: Backup, *, same_cluster: bool) -> None:
+        self._source = source
+        self._folder = folder
+        self._backup = backup
+        self._same_cluster = same_cluster
+
+    def continues(self, saved_id: RepoId, present: Register) -> bool:
+        """Whether ``present`` is the saved repository, in any later or earlier state."""
+        saved = self._backup.repositories[saved_id].position
+        if present.repository != saved_id:
+            return self._same_cluster and may_succeed(present.repository, saved_id) and self.state(saved_id) == "abandoned"
+        if present.deleted_at_version >= saved.version:
+            return False
+        if self._same_cluster or present.position == saved:
+            return True
+        changes = self._source.changes(saved_id, saved.version - 1, min(saved.version, present.position.version))
+        return any(change.position == saved for change in changes)
+
+    def was_restored(self, saved_id: RepoId, creation_key: str) -> bool:
+        """Whether the repository with this key was restored from another backup of the saved one."""
+        digest = creation_key.removeprefix(RESTORE_KEY_PREFIX).partition("-")[0]
+        name = self._backup.key_of(saved_id)
+        return creation_key.startswith(RESTORE_KEY_PREFIX) and not {(saved_id, digest), (name, digest)}.isdisjoint(
+            self._digests
+        )
+
+    def renamed(self) -> dict[RepoId, RepoId]:
+        """On the cluster that was backed up: the present names of the saved repositories that have another one by now."""
+        backup, now = self._backup, self._source.names() if self._same_cluster else {}
+        found = {}
+        for saved_id in backup.repositories:
+            recovered = saved_id not in now and self.state(saved_id) == "abandoned"
+            for each in (each for each in now if may_succeed(each, saved_id)) if recovered else (saved_id,):
+                if now.get(each) not in (None, backup.key_of(saved_id)):
+                    snapshot = self._source.snapshot(each)
+                    if snapshot and self.continues(saved_id, snapshot[0]):
+                        found[backup.key_of(saved_id)] = now[each]
+        return found
+
+    def state(self, saved_id: RepoId) -> str:
+        """What has become of this ID. It is empty on another cluster."""
+        return self._states.get(saved_id, "")
+
+    @cached_property
+    def _states(self) -> dict[RepoId, str]:
+        listed = copies(self._source.url, fresh=True) if self._same_cluster else None
+        return {each.id: each.state for each in listed or ()}
+
+    @cached_property
+    def _digests(self) -> set[tuple[RepoId, str]]:
+        """Those of all snapshots in the folder, by ID and by name."""
+        found = set[tuple[RepoId, str]]()
+        for number in self._folder.numbers():
+            with suppress(Damaged):
+                backup = self._folder.backup(number)
+                for key, each in backup.repositories.items():
+                    found.update(((key, each.position.digest), (backup.key_of(key), each.position.digest)))
+        return found

@@ -1,0 +1,60 @@
+"""A restore does not take another repository of the same name for the saved one."""
+
+import asyncio
+import json
+import re
+
+import pytest
+
+from tests.cluster.harness import git
+from tests.kit.site import site
+from tests.kit.terminal import terminal
+
+LOSSES = {
+    "acme/renamed": ("rename {} acme/other", "create {}", "delete acme/other --permanent --yes"),
+    "acme/erased": ("delete {} --permanent --yes", "create {}"),  # the new one has the same ID
+    "acme/trashed": ("delete {} --yes", "create {}"),
+}
+
+
+async def tip_of(shell, name, folder):
+    return (await asyncio.to_thread(git, "ls-remote", shell.remote(name), "main", cwd=folder)).out.partition("\t")[0]
+
+
+@pytest.mark.slow
+async def test_a_namesake_fails_the_restore_and_the_printed_command_brings_the_lost_one_back(tmp_path, capsys):
+    folder = tmp_path / "my backups"
+    async with site(tmp_path / "old", trash_days=7) as here, terminal(here, capsys) as shell:
+        tips = {name: await here.create(name, {"name": name}, about=name) for name in (*LOSSES, "acme/moved", "acme/kept")}
+        await shell.run(f"backup '{folder}'")
+        await here.commit("acme/kept", {"name": "later"})
+        moved = ("delete {} --permanent --yes", "create {}", "rename {} acme/elsewhere")
+        for name, lines in (LOSSES | {"acme/moved": moved}).items():
+            for line in lines:
+                await shell.run(f"repo {line.format(name)}")
+
+        result = json.loads((await shell.run(f"restore '{folder}' --json", code=1)).out)
+        assert (result["failed"].keys(), result["restored"], result["existing"]) == (
+            LOSSES.keys(),
+            ["acme/moved"],
+            ["acme/kept"],
+        )
+        assert "repo undelete --id acme/trashed" in result["failed"]["acme/trashed"]
+        for name, reason in result["failed"].items():
+            command = re.search("gitquorum (restore [^;]*)", reason)[1]
+            await shell.run(command)
+            assert [await tip_of(shell, each, tmp_path) for each in (name, f"{name}-restored")] == ["", tips[name]]
+        assert "1 already existed" in (await shell.run(command)).out
+        records = (await shell.rest("GET", "/access")).body["records"]
+        assert (records["acme/erased-restored"], "acme/erased" in records) == ({"about": "acme/erased"}, False)
+
+        assert "in use" in (await shell.run(f"restore '{folder}' --only acme/erased --as acme/kept", code=1)).err
+        for wrong in ("--as acme/new", "--only acme/erased --as new", "--only acme/erased --as gitquorum/access"):
+            await shell.run(f"restore '{folder}' {wrong}", code=2)
+        await shell.run(f"backup '{folder}'")
+
+    async with site(tmp_path / "new") as new, terminal(new, capsys) as shell:
+        await new.create("acme/erased", {"name": "unrelated"})
+        assert "another repository" in (await shell.run(f"restore '{folder}' --number 1 --only acme/erased", code=1)).err
+        await shell.run(f"restore '{folder}' --number 1 --only acme/kept")
+        assert "it exists" in (await shell.run(f"restore '{folder}' --number 2 --only acme/kept")).out
