@@ -38,6 +38,7 @@ from node.command.line import (
 )
 from node.command.line.options import (
     At,
+    ById,
     Json,
     NodeName,
     RepoName,
@@ -440,13 +441,14 @@ def doctor(context: typer.Context, node: At = None, as_json: Json = False) -> No
 def verify(
     context: typer.Context,
     repository: Annotated[str | None, typer.Argument(help="owner/name. Default: everything.", metavar="[OWNER/REPO]")] = None,
+    by_id: ById = False,
     node: At = None,
     as_json: Json = False,
 ) -> None:
     """Check everything that the nodes store, and repair damage. Exit code 1 if there was any."""
     from node.command.verify import verify as look
 
-    look(cluster_of(context, node), repository, Output(as_json))
+    look(cluster_of(context, node), repository, Output(as_json), by_id=by_id)
 
 
 @app.command()
@@ -454,13 +456,14 @@ def repair(
     context: typer.Context,
     name: RepoName,
     node: Annotated[str, typer.Option("--node", help="Node whose copy is repaired (id or number).")],
+    by_id: ById = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Apply the changes instead of only showing them.")] = False,
     as_json: Json = False,
 ) -> None:
     """Repair a repository on one node from the other nodes. A dry run without --yes."""
     from node.command.repair import repair as repair_one
 
-    repair_one(cluster_of(context), name, node, Output(as_json), yes=yes)
+    repair_one(cluster_of(context), name, node, Output(as_json), yes=yes, by_id=by_id)
 
 
 @app.command()
