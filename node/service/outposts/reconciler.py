@@ -30,6 +30,7 @@ from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.registry import Registry
 from node.service.access import Access
+from node.service.outpost_salvage import Salvage, home_was_recovered
 from node.service.outposts.authors import Authors
 from node.service.outposts.carrier import Carrier
 from node.service.outposts.differing import Differing
@@ -114,13 +115,19 @@ class Reconciler:
 
     async def _round(self, *, send: bool) -> bool:
         settings = self._context.catalog.lists.outpost(self._name.key)
-        if settings is None or self._context.catalog.is_abandoned(self._home.key):
+        if settings is None:
             return False
+        if (home_id := self._context.catalog.lists.home_id(self._name.key)) != self._home.key:  # home was recovered
+            self._home, self._job = RepositoryName.parse(home_id), self._context.entropy.txn_id()
         outpost = await self._open(settings)
         moves = await self._survey(outpost)
         self._require_home()
         home = await self._parts.reads.read(self._home, Consistency.LINEARIZABLE)
         ends = await self._ends(settings, outpost, home)
+        if home_was_recovered(outpost, home):  # H12
+            await Salvage(self._context, self._carrier, settings.region, outpost, home).keep_forgotten()
+            await self._claim(ends)
+            return True
         if not ends.recorded:
             await self._write(ends.record(), home, outpost)
             return True
