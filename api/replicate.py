@@ -14,7 +14,7 @@ from api.problems import problem
 from api.rest.bodies import read_body
 from api.streams import ByteStream
 from node.config import Config
-from node.ports.transport import DirectEndpoint
+from node.ports.transport import VOUCHER, DirectEndpoint
 
 PATH = "/replicate/"
 
@@ -42,7 +42,8 @@ class Replicate:
             raise problem("no-such-path")
         if scope["method"] != "POST":
             raise problem("method-not-allowed", headers={"Allow": "POST"})
-        require_mutual_tls(scope, self._config)
+        if kind != VOUCHER:  # it comes from a node whose key this one has forgotten
+            require_mutual_tls(scope, self._config)
         answer = await self._replicate(kind, Request(scope, receive))
         await answer(scope, receive, send)
 

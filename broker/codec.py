@@ -12,7 +12,7 @@ Each message is validated alone (M3): one that cannot be sealed or opened is log
 wrong header refuses all of them. ``life`` and ``incarnations`` say who speaks (R4); they are read when the envelope is sealed
 (M5), and one place decides whether they count: ``ports.Origins``.
 
-``v`` gives the cluster level of the content: 3 is level 1, 4 is level 2, and so on. ``protocol/levels.py`` decides which versions a node
+``v`` gives the cluster level of the content: 3 is level 1, and so on. ``protocol/levels.py`` decides which versions a node
 sends and accepts.
 
 ``amqp.py`` and ``direct.py`` move the bytes. The signatures of votes are made by the runtime.
@@ -211,6 +211,8 @@ class Codec:
             items = _decode(_items_decoder(), envelope.messages, "malformed")
             if not 0 < len(items) <= MESSAGES_MAX:
                 raise EnvelopeRefused("malformed", f"{len(items)} letters")
+            if not self.origins.admits(NodeId(envelope.sender), envelope.epoch) and not _only_heartbeats(items):
+                raise EnvelopeRefused("wrong cluster", f"{envelope.sender} is not known to have this node's cluster ID")
             if _LEVELS[envelope.v] != self._levels.current.active:
                 self._check_level(envelope, items)
         except EnvelopeRefused as refusal:
@@ -220,7 +222,7 @@ class Codec:
 
     def _check_level(self, envelope: Envelope, items: Sequence[Item]) -> None:
         level, own = _LEVELS[envelope.v], self._levels.current
-        if all(item.kind in _HEARTBEATS for item in items):
+        if _only_heartbeats(items):
             return
         if not own.accepts(level):
             raise EnvelopeRefused("wrong version", f"{envelope.sender} is at cluster level {level}, {self.me} at {own.active}")
@@ -268,6 +270,10 @@ class Codec:
             raise EnvelopeRefused("bad signature", "it is not the last field, or not canonical base64")
         if not self._signer.verify(NodeId(envelope.sender), _DOMAIN + data.removesuffix(ending), signature):
             raise EnvelopeRefused("bad signature", f"not made by {envelope.sender[:64]!r}")
+
+
+def _only_heartbeats(items: Sequence[Item]) -> bool:
+    return all(item.kind in _HEARTBEATS for item in items)
 
 
 def _log_outdated(sender: NodeId, kind: Kind) -> None:

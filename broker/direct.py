@@ -22,10 +22,10 @@ from broker.codec import Codec, EnvelopeRefused, Opened, Sealed
 from broker.http_exchange import CONNECT_TIMEOUT_S, IDLE_S, REFUSAL_BYTES_MAX, Dropped, HttpPeer, MalformedAnswer, Unreachable
 from broker.kinds import BY_MESSAGE, BY_WORD, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
 from node.crypto.peer_tls import PeerTls
-from node.crypto.tls import peer_context
+from node.crypto.tls import peer_context, unverified_context
 from node.peers.retry_budget import RetryBudget
 from node.ports.errors import NoAnswer, PeerUnreachable, TransportError
-from node.ports.transport import Answers, Mailbox, TaggedMessage
+from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, Answers, Mailbox, TaggedMessage
 from node.protocol.ids import NodeId
 from node.protocol.messages import AnyDownload, Commit, DirectReply, DirectRequest, Message, Query
 
@@ -125,6 +125,21 @@ class HttpPeers:
             raise NoAnswer(f"no answer from {sealed.receiver} within {timeout_s:.1f} s") from error
         finally:
             self._outstanding -= 1
+
+    async def show_voucher(self, to: NodeId, voucher: bytes) -> bytes:
+        """``ports.ShowVoucher``. The voucher and its answer are signed and hold no secret, so any certificate will do."""
+        if to not in self._urls or self._stopped:
+            raise PeerUnreachable(f"{to} is no peer")
+        peer = HttpPeer(self._urls[to], 1, unverified_context)
+        try:
+            status, answer = await peer.post(f"/replicate/{VOUCHER}", voucher, answer_bytes_max=VOUCHER_BYTES_MAX)
+        except (Unreachable, Dropped, MalformedAnswer) as error:
+            raise NoAnswer(f"{to} did not answer: {error}") from error
+        finally:
+            await peer.stop()
+        if status != 200:
+            raise PeerUnreachable(f"{to} refused the voucher with status {status}")
+        return answer
 
     async def download(self, to: NodeId, message: AnyDownload, *, stall_s: float) -> AsyncIterator[bytes]:
         sealed = self._seal(to, message)

@@ -18,7 +18,7 @@ from broker.codec import OUTDATED, Codec, EnvelopeRefused, Opened
 from broker.direct import DirectTransport
 from broker.kinds import BY_MESSAGE, DIRECT_REQUESTS, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
 from node.ports.errors import NodeError
-from node.ports.transport import DirectAnswer, Respondent, TaggedMessage
+from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, DirectAnswer, Respondent, TaggedMessage
 from node.protocol.messages import AnyDownload, DirectReply, DirectRequest, HistoryPage, Query, Status
 
 SERVED_MAX = 1024
@@ -50,6 +50,7 @@ class DirectServer:
         self._served = {kind.word: kind.bytes_max + HEADER_BYTES_MAX for kind in DIRECT_REQUESTS}
         if transport is not None:
             self._served[REQUESTS] = REQUEST_BYTES_MAX
+        self._served[VOUCHER] = VOUCHER_BYTES_MAX
         self._busy = 0
 
     def __repr__(self) -> str:
@@ -77,6 +78,8 @@ class DirectServer:
         if len(body) > self._served[kind]:
             self._codec.refused["oversize"] += 1
             raise EnvelopeRefused("oversize", f"a {kind} of {len(body)} bytes")
+        if kind == VOUCHER:
+            return await self._voucher(body)
         opened = self._codec.open(body)
         if kind == REQUESTS and self._transport is not None:
             return DirectAnswer(HTTPStatus.OK, await self._transport.take(opened))
@@ -90,6 +93,12 @@ class DirectServer:
         if isinstance(message, AnyDownload):
             return await self._download(opened, message)
         return self._seal(opened, await self._respondent.on_question(opened.sender, message))
+
+    async def _voucher(self, body: bytes) -> DirectAnswer:
+        if (answer := await self._respondent.on_voucher(body)) is None:
+            self._codec.refused["bad signature"] += 1
+            raise EnvelopeRefused("bad signature", "this node has not signed the voucher")
+        return DirectAnswer(HTTPStatus.OK, answer, "application/octet-stream")
 
     async def _answer_all(self, opened: Opened) -> bytes:
         """M3: a query that fails or takes long is left out. The peer asks it again alone, and hears the reason then."""

@@ -34,6 +34,7 @@ from node.membership.node_list import NodeListKeeper
 from node.peers.catalog import Catalog
 from node.peers.epochs import SeenEpochs
 from node.peers.fencing import Fence
+from node.peers.identity import ClusterIdentity
 from node.peers.locator import Locator
 from node.peers.majority import Majority
 from node.peers.nodes import Nodes
@@ -41,6 +42,7 @@ from node.peers.outposts import OutpostView
 from node.peers.peers import Peers
 from node.peers.retry_budget import RetryBudget
 from node.ports.hooks import HookEdges
+from node.ports.identity import ShowVoucher
 from node.ports.journal import Journal
 from node.ports.large_files import Bucket
 from node.ports.nodes import Probe
@@ -104,6 +106,9 @@ class Runtime:
         nodes: Nodes | None = None,
         probe: Probe | None = None,
         access_stamp: StampFile | None = None,
+        identity: ClusterIdentity | None = None,
+        show_voucher: ShowVoucher | None = None,
+        grace_s: float = 0.0,
     ) -> None:
         """``epochs`` says who speaks, and adapters read it for every envelope. ``budget`` is given if an adapter retries
         requests by itself, and must share it. ``certificate`` is only watched here, and ``host_keys`` compared."""
@@ -116,7 +121,17 @@ class Runtime:
         self._disk = disk = Disk(config, journal, store)
         self.nodes = nodes = nodes or Nodes(config)
         peers = Peers(
-            config, nodes, clock, direct, transport, journal, epochs, budget or RetryBudget(clock), supervisor, fallback
+            config,
+            nodes,
+            clock,
+            direct,
+            transport,
+            journal,
+            epochs,
+            budget or RetryBudget(clock),
+            supervisor,
+            fallback,
+            identity,
         )
         report = Report(debug=config.log_level == "debug")
         transfers = Transfers(config.move_bytes_per_s, clock)
@@ -144,7 +159,7 @@ class Runtime:
             OutpostView(config, peers, nodes, catalog),
         )
         self._registry = registry = Registry(context)
-        self.membership = Membership(context, registry, self._tasks)
+        self.membership = Membership(context, registry, self._tasks, show_voucher, grace_s)
         checker = ReplicaChecker(context, registry)
         self._reconciler = reconciler = LfsReconciler(context)
         self.integrity = Scrub(context, registry, checker, Repair(context, registry, checker, self.membership), reconciler)
@@ -255,6 +270,7 @@ class Runtime:
         spawn(supervisor("the check of the journal's place", self._watch_place))
         spawn(supervisor("the check of signs of damage", self.read_repair.run))
         spawn(supervisor("the cluster level", self.membership.upgrade.run))
+        spawn(supervisor("the vouchers", self.membership.vouchers.run))
         spawn(supervisor("the list of nodes", self._node_list.run))
         spawn(supervisor("the scrub", self.integrity.run))
         spawn(supervisor("the repairs", self.integrity.run_repairs))

@@ -13,7 +13,7 @@ import faulthandler
 import resource
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
 from typing import cast
@@ -45,6 +45,7 @@ from node.crypto.keys import KeyRefused, Keyring, public_text, read_hook_key, re
 from node.crypto.peer_tls import PeerTls
 from node.crypto.tls import CertificateRefused, ServerCertificate
 from node.hooks.receivers import HttpReceivers
+from node.membership.recall import recall
 from node.pages.workers import Workers
 from node.peers.epochs import SeenEpochs
 from node.peers.nodes import Nodes
@@ -66,7 +67,8 @@ from node.storage.hook_marks import SqliteMarks
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.migration_settings import STAYS_OPEN, migrate_settings
 from node.storage.journal.reopen import Open, another
-from node.storage.node_list import keeps_copy, load_nodes, save_nodes
+from node.storage.node_list import DiskFolder, load_nodes
+from node.storage.reset import reset_if_requested
 from node.telemetry.port import MetricsPort
 from node.telemetry.readings import each, of_limiter
 from node.telemetry.scrapes import Scrapes, Source
@@ -80,6 +82,9 @@ SWITCH_INTERVAL_S = 0.0001
 default of 5 ms, a push beside a saturated loop took 41 s; with this value, 7 ms."""
 
 PROBE_S = 10.0
+
+GRACE_HEARTBEATS = 3
+"""How long a node waits for vouchers before it founds a cluster or serves alone."""
 
 M_ARENA_MAX = -8
 """From malloc.h."""
@@ -125,6 +130,8 @@ def take_descriptors() -> None:
 
 
 async def _serve(config: Config) -> None:
+    if former := await asyncio.to_thread(reset_if_requested, config.data_dir, config.private_key):
+        log.warning("node reset", kept=str(former))
     if (known := await asyncio.to_thread(load_nodes, config.data_dir, config.private_key)) and config.me in known.having(
         "removed"
     ):
@@ -163,11 +170,12 @@ async def _live(
     """Run the node as long as this journal lasts. Returns the next one, or ``None`` if the process was told to stop."""
     store = await asyncio.to_thread(DiskObjects, config.data_dir, _limits(config))
     epochs = SeenEpochs(journal.epochs)
-    nodes = await _nodes(config)
+    clock = SystemClock()
+    folders = DiskFolder.of_data(config.data_dir), DiskFolder.of_key(config.private_key)
+    nodes, identity = await recall(config, journal.epochs, *folders, clock.wall_ms())
     signer.set_keys(nodes.public_keys, nodes.retired_keys)
     nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
     codec = Codec(config.signed_cluster, config.me, signer, epochs, members=nodes, levels=journal.levels)
-    clock = SystemClock()
     budget = RetryBudget(clock)
     mutual = PeerTls(signer.private, signer.public_keys) if certificate else None
     http_peers = HttpPeers(codec, nodes.urls, budget, None if config.mutual_tls == "off" else mutual)
@@ -197,6 +205,9 @@ async def _live(
         host_keys=host_keys,
         bucket=_bucket(config),
         nodes=nodes,
+        identity=identity,
+        show_voucher=http_peers.show_voucher,
+        grace_s=GRACE_HEARTBEATS * config.heartbeat_s,
         probe=partial(_probe, config, signer, epochs),
     )
     direct: DirectEndpoint = DirectServer(codec, runtime.serving, transport=over_http)
@@ -313,16 +324,6 @@ def _keyring(config: Config) -> Keyring:
     public = {NodeId(member.id): member.public_keys for member in config.members}
     retired = {NodeId(member.id): member.retired_keys for member in config.members}
     return Keyring(config.me, read_private(config.private_key), public, retired)
-
-
-async def _nodes(config: Config) -> Nodes:
-    places = config.data_dir, config.private_key
-    nodes = Nodes(config, await asyncio.to_thread(load_nodes, *places), partial(save_nodes, *places))
-    nodes.outlasts_data = keeps_copy(config.private_key)
-    if nodes.current.grown:
-        with suppress(OSError):  # a node with a full disk must still start
-            await save_nodes(*places, nodes.current)  # one of the two copies may be missing
-    return nodes
 
 
 async def _probe(config: Config, own: Keyring, epochs: SeenEpochs, node: NodeId, record: NodeRecord) -> Pong:

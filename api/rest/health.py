@@ -91,6 +91,8 @@ class HealthRoutes:
                 fallback=list(state.on_fallback),
             ),
             cluster=state.cluster,
+            cluster_id=state.cluster_id,
+            other_clusters=dict(state.other_clusters),
             incarnation=state.incarnation,
             quorum=state.quorum,
             voters=list(state.voters),

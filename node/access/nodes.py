@@ -73,6 +73,17 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     def grown(self) -> bool:
         return len(self.nodes) > len(self.founders)
 
+    def supersedes(self, other: "NodeList") -> bool:
+        """Whether this is a later list of the same cluster (I5).
+
+        The higher version holds, unless it lacks a member: a founder that was rolled back may have raised its version since.
+        """
+        return not other.has_admitted_more(self) and (self.version > other.version or self.has_admitted_more(other))
+
+    def has_admitted_more(self, other: "NodeList") -> bool:
+        """Whether it has a node that the other list lacks. Only a node that is still joining can leave a list."""
+        return any(record.state != "joining" and node not in other.nodes for node, record in self.nodes.items())
+
     def having(self, *states: NodeStanding) -> tuple[NodeId, ...]:
         """The nodes in these states, sorted."""
         return tuple(sorted(node for node, record in self.nodes.items() if record.state in states))

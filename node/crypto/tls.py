@@ -153,6 +153,13 @@ def _state(path: Path) -> tuple[int, int, int] | None:
     return found.st_ino, found.st_size, found.st_ctime_ns
 
 
+def unverified_context() -> ssl.SSLContext:
+    """For messages that are signed and public, where the other end cannot take part in mutual TLS."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return context
+
+
 def peer_context() -> ssl.SSLContext:
     """For connections to other nodes: the system's authorities, or ``SSL_CERT_FILE``. An expired certificate is accepted:
     messages are signed by keys that ``members`` names, and a forgotten date must not stop the cluster."""

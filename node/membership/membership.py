@@ -15,6 +15,7 @@ so exactly one is left.
 """
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -26,8 +27,11 @@ from node.common.tasks import Tasks
 from node.membership.rejoin import Rejoining, grantors
 from node.membership.restorer import Restorer
 from node.membership.upgrade import Upgrade
+from node.membership.vouchers import Vouchers
 from node.ports.errors import RejoinRefused, StorageError, TransportError
-from node.protocol.epochs import Found, Lost, MemberRecord, MemberState, founding
+from node.ports.identity import ShowVoucher
+from node.protocol.epochs import MemberRecord, MemberState
+from node.protocol.founding import Found, Lost, foreign, founding, has_been_member
 from node.protocol.ids import NodeId
 from node.protocol.levels import LOWEST
 from node.protocol.messages import Ping, Pong, Seen
@@ -45,6 +49,9 @@ AGAIN_S = 5.0
 """Pause before rejoining starts again after an internal error."""
 MARK_PAUSE_S = 1.0
 """Pause between tries to write the mark, if the disk refuses. The node answers nothing meanwhile."""
+MARK_WAIT_S = 0.1
+"""How long the answer to a voucher waits for the mark."""
+CLUSTER_POLL_S = 0.1
 JOINING = "it has been added to the cluster"
 """The reason in the mark of a new node, which takes an incarnation like one that has lost its disk."""
 
@@ -62,8 +69,15 @@ class View:
 class Membership:
     """The membership of one node. Decides whether the node has a voice (``peers/fencing.py``)."""
 
-    def __init__(self, context: Context, registry: Registry, tasks: Tasks) -> None:
+    def __init__(
+        self, context: Context, registry: Registry, tasks: Tasks, show: ShowVoucher | None = None, grace_s: float = 0.0
+    ) -> None:
+        """For ``grace_s`` after its start, the node waits for vouchers: it neither founds a cluster nor serves alone."""
         context.fence.decider = self
+        self.vouchers = Vouchers(context, self._rolled_back, show)
+        self._identity = context.peers.identity
+        self._grace_s = grace_s
+        self._grace_ends_at = math.inf
         self._context = context
         self.upgrade = Upgrade(context)
         self._seen = context.peers.epochs
@@ -132,7 +146,9 @@ class Membership:
                 node for node in self._others if node not in missing and self._heard[node][1].state is not MemberState.NEW
             ]
             waits_for = ", ".join((*missing, *(f"{node} ({self._heard[node][1].state.value})" for node in others)))
-            return View("new", "its cluster is not founded yet", waits_for=waits_for or "its own disk")
+            return View(
+                "new", "its cluster is not founded yet", waits_for=waits_for or "the answers of all members to a second round"
+            )
         return View("member", since_ms=record.since_ms, waits_for=self._restorer.waits_for)
 
     def met(self, peer: NodeId, message: Ping | Pong) -> None:
@@ -149,7 +165,7 @@ class Membership:
             self._seen.learn(each for each in message.others if each[0] != self._context.config.me)
         if message.life is None or message.member_record is None:
             return
-        if message.member_record.state is not MemberState.NEW:  # a new journal has said nothing that could be lost
+        if has_been_member(message.life, message.member_record):
             self._seen.accept(peer, message.life)
         if self._context.nodes.listed:
             self._other_lists.clear()
@@ -167,17 +183,36 @@ class Membership:
 
     async def start(self) -> None:
         """Ask every peer once, directly or else through the others. Returns when each has answered or timed out."""
+        await self._identity.save()
         if self._epochs.member_record.state is MemberState.REJOINING:
             self._begin(None)
-        ping, peers = self._context.peers.heartbeats.ping, self._others
-        pongs = dict(zip(peers, await asyncio.gather(*(self._hello(peer, ping(peer)) for peer in peers)), strict=True))
+        ping, pongs = self._context.peers.heartbeats.ping, await self._hello_all()
         unreached = tuple(peer for peer in self._others if not pongs.get(peer))
         if unreached and self._epochs.member_record.state is MemberState.MEMBER:
             relays = (peer for peer, pong in pongs.items() if pong and pong.levels.active > LOWEST)
             await asyncio.gather(*(self._hello(peer, replace(ping(peer), unreached=unreached)) for peer in relays))
+        self._grace_ends_at = self._context.clock.now() + self._grace_s
+        if self._grace_s and not self._others:
+            self._tasks.spawn(self._start_alone())
+        else:
+            self._started()
+
+    async def _start_alone(self) -> None:
+        await self._grace()
+        self._started()
+
+    def _started(self) -> None:
         self._asked = True
         self._consider()
         self._open()
+
+    async def _grace(self) -> None:
+        if (left_s := self._grace_ends_at - self._context.clock.now()) > 0:
+            await asyncio.sleep(left_s)
+
+    async def _hello_all(self) -> dict[NodeId, Pong | None]:
+        ping, peers = self._context.peers.heartbeats.ping, self._others
+        return dict(zip(peers, await asyncio.gather(*(self._hello(peer, ping(peer)) for peer in peers)), strict=True))
 
     async def _hello(self, peer: NodeId, ping: Ping, timeout_s: float = HELLO_S) -> Pong | None:
         try:
@@ -185,7 +220,6 @@ class Membership:
         except TransportError as error:
             log.debug("a peer says nothing at the start", peer=peer, error=str(error))
             return None
-        await self._context.nodes.observe(peer, pong)
         self.met(peer, pong)
         return pong
 
@@ -208,24 +242,39 @@ class Membership:
         nodes = self._context.nodes
         if self._other_lists or (nodes.joined and not (nodes.listed and self._context.config.me in nodes.members)):
             return
-        verdict = founding(self._epochs.epoch.journal, self._others, self._heard)
+        verdict = founding(self._epochs.epoch.journal, self._identity.founders, self._others, self._heard)
         if isinstance(verdict, Found) and not nodes.joined:
             self._deciding = True
-            self._tasks.spawn(self._found(verdict.founders))
+            self._tasks.spawn(self._found(verdict))
         elif isinstance(verdict, Lost):
             self.lose(JOINING if nodes.state(self._context.config.me) == "joining" else verdict.reason)
 
-    async def _found(self, founders: tuple[str, ...]) -> None:
+    async def _found(self, verdict: Found) -> None:
         try:
-            await self.upgrade.found(first=all(record.state is MemberState.NEW for _, record in self._heard.values()))
-            await self._epochs.found(founders, self._context.clock.wall_ms())
+            first = not self._identity.founders
+            if first and not await self._confirmed(verdict):
+                return
+            await self.upgrade.found(first=first)
+            await self._identity.join(verdict.founders)
+            if self._losing or self._epochs.member_record.state is not MemberState.NEW:
+                return
+            if foreign(self._identity.founders, verdict.founders):
+                return
+            await self._epochs.found(verdict.founders, self._context.clock.wall_ms())
         except StorageError as error:
             log.error("founding of the cluster not recorded", error=str(error))
             return
         finally:
             self._deciding = False
-        log.info("the cluster is founded", members=len(founders))
+        log.info("the cluster is founded", members=len(verdict.founders), cluster_id=self._identity.id)
         self._open()
+
+    async def _confirmed(self, verdict: Found) -> bool:
+        """Asks all members again, because the first answers may be old: a cluster may have come and gone since (I2)."""
+        await self._grace()
+        pongs = await self._hello_all()
+        fresh = {peer: (pong.journal, pong.member_record) for peer, pong in pongs.items() if pong and pong.member_record}
+        return founding(self._epochs.epoch.journal, self._identity.founders, self._others, fresh) == verdict
 
     def _open(self) -> None:
         if not self.refusal:
@@ -242,6 +291,13 @@ class Membership:
             self._stop(peer, reason)
         else:
             self.lose(f"{peer} has seen more of it: {reason}")
+
+    async def _rolled_back(self, reason: str) -> bool:
+        """Returns whether the journal is no longer a member's. If it still is, the next voucher tries again."""
+        if self._epochs.member_record.state is MemberState.MEMBER:
+            self.lose(reason)
+            await asyncio.sleep(MARK_WAIT_S)
+        return self._epochs.member_record.state is not MemberState.MEMBER
 
     def _stop(self, peer: NodeId, reason: str) -> None:
         """For good: if there is another process, rejoining again would only replace it, and be replaced by it in turn."""
@@ -306,6 +362,8 @@ class Membership:
             raise RejoinRefused("its journal is being put right before anything is learned; try again when that is done")
         if strangers := sources - set(self._others):
             raise RejoinRefused(f"{', '.join(sorted(strangers))} is no other member of this cluster")
+        if others := sources.intersection(self._identity.conflicts(self._context.clock.now())):
+            raise RejoinRefused(f"{', '.join(sorted(others))} belongs to another cluster; gitquorum doctor says what to do")
         if member:
             return self._plan_rest(sources, accept_loss=accept_loss)
         members = grantors(self._context)
@@ -344,6 +402,8 @@ class Membership:
                 return
             if self._epochs.member_record.state is not MemberState.REJOINING:
                 await self._epochs.mark_rejoining("an operator decided", self._context.clock.wall_ms())
+            if not sources and not self._identity.founders:
+                await self._identity.join((self._epochs.epoch.journal,))
             if self._task is not None:
                 self._task.cancel()
                 await asyncio.gather(self._task, return_exceptions=True)
@@ -364,10 +424,12 @@ class Membership:
 
     async def _run(self, sources: frozenset[NodeId] | None) -> None:
         joining = self._epochs.member_record.reason == JOINING
+        while not self._identity.founders:
+            self._broke_off = "a heartbeat from a node of its cluster"
+            await asyncio.sleep(CLUSTER_POLL_S)
+        self._broke_off = ""
         while True:
-            self._rejoining = Rejoining(
-                self._context, self._registry, heard=self._heard, known=lambda: self._known_incarnation, sources=sources
-            )
+            self._rejoining = Rejoining(self._context, self._registry, known=lambda: self._known_incarnation, sources=sources)
             try:
                 await self._rejoining.run()
             except Exception as error:

@@ -6,7 +6,7 @@ repository; ``membership.py`` ensures that. In a cluster with lists this restore
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine
 from typing import Any
 
 import structlog
@@ -16,7 +16,6 @@ from node.membership.restore import Restoring
 from node.membership.restore_lists import may_be_complete, restore_lists
 from node.ports.errors import DamagedPart, MembersChanged, StorageError, TransportError
 from node.protocol.effects import Note, Wake
-from node.protocol.epochs import MemberRecord
 from node.protocol.events import Tick
 from node.protocol.ids import NodeId
 from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrol, Enrolment
@@ -56,16 +55,13 @@ class Rejoining:
         context: Context,
         registry: Registry,
         *,
-        heard: Mapping[NodeId, tuple[str, MemberRecord]],
         known: Callable[[], int],
         sources: frozenset[NodeId] | None = None,
     ) -> None:
-        """``heard``: the journal and the record of each peer, which membership keeps up to date. ``known``: the newest
-        incarnation of this node in any heartbeat."""
+        """``known``: the newest incarnation of this node in any heartbeat."""
         self._context = context
         self._seen = context.peers.epochs
         self._registry = registry
-        self._heard = heard
         self._known = known
         self._sources = sources
         self._members = grantors(context)
@@ -220,10 +216,7 @@ class Rejoining:
             await context.journal.integrity.erase_deleted()  # K3: history has brought small packs that are swept
             await check_packs(context)
             await self._seen.keep_all()
-            founders = tuple({journal for _, record in self._heard.values() for journal in record.founders})
-            await context.journal.epochs.clear_rejoining(
-                effect.incarnation, effect.incarnations, founders, context.clock.wall_ms()
-            )
+            await context.journal.epochs.clear_rejoining(effect.incarnation, effect.incarnations, context.clock.wall_ms())
             problem = ""
         except StorageError as error:
             problem = str(error)

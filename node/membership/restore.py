@@ -60,10 +60,22 @@ class Restoring:
         except NodeError as error:
             return str(error) or type(error).__name__
 
+    async def discard(self, reason: str) -> None:
+        """Moves this node's copy to ``.rescued``, and forgets the repository. Raises ``NodeError``."""
+        self._register = (await self._load()).register
+        await self._start_over(reason)
+
     @property
     def _peers(self) -> tuple[NodeId, ...]:
         me = self._context.config.me
         return tuple(node for node in (*self._wanted.holders, *self._wanted.voters.nodes) if node != me)
+
+    @property
+    def _has_replaced_voters(self) -> bool:
+        """Whether the others have voters that this history lacks. If it is also longer than theirs, it was written by voters
+        that had forgotten their handover, such as a founder that was restored from before its cluster grew (I6)."""
+        own, wanted = self._register.voters, self._wanted.voters
+        return own.number < wanted.number or (own.number == wanted.number and own.nodes != wanted.nodes)
 
     async def _load(self) -> Loaded:
         """If a row is damaged, the whole repository is dropped and learned again."""
@@ -92,6 +104,10 @@ class Restoring:
         here = self._register.position
         if here.version == committed.version and here != committed:
             raise HistoryRefused(f"version {here.version} is {here} here and {committed} elsewhere", divergent=True)
+        if here.version > committed.version > 0 and self._has_replaced_voters:
+            raise HistoryRefused(
+                f"version {here.version} here has other voters than {committed.version} elsewhere", divergent=True
+            )
         while (version := self._register.position.version) < committed.version:
             holders = tuple(dict.fromkeys(self._peers))
             history = staged_history(context, self._packs, self._register, holders, {committed}, lossy=self._lossy)

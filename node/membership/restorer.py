@@ -15,7 +15,7 @@ from node.membership.pack_check import report_missing_packs
 from node.membership.record_survey import survey
 from node.membership.restore import Restoring
 from node.ports.errors import JournalDamaged, NodeError
-from node.protocol.ids import NodeId, RepoId
+from node.protocol.ids import NO_BALLOT, ORIGIN, NodeId, RepoId
 from node.protocol.messages import Moved
 from node.protocol.quorum import VoterSet
 from node.protocol.rejoin import RECORDS_PAGE, RESTORES_MAX, Restore
@@ -106,8 +106,8 @@ class Restorer:
                 await context.catalog.refresh()
             first = {each: await context.catalog.first_voters(each) for each in repositories if each in self.left}
             listed = {each: voters for each, voters in first.items() if voters is not None}
-            for unlisted in first.keys() - listed.keys():  # a name that is no id
-                await self._epochs.mark_restored(unlisted)
+            for unlisted in first.keys() - listed.keys():
+                await self._drop_unlisted(unlisted)
             verdicts = await survey(context, self._epochs.epoch.incarnation, listed, self.sources)
         except Exception as error:
             self._failed(repositories[0], error)
@@ -115,6 +115,14 @@ class Restorer:
         async with asyncio.TaskGroup() as group:
             for repository, verdict in verdicts.items():
                 group.create_task(self._restore_once(repository, listed[repository], verdict, slots))
+
+    async def _drop_unlisted(self, repository: RepoId) -> None:
+        """Usually this is a name and not an ID. If the node has a copy, it was created in a lost history of the list."""
+        context, founders = self._context, self._context.nodes.founders
+        if await self._has_copy(repository, founders):
+            nothing = Restore(repository, founders, NO_BALLOT, None, ORIGIN, ())
+            await Restoring(context, nothing, founders).discard("the list of repositories does not have it")
+        await self._epochs.mark_restored(repository)
 
     async def _restore_once(
         self, repository: RepoId, first_voters: VoterSet, verdict: Restore | Wait, slots: asyncio.Semaphore

@@ -31,6 +31,8 @@ class SeenEpochs:
         self._seen = dict(epochs.seen)
         self._unkept: set[NodeId] = set()
         self._told: Incarnations = ()
+        self._admitted: dict[NodeId, tuple[str, bool]] = {}
+        """The journal in each peer's last heartbeat, and whether it belongs to this cluster."""
         self._numbers = count(1)
 
     # ------------------------------------------------------------ envelopes
@@ -38,6 +40,16 @@ class SeenEpochs:
     @property
     def own(self) -> Origin:
         return Origin(self._epochs.epoch, self._epochs.incarnations)
+
+    def admits(self, node: NodeId, epoch: JournalEpoch) -> bool:
+        journal, admitted = self._admitted.get(node, ("", False))
+        if journal == epoch.journal:
+            return admitted
+        founders, seen = self._epochs.member_record.founders, self._seen.get(node)
+        return not founders or epoch.journal in founders or (seen is not None and seen.journal == epoch.journal)
+
+    def set_admitted(self, node: NodeId, epoch: JournalEpoch, admitted: bool) -> None:
+        self._admitted[node] = epoch.journal, admitted
 
     def counts(self, node: NodeId, origin: Origin) -> bool:
         if origin.incarnations:

@@ -41,6 +41,7 @@ class Nodes:
         self._configured = {
             NodeId(each.id): NodeRecord(each.url, each.public_keys, each.retired_keys) for each in config.members
         }
+        self._vouched: dict[NodeId, NodeRecord] = {}
         self._subscribers: list[Callable[[], None]] = []
         self._peer_versions: dict[NodeId, int] = {}
         self._adopting = asyncio.Lock()
@@ -57,7 +58,7 @@ class Nodes:
         self.members = current.having("joining", "active", "draining", "gone")
         self.others = tuple(node for node in self.members if node != self._config.me)
         merged = {node: _merged(record, self._configured.get(node)) for node, record in current.nodes.items()}
-        self.records = self._configured | merged
+        self.records = self._vouched | self._configured | merged
         """With the addresses and keys that apply on this node. Includes removed nodes."""
         self.urls = {node: self.records[node].url for node in self.members}
         self.public_keys = {node: record.public_keys for node, record in self.records.items() if record.public_keys}
@@ -87,6 +88,10 @@ class Nodes:
     def __contains__(self, sender: object) -> bool:
         """Whether messages from this sender are accepted."""
         return sender in self.public_keys
+
+    def configured(self, node: NodeId) -> bool:
+        """Whether the ``members`` setting names this node."""
+        return node in self._configured
 
     @property
     def joined(self) -> bool:
@@ -125,7 +130,7 @@ class Nodes:
     async def adopt(self, decided: NodeList) -> None:
         """Switch to a committed list, unless a later one is known."""
         async with self._adopting:
-            if decided.version <= self.version:
+            if self.listed and not decided.supersedes(self.current):
                 return
             try:
                 if self._save is not None:
@@ -134,16 +139,26 @@ class Nodes:
                 log.error("list of nodes not saved", error=str(error))
             self._set(decided)
             log.info("list of nodes changed", version=decided.version, members=len(self.members))
-            for changed in self._subscribers:
-                changed()
+            self._notify()
+
+    def trust(self, node: NodeId, record: NodeRecord) -> None:
+        """Accepts messages from a node that has shown a voucher (I6), so that it can bring the list."""
+        self._vouched[node] = record
+        self._set(self.current)
+        self._notify()
+
+    def _notify(self) -> None:
+        for changed in self._subscribers:
+            changed()
 
     def update_for(self, peer: NodeId) -> bytes:
         """The list for a heartbeat to ``peer``, or nothing if that peer has it."""
         return encode_nodes(self.current) if self._peer_versions.get(peer, 0) < self.version else b""
 
     async def observe(self, peer: NodeId, heartbeat: Ping | Pong) -> None:
-        self._peer_versions[peer] = heartbeat.nodes_version
-        if heartbeat.nodes and heartbeat.nodes_version > self.version:
+        # A peer that does not know this node needs the list, whatever version it has reached on its own.
+        self._peer_versions[peer] = heartbeat.nodes_version if self._config.me in heartbeat.members else 0
+        if heartbeat.nodes:
             try:
                 await self.adopt(decode_nodes(heartbeat.nodes))
             except RecordRefused as error:

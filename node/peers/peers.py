@@ -22,15 +22,17 @@ from node.config import Config
 from node.peers.breaker import SLOW_S, Breakers
 from node.peers.epochs import SeenEpochs
 from node.peers.heartbeats import Heartbeats
+from node.peers.identity import ClusterIdentity
 from node.peers.nodes import Nodes
 from node.peers.outbox import Outbox
 from node.peers.retry_budget import RetryBudget
 from node.peers.router import Router
-from node.ports.errors import PeerUnreachable, TransportError
+from node.ports.errors import PeerUnreachable, StorageError, TransportError
 from node.ports.journal import Journal
 from node.ports.service import PeerState
 from node.ports.system import Clock
 from node.ports.transport import Answers, Direct, Transport
+from node.protocol.founding import cluster_id
 from node.protocol.ids import NodeId
 from node.protocol.messages import (
     AcceptorPage,
@@ -73,6 +75,8 @@ from node.protocol.quorum import quorum
 GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, Download)
 QUICK = (Ping, Query, Transaction)
 """A healthy peer answers these at once. For other kinds, a late answer says nothing about the peer."""
+IDENTITY_LEVEL = 3
+"""Programs that support this level check cluster IDs."""
 
 log = structlog.get_logger()
 
@@ -92,7 +96,9 @@ class Peers:
         budget: RetryBudget,
         supervisor: Supervisor,
         fallback: Transport | None = None,
+        identity: ClusterIdentity | None = None,
     ) -> None:
+        self.identity = identity or ClusterIdentity(journal.epochs)
         self.nodes = nodes
         self._config = config
         self.others = frozenset(nodes.others)
@@ -273,8 +279,29 @@ class Peers:
         with self._watched(to, quick=isinstance(message, QUICK), ping=ping):
             reply = await self._direct.ask(to, message, timeout_s=timeout_s)
         if isinstance(reply, Pong):
-            await self.nodes.observe(to, reply)
+            if refusal := await self.observe(to, reply):
+                raise PeerUnreachable(refusal)
+            if reply.voucher:
+                await self.identity.keep_voucher(to, reply.voucher)
         return reply
+
+    async def observe(self, peer: NodeId, heartbeat: Ping | Pong) -> str:
+        """Learns a peer's cluster and its list of nodes. Returns why the heartbeat must be ignored, or an empty string (I1)."""
+        if heartbeat.life is None or heartbeat.member_record is None:
+            return ""
+        founders = heartbeat.member_record.founders
+        try:
+            same = await self.identity.compare(peer, founders, self._clock.now())
+        except StorageError as error:
+            if not self.identity.founders:
+                return f"the cluster ID cannot be stored: {error}"
+            same = True  # only founders that it did not know yet were to be added
+        # Earlier releases rejoin before they know their cluster.
+        self.epochs.set_admitted(peer, heartbeat.life, same and (bool(founders) or heartbeat.levels.supported < IDENTITY_LEVEL))
+        if not same:
+            return f"it belongs to cluster {cluster_id(founders)}, and this node to {self.identity.id}"
+        await self.nodes.observe(peer, heartbeat)
+        return ""
 
     async def ask_together(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
         self._check(to)

@@ -37,6 +37,10 @@ class Epochs(Protocol):
         """A new journal becomes a member's."""
         ...
 
+    async def add_founders(self, founders: Sequence[str]) -> None:
+        """Merge these into the record's ``founders``. No other write ever removes one."""
+        ...
+
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
         """Mark this journal as rejoining. An existing mark keeps its reason, and is written again: a ``clear_rejoining`` that
         was cancelled may still be executed."""
@@ -46,7 +50,7 @@ class Epochs(Protocol):
         """Store the incarnation that this attempt will ask for: the next attempt asks for a higher one."""
         ...
 
-    async def clear_rejoining(self, incarnation: int, incarnations: Incarnations, founders: Sequence[str], at_ms: int) -> None:
+    async def clear_rejoining(self, incarnation: int, incarnations: Incarnations, at_ms: int) -> None:
         """Everything is learned again: this is a member's journal from now on, in that incarnation. It knows the incarnations
         of other nodes that its sources know."""
         ...
@@ -97,6 +101,10 @@ class Origins(Protocol):
 
     @property
     def own(self) -> Origin: ...
+
+    def admits(self, node: NodeId, epoch: JournalEpoch) -> bool:
+        """Whether this journal is known to belong to this node's cluster (I1). If not, only its heartbeats are read."""
+        ...
 
     def counts(self, node: NodeId, origin: Origin) -> bool:
         """Remember where ``node`` stands and what it knows. False if a newer epoch of it was seen."""

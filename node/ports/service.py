@@ -142,6 +142,10 @@ class NodeState:
     """Empty if the cluster has only one."""
     read_replicas: int = 0
     behind_s: float = 0.0
+    cluster_id: str = ""
+    """Empty until the node belongs to a cluster."""
+    other_clusters: tuple[tuple[NodeId, str], ...] = ()
+    """The peers that belong to another cluster, with that cluster's ID."""
     stopping: bool = False
     """The node was told to stop. It still votes and answers, but load balancers should leave it."""
 

@@ -87,6 +87,14 @@ class Respondent(Protocol):
         """The requested bytes, or ``None`` if this node does not have them."""
         ...
 
+    async def on_voucher(self, voucher: bytes, /) -> bytes | None:
+        """Any client can send one. The answer is ``None`` unless this node has signed it (I6)."""
+        ...
+
+
+VOUCHER = "voucher"
+"""The last part of the path at which a node takes vouchers."""
+VOUCHER_BYTES_MAX = 32 * 1024
 
 TOGETHER_MAX = 64
 

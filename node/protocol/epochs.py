@@ -4,9 +4,8 @@ A ``JournalEpoch`` says where a journal stands, so that a peer can compare it wi
 restored from old copies and cloned, and the journal itself cannot notice that. With every ping, nodes exchange their own epochs
 and what they have seen of each other. ``behind`` compares them.
 
-A new journal does not count until its cluster is founded: every configured member answers that it is new, or a member names
-this journal among its founders. If the cluster was founded without this journal, the node has lost an earlier one, and rejoins
-(``rejoin.py``). If all members are new, this is a new cluster, whatever existed before.
+A new journal does not count until its cluster is founded (``founding.py``). If the cluster was founded without this journal,
+the node has lost an earlier one, and rejoins (``rejoin.py``).
 
 Not guaranteed: a rolled-back disk is noticed only if a reachable node remembers something newer from it.
 """
@@ -138,47 +137,10 @@ class MemberRecord:
 
     state: MemberState
     founders: tuple[str, ...] = ()
-    """Journals (uuids) of the members when the cluster was founded, and of those that have rejoined since."""
+    """The journals that identify its cluster (``founding.py``). The list only grows."""
     reason: str = ""
     """Why it rejoins."""
     since_ms: int = 0
     """Since when, by this node's clock."""
     tried: int = 0
     """The highest incarnation it ever tried to take."""
-
-
-@dataclass(frozen=True, slots=True)
-class Found:
-    """The cluster is founded, and this journal is a member's from now on."""
-
-    founders: tuple[str, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class Lost:
-    """The cluster was founded without this journal: what its node had said before is lost."""
-
-    reason: str
-
-
-@dataclass(frozen=True, slots=True)
-class Undecided:
-    """Other members must answer first."""
-
-    waits_for: tuple[NodeId, ...]
-
-
-def founding(
-    journal: str, others: tuple[NodeId, ...], heard: Mapping[NodeId, tuple[str, MemberRecord]]
-) -> Found | Lost | Undecided:
-    """The verdict on a new ``journal``. ``heard`` has the journals and records of the members that have answered."""
-    members = {node: record for node, (_, record) in heard.items() if record.state is MemberState.MEMBER}
-    for node, record in sorted(members.items()):
-        if journal not in record.founders:
-            return Lost(f"{node} belongs to a cluster that was founded without this journal")
-    if members:
-        return Found(members[min(members)].founders)
-    missing = tuple(node for node in others if node not in heard or heard[node][1].state is not MemberState.NEW)
-    if missing:
-        return Undecided(missing)
-    return Found(tuple(sorted((journal, *(uuid for uuid, _ in heard.values())))))

@@ -414,6 +414,8 @@ class Pong:
     outposts: tuple[OutpostReport, ...] | Unset = UNSET
     changes: SummaryPage | Unset = UNSET
     """After ``Ping.since``, if there are any and they could be read at once."""
+    voucher: bytes | Unset = UNSET
+    """The asking node keeps this, and shows it if the answering one forgets that it is a member (I6)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -220,7 +220,8 @@ class PeerService:
 
     async def _pong(self, sender: NodeId, message: Ping) -> Pong:
         """The node answers a heartbeat in any state. The answer reports that state."""
-        await self._peers.nodes.observe(sender, message)
+        if await self._peers.observe(sender, message):
+            return self._pong_to_stranger(sender)
         if message.unreached:
             await self._membership.ask_about(sender, message.unreached)
         mine = self._peers.heartbeats.ping(sender)
@@ -250,7 +251,16 @@ class PeerService:
             free_bytes=self._disk.free_bytes,
             behind_s=self._status.behind_s if len(self._context.nodes.regions) > 1 else UNSET,
             host_keys=self._host_keys.fingerprints if self._host_keys else (),
+            voucher=self._membership.vouchers.issue(sender),
         )
+
+    def _pong_to_stranger(self, sender: NodeId) -> Pong:
+        """Names this node's cluster, and says nothing that a node of another cluster could act on (I1)."""
+        mine, identity = self._peers.heartbeats.ping(sender), self._journal.identity
+        return Pong(identity.journal, identity.incarnation, 0, False, mine.life, member_record=mine.member_record)
+
+    async def on_voucher(self, voucher: bytes) -> bytes | None:
+        return await self._membership.vouchers.check(voucher)
 
     async def _with_changes(self, pong: Pong, sender: NodeId, since: int | Unset) -> Pong:
         """Not beside a list of nodes: both may be too large for one message."""

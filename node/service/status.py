@@ -112,7 +112,7 @@ class NodeStatus:
             peers.transport.detail,
             self.ready("read"),
             write_ready,
-            "; ".join(filter(None, (self._problem(write_ready), self._supervisor.problem))),
+            "; ".join(filter(None, (self._problem(write_ready), self._conflict(), self._supervisor.problem))),
             bool(disk.failed),
             view.standing,
             view.reason,
@@ -138,8 +138,16 @@ class NodeStatus:
             region=context.nodes.region if len(context.nodes.regions) > 1 else "",
             read_replicas=progress.read_replicas,
             behind_s=self.behind_s,
+            cluster_id=peers.identity.id,
+            other_clusters=tuple(peers.identity.conflicts(context.clock.now()).items()),
             stopping=self.stopping,
         )
+
+    def _conflict(self) -> str:
+        identity = self._context.peers.identity
+        conflicts = identity.conflicts(self._context.clock.now())
+        others = ", ".join(f"{peer} to {other}" for peer, other in conflicts.items())
+        return others and f"two clusters were founded: this node belongs to {identity.id}, but {others}"
 
     def _problem(self, write_ready: bool) -> str:
         """The worst one; the others follow from it, or can wait."""

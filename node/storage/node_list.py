@@ -1,7 +1,10 @@
-"""Keeps the last known list of nodes in ``nodes.json``, for the next start and for commands.
+"""Keeps what a node must know of its cluster even without a journal: ``ports.NodeFolder`` on disk.
 
-It is a file of its own because a node that has lost its journal needs it to find its peers. Once the cluster has grown, a
-second copy lies beside the private key: founders that have lost their data directories must not found the cluster again.
+    nodes.json       the last known list of nodes, with which the node and the commands find its peers
+    founding.json    the cluster that the node belongs to
+
+Both are in the data directory, and again beside the private key as ``key.pem.nodes.json`` and ``key.pem.founding.json``. The
+second copies show that a data directory is empty or old by accident (``membership/recall.py``).
 """
 
 import asyncio
@@ -11,56 +14,104 @@ import threading
 from hashlib import sha256
 from pathlib import Path
 
-from node.access.nodes import NodeList, decode_nodes, encode_nodes
-from node.storage.files import fsync, write_all
+import msgspec
 
-FILE_NAME = "nodes.json"
+from node.access.nodes import NodeList, decode_nodes, encode_nodes
+from node.ports.identity import FoundingRecord
+from node.protocol.founding import foreign
+from node.storage.files import fsync, write_all
 
 _writing = threading.Lock()
 """A write goes on in its thread when its caller is cancelled."""
 
 
 def load_nodes(data_dir: Path, private_key: Path | None = None) -> NodeList | None:
-    """``None`` if the files are missing or damaged. The next heartbeat replaces them."""
-    return _read(data_dir / FILE_NAME) or (_read(_beside(private_key)) if private_key else None)
+    """The newer of the two lists. ``None`` if both are missing or damaged; the next heartbeat replaces them."""
+    own, nodes = DiskFolder.of_data(data_dir).read()
+    other, copy = DiskFolder.of_key(private_key).read() if private_key else (None, None)
+    if copy is None or (own and other and foreign(own.founders, other.founders)):
+        return nodes
+    return nodes if nodes and nodes.version >= copy.version else copy
 
 
-async def save_nodes(data_dir: Path, private_key: Path, nodes: NodeList) -> None:
-    """Atomic and durable. Raises ``OSError``."""
+class DiskFolder:
+    """One pair of the files."""
 
-    def save() -> None:
-        with _writing:
-            try:
-                if (nodes.grown or _beside(private_key).exists()) and keeps_copy(private_key):
-                    _write(_beside(private_key), encode_nodes(nodes))
-            finally:
-                _write(data_dir / FILE_NAME, encode_nodes(nodes))
+    def __init__(self, folder: Path, prefix: str) -> None:
+        self.nodes_file = folder / f"{prefix}nodes.json"
+        self.founding_file = folder / f"{prefix}founding.json"
 
-    await asyncio.to_thread(save)
+    @classmethod
+    def of_data(cls, data_dir: Path) -> "DiskFolder":
+        return cls(data_dir, "")
+
+    @classmethod
+    def of_key(cls, private_key: Path) -> "DiskFolder":
+        return cls(private_key.parent, f"{private_key.name}.")
+
+    @property
+    def writable(self) -> bool:
+        """Containers often mount the key read-only."""
+        return os.access(self.nodes_file.parent, os.W_OK)
+
+    def read(self) -> tuple[FoundingRecord | None, NodeList | None]:
+        return self._read_founding(), self._read_nodes()
+
+    def write_founding(self, record: FoundingRecord) -> None:
+        _write(self.founding_file, "founding", msgspec.json.encode(record, order="deterministic"))
+
+    async def load(self) -> tuple[FoundingRecord | None, NodeList | None]:
+        return await asyncio.to_thread(self.read)
+
+    async def save_founding(self, record: FoundingRecord) -> None:
+        await asyncio.to_thread(self.write_founding, record)
+
+    async def save_nodes(self, nodes: NodeList | None) -> None:
+        if nodes is None:
+            await asyncio.to_thread(remove, self.nodes_file)
+        else:
+            await asyncio.to_thread(_write, self.nodes_file, "list", encode_nodes(nodes))
+
+    def _read_nodes(self) -> NodeList | None:
+        try:
+            blob, checksum = _read(self.nodes_file, "list")
+            nodes = decode_nodes(blob)
+            return nodes if sha256(encode_nodes(nodes)).hexdigest() == checksum else None
+        except _UNREADABLE:
+            return None
+
+    def _read_founding(self) -> FoundingRecord | None:
+        """A damaged file no longer names the cluster, but still shows that there was one."""
+        try:
+            blob, checksum = _read(self.founding_file, "founding")
+            if sha256(blob).hexdigest() == checksum:
+                return msgspec.json.decode(blob, type=FoundingRecord)
+        except (FileNotFoundError, NotADirectoryError):
+            return None
+        except _UNREADABLE:
+            pass
+        return FoundingRecord()
 
 
-def keeps_copy(private_key: Path) -> bool:
-    """Containers often mount the key read-only."""
-    return os.access(private_key.parent, os.W_OK)
+def remove(path: Path) -> None:
+    with _writing:
+        path.unlink(missing_ok=True)
+        fsync(path.parent)
 
 
-def _beside(private_key: Path) -> Path:
-    return private_key.with_name(f"{private_key.name}.{FILE_NAME}")
+_UNREADABLE = (OSError, ValueError, KeyError, TypeError, msgspec.DecodeError)
 
 
-def _read(path: Path) -> NodeList | None:
-    try:
-        stored = json.loads(path.read_bytes())
-        nodes = decode_nodes(json.dumps(stored["list"]).encode())
-        return nodes if sha256(encode_nodes(nodes)).hexdigest() == stored["sha256"] else None
-    except (OSError, ValueError, KeyError, TypeError):
-        return None
+def _read(path: Path, field: str) -> tuple[bytes, str]:
+    stored = json.loads(path.read_bytes())
+    return msgspec.json.encode(stored[field]), stored["sha256"]
 
 
-def _write(path: Path, blob: bytes) -> None:
+def _write(path: Path, field: str, blob: bytes) -> None:
     temporary = path.with_suffix(".new")
-    with temporary.open("wb") as file:
-        write_all(file.fileno(), b'{"sha256":"%b","list":%b}\n' % (sha256(blob).hexdigest().encode(), blob))
-    fsync(temporary)
-    temporary.replace(path)
-    fsync(path.parent)
+    with _writing:
+        with temporary.open("wb") as file:
+            write_all(file.fileno(), b'{"sha256":"%b","%b":%b}\n' % (sha256(blob).hexdigest().encode(), field.encode(), blob))
+        fsync(temporary)
+        temporary.replace(path)
+        fsync(path.parent)

@@ -71,7 +71,7 @@ async def test_doctor_names_a_sound_journal_until_the_node_has_rejoined(data):
     journal = open_(data)
     assert "gitquorum doctor" in journal.epochs.member_record.reason
     assert sound_journals(data) == [check]
-    await journal.epochs.clear_rejoining(2, (), (), 2)
+    await journal.epochs.clear_rejoining(2, (), 2)
     await journal.close()
     assert sound_journals(data) == []
 

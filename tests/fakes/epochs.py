@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from node.protocol.acceptor import AcceptorRecord
 from node.protocol.epochs import JournalEpoch, MemberRecord, MemberState
+from node.protocol.founding import merge_founders
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.incarnations import FIRST, Incarnations, merged
 from node.protocol.messages import Enrolment, HeldRecord
@@ -50,7 +51,16 @@ class MemoryEpochs:
 
     async def found(self, founders: Sequence[str], at_ms: int) -> None:
         await self._turn()
-        self.member_record = MemberRecord(MemberState.MEMBER, tuple(founders), since_ms=at_ms, tried=self.member_record.tried)
+        self.member_record = MemberRecord(
+            MemberState.MEMBER,
+            merge_founders(self.member_record.founders, founders),
+            since_ms=at_ms,
+            tried=self.member_record.tried,
+        )
+
+    async def add_founders(self, founders: Sequence[str]) -> None:
+        await self._turn()
+        self.member_record = replace(self.member_record, founders=merge_founders(self.member_record.founders, founders))
 
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
         await self._turn()
@@ -61,12 +71,12 @@ class MemoryEpochs:
         await self._turn()
         self.member_record = replace(self.member_record, tried=max(self.member_record.tried, incarnation))
 
-    async def clear_rejoining(self, incarnation: int, incarnations: Incarnations, founders: Sequence[str], at_ms: int) -> None:
+    async def clear_rejoining(self, incarnation: int, incarnations: Incarnations, at_ms: int) -> None:
         await self._turn()
         for node, number in incarnations:
             if number > self._enrolled.get(node, (FIRST, ""))[0]:
                 self._enrolled[node] = (number, "")
-        named = tuple(sorted({self.epoch.journal, *founders}))
+        named = self.member_record.founders
         self.member_record = MemberRecord(MemberState.MEMBER, named, since_ms=at_ms, tried=self.member_record.tried)
         self.epoch = replace(self.epoch, incarnation=incarnation)
 

@@ -8,7 +8,18 @@ whole clusters run on one event loop, and on simulated time if that loop has it.
 import asyncio
 import random
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Container,
+    Coroutine,
+    Iterable,
+    Mapping,
+    Sequence,
+)
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from hashlib import sha256
@@ -35,6 +46,8 @@ from node.protocol.messages import (
     DownloadFile,
     InlinePack,
     Message,
+    Ping,
+    Pong,
     Query,
     Status,
 )
@@ -113,6 +126,16 @@ class _RunningNode:
     direct: DirectHandler | None = None
     download: DownloadHandler | None = None
     origins: Origins | None = None
+    senders: Container[NodeId] | None = None
+    """The nodes whose keys it knows. ``None`` stands for all."""
+    voucher: Callable[[bytes], Awaitable[bytes | None]] | None = None
+
+    def refuses(self, sender: NodeId, origin: Origin | None, message: Message) -> bool:
+        """Makes the checks of ``broker.codec`` on the sender."""
+        if self.senders is not None and sender not in self.senders:
+            return True
+        checked = origin and self.origins and not isinstance(message, Ping | Pong)
+        return bool(checked and not self.origins.admits(sender, origin.epoch))
 
 
 class Network:
@@ -212,7 +235,8 @@ class FakeTransport:
             if self._mailbox is not None:
                 self._mailbox.undeliverable(to, str(error))
         else:
-            place.transport.arrive(self._me, tagged, origin)
+            if not place.refuses(self._me, origin, tagged.message):
+                place.transport.arrive(self._me, tagged, origin)
 
     def arrive(self, sender: NodeId, tagged: TaggedMessage, origin: Origin) -> None:
         if self._mailbox is not None and self._origins.counts(sender, origin):
@@ -230,9 +254,12 @@ class FakePeers:
     async def ask(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
         try:
             async with asyncio.timeout(timeout_s):
+                own = self._origins.own if self._origins else None
                 place = await self._network.carry(self._me, to, message)
                 if place.direct is None:
                     raise PeerUnreachable(f"{to} does not serve")
+                if place.refuses(self._me, own, message):
+                    raise PeerUnreachable(f"{to} does not know the sender")
                 reply = await place.direct(self._me, message)
                 origin = place.origins.own if place.origins else None
                 await self._network.carry(to, self._me, reply)
@@ -242,9 +269,18 @@ class FakePeers:
             raise PeerUnreachable(f"{to} refused: {error}") from error
         except TimeoutError as error:
             raise NoAnswer(f"no answer from {to}") from error
+        if origin and self._origins and not isinstance(reply, Pong) and not self._origins.admits(to, origin.epoch):
+            raise NoAnswer(f"{to} belongs to another cluster")
         if isinstance(reply, Status) and origin and self._origins and not self._origins.counts(to, origin):
             raise NoAnswer(f"the answer of {to} is outdated")
         return reply
+
+    async def show_voucher(self, to: NodeId, voucher: bytes) -> bytes:
+        place = await self._network.carry(self._me, to, voucher)
+        if place.voucher is None or (answer := await place.voucher(voucher)) is None:
+            raise PeerUnreachable(f"{to} refused the voucher")
+        await self._network.carry(to, self._me, answer)
+        return answer
 
     async def ask_together(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
         """Each travels by itself. The request fails if all do."""

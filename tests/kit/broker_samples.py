@@ -85,7 +85,10 @@ def codec(
 ) -> Codec:
     """Of a node whose journal stands at ``life``, and which has seen nothing of the others."""
     epochs: Any = SimpleNamespace(
-        epoch=epoch or JournalEpoch(1, f"journal of {node}", 1, f"{node}", 1), incarnations=(), seen={}
+        epoch=epoch or JournalEpoch(1, f"journal of {node}", 1, f"{node}", 1),
+        incarnations=(),
+        seen={},
+        member_record=MemberRecord(MemberState.NEW),
     )
     return Codec(cluster, node, rings[node], SeenEpochs(epochs), **options)
 

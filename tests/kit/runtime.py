@@ -17,13 +17,13 @@ from typing import Any
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from node.access.nodes import NodeList, NodeRecord
+from node.access.nodes import NodeRecord
 from node.access.rules import Credential
 from node.config import Config, Member
 from node.crypto.keys import Keyring, public_text
 from node.crypto.tls import ServerCertificate
+from node.membership.recall import recall
 from node.peers.epochs import SeenEpochs
-from node.peers.nodes import Nodes
 from node.ports.errors import StorageError
 from node.ports.hooks import HookEdges
 from node.ports.nodes import NodeUpdate
@@ -111,6 +111,21 @@ class MemoryStamp:
         self.stamp = stamp
 
 
+class MemoryFolder:
+    """``ports.NodeFolder``."""
+
+    writable, founding, nodes = True, None, None
+
+    async def load(self):
+        return self.founding, self.nodes
+
+    async def save_founding(self, record):
+        self.founding = record
+
+    async def save_nodes(self, nodes):
+        self.nodes = nodes
+
+
 class Box:
     """One machine: a disk that outlives the processes on it, and the process that runs now."""
 
@@ -121,7 +136,7 @@ class Box:
         self.store: Any = DiskObjects(cluster.disks / node, GitLimits(free_bytes_min=0)) if cluster.disks else FakeObjects()
         self.marks = MemoryMarks()
         self.stamp = MemoryStamp()
-        self.node_list: NodeList | None = None
+        self.data, self.key = MemoryFolder(), MemoryFolder()
         self._disks = 1
         self._runtime: Runtime | None = None
         self._cluster = cluster
@@ -150,7 +165,8 @@ class Box:
         self._entropy = SeededEntropy(f"{self.node} {cluster.epochs}")
         epochs = SeenEpochs(self.journal.epochs)
         config = cluster.config(self.node)
-        nodes, signer = Nodes(config, self.node_list, self._save_nodes), cluster.signers[self.node]
+        nodes, identity = await recall(config, self.journal.epochs, self.data, self.key, self.clock.wall_ms())
+        signer, direct = cluster.signers[self.node], FakePeers(cluster.network, self.node, epochs)
         if nodes.listed:
             signer.set_keys(nodes.public_keys, nodes.retired_keys)
         nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
@@ -164,7 +180,10 @@ class Box:
             store=self.store,
             transport=FakeTransport(cluster.network, self.node, epochs),
             fallback=cluster.fallback and FakeTransport(cluster.fallback, self.node, epochs),
-            direct=FakePeers(cluster.network, self.node, epochs),
+            direct=direct,
+            identity=identity,
+            show_voucher=direct.show_voucher,
+            grace_s=cluster.grace_s,
             epochs=epochs,
             hooks=HookEdges(KEY, FakeReceivers(cluster.receiver, self.node), self.marks),
             access_stamp=self.stamp,
@@ -173,10 +192,9 @@ class Box:
         )
         cluster.epochs += 1
         cluster.network.attach(self.node, runtime.serving.on_question, runtime.serving.on_download, epochs)
+        place = cluster.network.places[self.node]
+        place.senders, place.voucher = nodes, runtime.serving.on_voucher
         await runtime.start()
-
-    async def _save_nodes(self, nodes: NodeList) -> None:
-        self.node_list = nodes
 
     def release(self) -> Runtime:
         """The process, for a test that ends it by itself; the cluster does not any more."""
@@ -199,7 +217,7 @@ class Box:
     def wipe(self) -> None:
         """The disk is lost; the next start finds an empty one."""
         self._disks += 1
-        self.node_list = None
+        self.data = MemoryFolder()
         self.journal = MemoryJournal(self.node, journal=f"journal-of-{self.node}-disk-{self._disks}")
         self.store = FakeObjects()
         self.marks = MemoryMarks()
@@ -223,6 +241,7 @@ class Cluster:
         """The HTTP fallback of the nodes that start from now on."""
         self.receiver = FakeReceiver()
         self.epochs = 0
+        self.grace_s = 0.0
         keys = {node: Ed25519PrivateKey.generate() for node in nodes}
         public = {node: (public_text(key),) for node, key in keys.items()}
         self.signers = {node: Keyring(node, key, public) for node, key in keys.items()}

@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING
 
 from node.protocol.acceptor import CommitOp, RejoinOp, SnapshotOp, WriteVerdict
 from node.protocol.effects import Wake
-from node.protocol.epochs import JournalEpoch, Lost, MemberRecord, MemberState, founding, merge_epochs, together
+from node.protocol.epochs import JournalEpoch, MemberRecord, MemberState, merge_epochs, together
 from node.protocol.events import Enrolled, Tick
+from node.protocol.founding import Lost, founding, has_been_member
 from node.protocol.ids import NO_BALLOT, NodeId
 from node.protocol.incarnations import FIRST, Incarnations, merged, newest
 from node.protocol.messages import (
@@ -102,7 +103,7 @@ class Membership:
     ) -> None:
         disk = self._node.disk
         self._heard[peer] = (epoch.journal, record)
-        if record.state is not MemberState.NEW:
+        if has_been_member(epoch, record):
             self.counts(peer, epoch)
         if seen is not None and disk.member_record.state is MemberState.MEMBER and (reason := disk.epoch.behind(seen)):
             self.lose(f"{peer} has seen more of it: {reason}")
@@ -123,7 +124,7 @@ class Membership:
             return
         self._asked = True
         if disk.member_record.state is MemberState.NEW:
-            verdict = founding(disk.epoch.journal, tuple(peer.name for peer in self._others), self._heard)
+            verdict = founding(disk.epoch.journal, (), tuple(peer.name for peer in self._others), self._heard)
             if isinstance(verdict, Lost):
                 self.lose(verdict.reason)
             else:
@@ -384,9 +385,7 @@ class Membership:
         self.keep(effect.incarnations)
         disk.unrestored = node.world.placed
         founders = {uuid for _, record in self._heard.values() for uuid in record.founders}
-        disk.member_record = MemberRecord(
-            MemberState.MEMBER, tuple(sorted({disk.epoch.journal, *founders})), tried=disk.member_record.tried
-        )
+        disk.member_record = MemberRecord(MemberState.MEMBER, tuple(sorted(founders)), tried=disk.member_record.tried)
         disk.epoch = replace(disk.epoch, incarnation=effect.incarnation)
         disk.set_back = False
         self._feed(Cleared())

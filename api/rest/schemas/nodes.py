@@ -77,6 +77,8 @@ class Health(BaseModel):
             "region": "",
             "read_replicas": 0,
             "behind_s": 0,
+            "cluster_id": "3f9a2c1b7d04e685",
+            "other_clusters": {},
             "lfs_missing": 0,
             "lfs_store_problem": "",
             "lfs_store": "",
@@ -126,6 +128,8 @@ class Health(BaseModel):
     region: str = Field(default="", description="Empty if the cluster has only one.")
     read_replicas: int = Field(default=0, description="Repositories that this node keeps without a vote.")
     behind_s: float = Field(default=0, description="How old this node's copies may be; 0 while it keeps up.")
+    cluster_id: str = Field(default="", description="Identifies the founding of this node's cluster. Empty until it has one.")
+    other_clusters: dict[str, str] = Field(default={}, description="Peers that belong to another cluster, with its ID.")
     lfs_missing: int | None = Field(default=0, description="Large files that are not on this disk yet. null: not counted yet.")
     lfs_store_problem: str | None = Field(default=None, description="Why the bucket does not work; empty if it does.")
     lfs_store: str = Field(default="", description="The bucket for new large files; empty without one.")

@@ -184,6 +184,20 @@ def home(
     nodes.set_home(url_of(context, node), region, Output(as_json), lambda question: confirm_on_terminal(question, yes=yes))
 
 
+@app.command()
+def reset(
+    context: typer.Context,
+    names: Annotated[list[str], typer.Argument(metavar="NODE...", help="Nodes whose files are on this machine.")],
+    found: Annotated[bool, typer.Option("--found", help="Found a new, empty cluster. Reset all nodes this way.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Do it. Without this, only show what would happen.")] = False,
+    as_json: Json = False,
+) -> None:
+    """Move a node's data aside, so that it rejoins the cluster of the other nodes."""
+    from node.command.local import reset as resetting
+
+    resetting.reset(home_of(context), names, Output(as_json), found=found, yes=yes)
+
+
 def _url_besides(context: typer.Context, node: str | None, name: str) -> str:
     """Prefers a node other than the one that the command is about."""
     home = home_of(context)

@@ -21,6 +21,7 @@ import msgspec
 
 from node.ports.errors import JournalDamaged, StorageError
 from node.protocol.epochs import JournalEpoch, MemberRecord, MemberState
+from node.protocol.founding import merge_founders
 from node.protocol.ids import NodeId, RepoId
 from node.protocol.incarnations import FIRST, Incarnations, merged
 from node.protocol.messages import Enrolment, HeldRecord
@@ -146,6 +147,10 @@ class SqliteEpochs:
     async def found(self, founders: Sequence[str], at_ms: int) -> None:
         await self._stand(MemberRecord(MemberState.MEMBER, tuple(founders), since_ms=at_ms, tried=self.member_record.tried))
 
+    async def add_founders(self, founders: Sequence[str]) -> None:
+        await self._submit(lambda db: _write_member_record(db, replace(read_member_record(db), founders=tuple(founders))))
+        self.member_record = replace(self.member_record, founders=merge_founders(self.member_record.founders, founders))
+
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
         mark = replace(self.member_record, state=MemberState.REJOINING, reason=reason, since_ms=at_ms)
         await self._stand(self.member_record if self.member_record.state is MemberState.REJOINING else mark)
@@ -153,12 +158,11 @@ class SqliteEpochs:
     async def keep_attempt(self, incarnation: int) -> None:
         await self._stand(replace(self.member_record, tried=max(self.member_record.tried, incarnation)))
 
-    async def clear_rejoining(self, incarnation: int, incarnations: Incarnations, founders: Sequence[str], at_ms: int) -> None:
-        named = tuple(sorted({self._journal, *founders}))
+    async def clear_rejoining(self, incarnation: int, incarnations: Incarnations, at_ms: int) -> None:
         known = merged(self.incarnations, incarnations)
-        record = MemberRecord(MemberState.MEMBER, named, since_ms=at_ms, tried=self.member_record.tried)
+        record = MemberRecord(MemberState.MEMBER, since_ms=at_ms, tried=self.member_record.tried)
         await self._submit(lambda db: _clear(db, record, incarnation, known))
-        self.member_record = record
+        self._remember(record)
         self.epoch = replace(self.epoch, incarnation=incarnation)
         self._enrolled = dict(known)
 
@@ -217,7 +221,10 @@ class SqliteEpochs:
 
     async def _stand(self, record: MemberRecord) -> None:
         await self._submit(lambda db: _write_member_record(db, record))
-        self.member_record = record
+        self._remember(record)
+
+    def _remember(self, record: MemberRecord) -> None:
+        self.member_record = replace(record, founders=merge_founders(self.member_record.founders, record.founders))
 
 
 def read_epoch(db: sqlite3.Connection, journal: str) -> JournalEpoch:
@@ -280,7 +287,7 @@ def _enrol(db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -
 
 
 def _write_member_record(db: sqlite3.Connection, record: MemberRecord) -> None:
-    founders = msgspec.json.encode(record.founders).decode()
+    founders = msgspec.json.encode(merge_founders(read_member_record(db).founders, record.founders)).decode()
     row = (record.state.value, founders, record.reason, record.since_ms, record.tried)
     db.execute("UPDATE life SET state = ?, founders = ?, reason = ?, since_ms = ?, tried = ?", row)
     _seal(db)

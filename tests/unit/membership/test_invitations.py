@@ -9,8 +9,9 @@ from node.access.nodes import NodeList, NodeRecord
 from node.access.records import RecordRefused
 from node.crypto.invitations import InvitationText
 from node.crypto.keys import KeyRefused, public_text
+from node.protocol.levels import HIGHEST
 from node.service.nodes import INVITATION_S
-from node.storage.node_list import FILE_NAME, load_nodes, save_nodes
+from node.storage.node_list import DiskFolder, load_nodes
 from tests.kit.runtime import A, B, Cluster, simulated
 
 RECORD = NodeRecord("http://127.0.0.1:3002")
@@ -19,7 +20,7 @@ KEY, OTHER = Ed25519PrivateKey.generate(), Ed25519PrivateKey.generate()
 
 async def invited(box):
     invitation = InvitationText.parse((await box.service.nodes.invite("operator", B, RECORD))[0])
-    return invitation, invitation.request(public_text(KEY), 2, box.clock.wall_ms())
+    return invitation, invitation.request(public_text(KEY), HIGHEST, box.clock.wall_ms())
 
 
 async def test_an_invitation_gives_the_shared_keys_to_one_machine(tmp_path):
@@ -36,7 +37,7 @@ async def test_an_invitation_gives_the_shared_keys_to_one_machine(tmp_path):
         with pytest.raises(KeyRefused, match="not signed"):
             invitation.open(request, welcome.seal(request, OTHER.sign), KEY)
         with pytest.raises(NodeChangeRefused, match="in use"):
-            await nodes.join(invitation.request(public_text(OTHER), 2, request.at_ms))
+            await nodes.join(invitation.request(public_text(OTHER), HIGHEST, request.at_ms))
         assert B in cluster[A].runtime.nodes
         await nodes.remove("operator", B)
         assert B not in cluster[A].runtime.nodes
@@ -87,9 +88,9 @@ def test_a_truncated_invitation_is_explained():
 
 
 async def test_a_damaged_list_is_ignored(tmp_path):
-    await save_nodes(tmp_path, tmp_path / "key.pem", nodes := NodeList(3, {B: RECORD}, (B,)))
+    await DiskFolder.of_data(tmp_path).save_nodes(nodes := NodeList(3, {B: RECORD}, (B,)))
     assert load_nodes(tmp_path) == nodes
-    whole = (tmp_path / FILE_NAME).read_bytes()
+    whole = (tmp_path / "nodes.json").read_bytes()
     for damaged in (whole[:50], whole.replace(b'"version":3', b'"version":7')):
-        (tmp_path / FILE_NAME).write_bytes(damaged)
+        (tmp_path / "nodes.json").write_bytes(damaged)
         assert load_nodes(tmp_path) is None

@@ -89,7 +89,7 @@ async def test_bad_input_changes_nothing():
         await refused("must run at", nodes.add, D, record)
         await cluster[C].crash()
         await refused("must run at", nodes.update, C, NodeUpdate(url="http://127.0.0.1:3009"))
-        assert (cluster[A].journal.sequence, cluster[A].node_list) == (0, None)
+        assert (cluster[A].journal.sequence, cluster[A].data.nodes) == (0, None)
 
 
 @pytest.mark.parametrize(("start", "reason"), [(at_level_1, "finalize"), (lambda: Cluster(quorum="2"), "numeric quorum")])
@@ -119,7 +119,7 @@ async def test_of_two_simultaneous_drains_that_leave_too_few_one_is_refused():
         ends = await asyncio.gather(cluster.drain(C, A), cluster.drain(D, B), return_exceptions=True)
         assert {type(end) for end in ends} == {type(None), NodeChangeRefused}
         await cluster[A].service.nodes.update(BY, (C, D)[ends.index(None)], NodeUpdate(draining=False))
-        assert cluster[A].node_list.having("active") == (A, B, C, D)
+        assert cluster[A].data.nodes.having("active") == (A, B, C, D)
 
 
 @simulated
@@ -177,4 +177,4 @@ async def test_a_node_publishes_the_keys_in_its_own_settings():
         cluster.members = (*others, own.model_copy(update={"public_keys": (*own.public_keys, KEY)}))
         await cluster[C].start()
         await cluster.settle(15)
-        assert (cluster[A].node_list.version, cluster[A].node_list.nodes[C].public_keys) == (2, (*own.public_keys, KEY))
+        assert (cluster[A].data.nodes.version, cluster[A].data.nodes.nodes[C].public_keys) == (2, (*own.public_keys, KEY))

@@ -6,7 +6,7 @@ import pytest
 
 from node.ports.errors import NotAMember, RejoinRefused
 from node.protocol.ids import NodeId
-from node.protocol.messages import AcceptorRecords
+from node.protocol.messages import AcceptorRecords, Ping
 from node.protocol.names import RepositoryName
 from node.protocol.outcome import OutcomeKind
 from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, number, simulated, until
@@ -146,14 +146,18 @@ async def test_an_added_node_has_nothing_to_restore_until_it_loses_its_disk():
         assert await main_on(cluster[B], name) == 1
 
 
+def is_question_of_new_node(message):
+    return isinstance(message, Ping) and not message.member_record.founders
+
+
 @simulated
 async def test_a_founder_that_hears_the_others_late_becomes_a_member_without_rejoining():
     cluster = Cluster(replicas=3)
-    cluster.network.rule = lambda _, to, __: None if to == C else 0.001
+    cluster.network.rule = lambda _, to, message: None if to == C and not is_question_of_new_node(message) else 0.001
     async with cluster:
         await cluster.settle(3)
         assert (await cluster.create(A)).kind is COMMITTED
-        assert cluster[C].runtime.membership.view().waits_for == "node-1, node-2"
+        assert cluster[C].runtime.membership.view().waits_for == "the answers of all members to a second round"
         cluster.network.rule = lambda *_: 0.001
         await until(lambda: cluster[C].service.access.snapshot.lists.complete, every_s=0.1)
         assert cluster[C].journal.identity.incarnation == 1

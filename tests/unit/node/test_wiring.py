@@ -45,4 +45,5 @@ async def test_packages_keep_only_the_known_functions_of_each_other() -> None:
             "Peers.on_change",
             "Peers.on_pong",
             "Transfers.clients_wait",  # moves slow down for the service's writes
+            "Vouchers._show",  # an adapter
         ]

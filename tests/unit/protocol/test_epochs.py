@@ -1,19 +1,12 @@
-"""What a journal is worth (R4): which epoch of a node is older than another one, and when a cluster is founded."""
+"""What a journal is worth (R4): which epoch of a node is older than another one."""
 
-from collections.abc import Mapping
 from dataclasses import replace
 from itertools import permutations
 
 import pytest
 
 from node.protocol.epochs import (
-    Found,
     JournalEpoch,
-    Lost,
-    MemberRecord,
-    MemberState,
-    Undecided,
-    founding,
     merge_epochs,
     together,
 )
@@ -21,12 +14,6 @@ from node.protocol.ids import NodeId
 
 A, B, C = NodeId("node-1"), NodeId("node-2"), NodeId("node-3")
 EPOCH = JournalEpoch(2, "journal", 5, "mine", 100, writes_at_boot=97)
-NEW = MemberRecord(MemberState.NEW)
-REJOINING = MemberRecord(MemberState.REJOINING)
-
-
-def member(*founders: str) -> MemberRecord:
-    return MemberRecord(MemberState.MEMBER, founders)
 
 
 @pytest.mark.parametrize(
@@ -110,28 +97,3 @@ def test_the_later_life_is_remembered() -> None:
     assert EPOCH.later(None) == EPOCH
     assert EPOCH.later(replace(EPOCH, writes=99)) == EPOCH
     assert EPOCH.later(replace(EPOCH, incarnation=3, writes=0)).incarnation == 3
-
-
-@pytest.mark.parametrize(
-    ("heard", "verdict"),
-    [
-        ({}, Undecided((B, C))),
-        ({B: ("b", NEW)}, Undecided((C,))),
-        ({B: ("b", NEW), C: ("c", NEW)}, Found(("a", "b", "c"))),
-        ({B: ("b", member("a", "b", "c"))}, Found(("a", "b", "c"))),
-        ({B: ("b", member("a", "b", "c")), C: ("other", REJOINING)}, Found(("a", "b", "c"))),
-        ({B: ("b", member("gone", "b", "c")), C: ("c", NEW)}, Lost("")),
-        ({B: ("b", member("a", "b", "c")), C: ("c", member("gone", "b", "c"))}, Lost("")),
-        ({B: ("b", NEW), C: ("c", REJOINING)}, Undecided((C,))),
-    ],
-)
-def test_a_cluster_is_founded_by_all_or_not_at_all(
-    heard: Mapping[NodeId, tuple[str, MemberRecord]], verdict: Found | Lost | Undecided
-) -> None:
-    decided = founding("a", (B, C), heard)
-    assert type(decided) is type(verdict)
-    assert isinstance(decided, Lost) or decided == verdict
-
-
-def test_a_cluster_of_one_is_founded_at_once() -> None:
-    assert founding("a", (), {}) == Found(("a",))

@@ -84,7 +84,7 @@ async def test_a_damaged_tree_is_noticed_by_a_question_and_made_again(journal: S
 async def test_the_tree_forgets_what_a_rejoin_has_dropped(journal: SqliteJournal) -> None:
     await grown(journal)
     await journal.epochs.forget(FIRST.repository)
-    await journal.epochs.clear_rejoining(2, (), (), 1)
+    await journal.epochs.clear_rejoining(2, (), 1)
     assert await grown(journal) == HashTree(MODEL[1:]).hash()
 
 

@@ -64,7 +64,7 @@ async def test_a_mark_written_again_undoes_a_clearing_that_nobody_waited_for(ope
     journal = await open_()
     await journal.mark_rejoining("lost", 6)
     await journal.epochs.keep_attempt(2)
-    clearing = asyncio.create_task(journal.epochs.clear_rejoining(2, (), ("a",), 8))
+    clearing = asyncio.create_task(journal.epochs.clear_rejoining(2, (), 8))
     await asyncio.sleep(0)
     clearing.cancel()
     await asyncio.gather(clearing, return_exceptions=True)
@@ -87,10 +87,10 @@ async def test_a_journal_is_new_until_it_is_a_members_and_keeps_the_first_reason
     journal = await open_()
     record = journal.epochs.member_record
     assert (record.state, record.reason, record.since_ms, record.tried) == (MemberState.REJOINING, "lost", 6, 3)
-    await journal.epochs.clear_rejoining(3, ((B, 4),), ("a",), 8)
+    await asyncio.gather(journal.epochs.add_founders(("c",)), journal.epochs.clear_rejoining(3, ((B, 4),), 8))
     journal = await open_()
     assert journal.epochs.member_record.state is MemberState.MEMBER
-    assert journal.epochs.member_record.founders == tuple(sorted(("a", journal.identity.journal)))
+    assert journal.epochs.member_record.founders == ("a", "b", "c")
     assert journal.identity.incarnation == journal.epochs.epoch.incarnation == 3
     assert journal.epochs.incarnations == ((B, 4),)  # what others had granted is known here again
 

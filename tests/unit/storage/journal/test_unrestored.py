@@ -24,7 +24,7 @@ async def opened(folder):
 async def test_the_list_survives_a_restart_and_a_damaged_one_makes_the_node_rejoin(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.epochs.set_unrestored({"a/one", "a/two"})
-        await journal.epochs.clear_rejoining(2, (), (), 0)
+        await journal.epochs.clear_rejoining(2, (), 0)
         await journal.epochs.mark_restored("a/one")
     async with opened(tmp_path) as journal:
         assert (journal.epochs.member_record.state, journal.epochs.unrestored) == (MemberState.MEMBER, {"a/two"})

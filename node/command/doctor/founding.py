@@ -1,0 +1,80 @@
+"""Checks that all nodes belong to one cluster, and that its data directories are in place."""
+
+import math
+from collections.abc import Iterable, Mapping
+from datetime import datetime
+from typing import Any
+
+from node.command.doctor.check import Check, Statuses
+from node.command.local.home import Cluster
+from node.protocol.founding import EMPTIED, RESET
+from node.storage.reset import former_data
+
+MANUAL = "docs/recovery.md"
+
+_Reports = dict[str, Mapping[str, Any]]
+"""The health report of each node that shows one."""
+
+
+def one_cluster(statuses: Statuses) -> list[Check]:
+    """A problem here explains why nodes cannot reach each other or rejoin, so it comes before any other advice."""
+    reports = {node.id: state["health"] for node, state in statuses.items() if "cluster_id" in (state["health"] or {})}
+    ids = {peer: other for report in reports.values() for peer, other in report["other_clusters"].items()}
+    ids |= {node: report["cluster_id"] for node, report in reports.items() if report["cluster_id"]}
+    clusters = {each: sorted(node for node in ids if ids[node] == each) for each in sorted(set(ids.values()))}
+    if len(clusters) > 1:
+        return [_conflict(clusters, reports)]
+    if len(reports) == len(statuses) and all(map(_is_empty, reports.values())):
+        return [_all_empty(reports, local=not any(node.address for node in statuses))]
+    return [Check("cluster", "ok", f"its ID is {each}") for each in clusters]
+
+
+def data_kept_aside(cluster: Cluster) -> list[Check]:
+    """Pushes that a node accepted for the wrong cluster or history stay on its disk until an operator deletes them."""
+    fix = f"fetch what you need, and then delete it ({MANUAL}, Data that was kept aside)"
+    return [
+        Check("kept aside", "note", f"{folder} holds repositories that {node.id} no longer serves", fix)
+        for node in cluster.nodes
+        for folder in (*former_data(node.data), *{each.parent for each in node.data.glob(".rescued/*.git-*")})
+    ]
+
+
+def _conflict(clusters: Mapping[str, list[str]], reports: _Reports) -> Check:
+    def standing(cluster: str) -> tuple[int, bool, float]:
+        """Prefers the cluster that has grown, then one that works, and then the older one."""
+        known = [reports[node] for node in clusters[cluster] if node in reports]
+        size = max((1 + report["peer_count"] for report in known), default=len(clusters[cluster]))
+        since = min((report["standing_since"] for report in known if report["standing_since"]), default="")
+        return size, any(report["write_ready"] for report in known), -_seconds(since)
+
+    kept = max(clusters, key=standing)
+    found = "; ".join(f"{each} on {', '.join(nodes)}" for each, nodes in clusters.items())
+    others = [node for each, nodes in clusters.items() if each != kept for node in nodes]
+    fix = (
+        f"if a node runs on the wrong volume, mount the right one and restart it. Otherwise keep cluster {kept}: reset "
+        f"{', '.join(others)}, which keeps the other data aside ({MANUAL}, Two clusters were founded)"
+    )
+    return Check("cluster", "problem", f"the nodes belong to different clusters: {found}", fix, _resets(others))
+
+
+def _all_empty(nodes: Iterable[str], *, local: bool) -> Check:
+    fix = (
+        "mount or put back their data, and restart them. If all of it is lost, found a new cluster and restore a backup "
+        f"({MANUAL}, All data is lost)"
+    )
+    commands = (
+        (f"gitquorum node reset {' '.join(nodes)} --found --yes", "gitquorum up") if local else _resets(nodes, " --found")
+    )
+    return Check("cluster", "problem", "the data directories of all nodes are empty, but they had a cluster", fix, commands)
+
+
+def _is_empty(report: Mapping[str, Any]) -> bool:
+    return report["standing"] in ("new", "rejoining") and report["standing_reason"].startswith((EMPTIED, RESET))
+
+
+def _resets(nodes: Iterable[str], options: str = "") -> tuple[str, ...]:
+    return tuple(f"gitquorum node reset {node}{options} --yes" for node in nodes)
+
+
+def _seconds(timestamp: str) -> float:
+    return datetime.fromisoformat(timestamp).timestamp() if timestamp else math.inf

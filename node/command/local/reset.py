@@ -1,0 +1,52 @@
+"""``gitquorum node reset``: takes nodes out of the cluster that their data belongs to. No data is deleted."""
+
+from collections.abc import Sequence
+from contextlib import nullcontext
+from pathlib import Path
+from typing import Any
+
+from node.command.local import processes
+from node.command.local.down import STOP_TIMEOUT_S
+from node.command.local.home import Home, NodePlace
+from node.command.output import CommandError, Exit, Output
+from node.storage.reset import FORMER, request_reset
+from node.text.files import read_toml
+
+
+def reset(home: Home, names: Sequence[str], output: Output, *, found: bool, yes: bool) -> dict[str, Any]:
+    """This is a dry run unless ``yes`` is given. Nodes of a local cluster are restarted."""
+    cluster = home.load()
+    nodes = list(dict.fromkeys(map(cluster.node, names)))
+    if elsewhere := [node.id for node in nodes if not node.config.is_file()]:
+        raise CommandError(f"the files of {', '.join(elsewhere)} are not here; run this on that node's machine", Exit.USAGE)
+    if found and home.exists and len(nodes) < len(cluster.nodes):
+        everyone = " ".join(node.id for node in cluster.nodes)
+        raise CommandError(f"a new cluster needs all nodes: gitquorum node reset {everyone} --found", Exit.USAGE)
+    then = "founds a new, empty cluster with the other members" if found else "rejoins the cluster of the other nodes"
+    if yes:
+        kept = _request(home, nodes, found)
+        restarted = "gitquorum up" if found else "gitquorum status"
+        told = f"restarted; continue with: {restarted}" if home.exists else "restart the node now to do it"
+    else:
+        kept = {node.id: _data_dir(node) / FORMER for node in nodes}
+        told = "nothing was changed; to do it, add --yes"
+    result = {"begun": yes, "found": found, "kept": {node: str(folder) for node, folder in kept.items()}}
+    output.result(result, "\n".join((*(f"{node} moves its data to {to}, and {then}" for node, to in kept.items()), told)))
+    return result
+
+
+def _request(home: Home, nodes: list[NodePlace], found: bool) -> dict[str, Path]:
+    with home.locked() if home.exists else nullcontext():
+        if home.exists:
+            processes.stop(nodes, STOP_TIMEOUT_S)
+        try:
+            kept = {node.id: request_reset(_data_dir(node), may_found=found) for node in nodes}
+        except OSError as error:
+            raise CommandError(f"{error.filename} cannot be written: {error.strerror}") from error
+        for node in nodes if home.exists else ():
+            processes.start(node)
+    return kept
+
+
+def _data_dir(node: NodePlace) -> Path:
+    return node.folder / str(read_toml(node.config).get("data_dir", node.data.name))

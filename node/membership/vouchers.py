@@ -1,0 +1,102 @@
+"""Vouchers: how a node proves that it is a member to a peer that has forgotten it (I6).
+
+A founder that is restored from before its cluster grew knows none of the later nodes, so it refuses their heartbeats and would
+serve alone. It still has its own key, though. Each node therefore signs a voucher for every member that its ``members``
+setting lacks, and that member shows the voucher whenever its heartbeats go unanswered.
+
+A voucher travels outside the envelopes and without mutual TLS, since both need the key that was forgotten. It holds no secret.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+import msgspec
+
+from node.access.nodes import NodeRecord
+from node.ports.errors import StorageError, TransportError
+from node.ports.identity import ShowVoucher
+from node.protocol.founding import Founders
+from node.protocol.ids import NodeId
+from node.protocol.unset import UNSET, Unset
+from node.replica.context import Context
+
+SIGNATURE_BYTES = 64
+FORGOTTEN = "it has signed a growth of the cluster that its data does not show"
+
+
+class Voucher(msgspec.Struct, frozen=True):
+    """States that ``node`` belongs to the cluster of these ``founders``. A node answers a voucher with one for itself."""
+
+    founders: Founders
+    node: NodeId
+    url: str = ""
+    public_keys: tuple[str, ...] = ()
+
+
+class Vouchers:
+    """Signs, shows and checks vouchers. ``rolled_back`` fences this node, and returns whether the mark is durable."""
+
+    def __init__(self, context: Context, rolled_back: Callable[[str], Awaitable[bool]], show: ShowVoucher | None) -> None:
+        self._context = context
+        self._identity = context.peers.identity
+        self._rolled_back = rolled_back
+        self._show = show
+        self._signed: dict[NodeId, tuple[Voucher, bytes]] = {}
+
+    def issue(self, peer: NodeId) -> bytes | Unset:
+        """Returns the voucher for the answer to a peer's heartbeat, if this node could forget that peer.
+
+        A node that is still joining gets none, because its admission may yet be cancelled without a trace.
+        """
+        nodes = self._context.nodes
+        if nodes.configured(peer) or nodes.state(peer) in (None, "joining", "removed") or not self._identity.founders:
+            return UNSET
+        record = nodes.records[peer]
+        return self._seal(Voucher(self._identity.founders, peer, record.url, record.public_keys))
+
+    async def check(self, sealed: bytes) -> bytes | None:
+        """Acts on a voucher that anybody may have sent. Returns ``None`` unless this node has signed it."""
+        context, me = self._context, self._context.config.me
+        if (voucher := self._open(me, sealed)) is None or voucher.node == me:
+            return None
+        if (
+            voucher.node not in context.nodes.records
+            and await self._identity.compare(voucher.node, voucher.founders, context.clock.now())
+            and await self._rolled_back(FORGOTTEN)
+        ):
+            context.nodes.trust(voucher.node, NodeRecord(voucher.url, voucher.public_keys))
+        return self._seal(Voucher(self._identity.founders, me))
+
+    async def run(self) -> None:
+        """Shows each voucher to its issuer while that does not answer heartbeats. Runs until cancelled."""
+        context = self._context
+        while self._show is not None:
+            await asyncio.sleep(context.config.heartbeat_s)
+            if self._identity.vouchers:
+                unheard = context.peers.others.difference(context.peers.heartbeats.heard)
+                await asyncio.gather(*map(self._remind, sorted(unheard.intersection(self._identity.vouchers))))
+
+    async def _remind(self, peer: NodeId) -> None:
+        assert self._show is not None
+        with suppress(TransportError, StorageError, TimeoutError):
+            async with asyncio.timeout(self._context.config.suspect_after_s):
+                sealed = await self._show(peer, self._identity.vouchers[peer])
+            if (answer := self._open(peer, sealed)) is not None and answer.node == peer:
+                await self._identity.compare(peer, answer.founders, self._context.clock.now())
+                self._context.peers.doubt(peer)
+
+    def _seal(self, voucher: Voucher) -> bytes:
+        if voucher.node not in self._signed or self._signed[voucher.node][0] != voucher:
+            content = msgspec.json.encode(voucher)
+            self._signed[voucher.node] = voucher, self._context.signer.sign(self._statement(content)) + content
+        return self._signed[voucher.node][1]
+
+    def _open(self, issuer: NodeId, sealed: bytes) -> Voucher | None:
+        signature, content = sealed[:SIGNATURE_BYTES], sealed[SIGNATURE_BYTES:]
+        if not self._context.signer.verify(issuer, self._statement(content), signature):
+            return None
+        return msgspec.json.decode(content, type=Voucher)
+
+    def _statement(self, content: bytes) -> bytes:
+        return b"gitquorum-voucher-v1\n%b\n%b" % (self._context.config.cluster.encode(), content)

@@ -1,0 +1,85 @@
+"""Which cluster this node belongs to, and which of its peers belong to another one (I1).
+
+Every heartbeat names its sender's cluster. A journal that has none joins the first cluster that it hears of, for good.
+"""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+
+import structlog
+
+from node.ports.epochs import Epochs
+from node.ports.identity import FoundingRecord, NodeFolder
+from node.protocol.founding import Founders, cluster_id, foreign
+from node.protocol.ids import NodeId
+
+CONFLICT_S = 15.0
+"""How long a conflict is reported after the peer has last confirmed it."""
+
+log = structlog.get_logger()
+
+
+class ClusterIdentity:
+    """The journal holds the identity, and ``folders`` hold copies of it. Each is given with the record that it has now."""
+
+    def __init__(
+        self,
+        epochs: Epochs,
+        folders: Sequence[tuple[NodeFolder, FoundingRecord | None]] = (),
+        vouchers: Mapping[NodeId, bytes] | None = None,
+    ) -> None:
+        self.vouchers = dict(vouchers or {})
+        self._epochs = epochs
+        self._saved = dict(folders)
+        self._conflicts: dict[NodeId, tuple[str, float]] = {}
+        self._joining = asyncio.Lock()
+        self._saving = asyncio.Lock()
+
+    @property
+    def founders(self) -> Founders:
+        return self._epochs.member_record.founders
+
+    @property
+    def id(self) -> str:
+        return cluster_id(self.founders)
+
+    def conflicts(self, now: float) -> dict[NodeId, str]:
+        """The peers that belong to another cluster, with that cluster's ID."""
+        return {peer: other for peer, (other, at) in sorted(self._conflicts.items()) if now - at < CONFLICT_S}
+
+    async def compare(self, peer: NodeId, founders: Founders, now: float) -> bool:
+        """Learns which cluster a peer belongs to, and returns false if it is another one. Raises ``StorageError``."""
+        if not foreign(self.founders, founders) and not set(founders) <= set(self.founders):
+            await self.join(founders)
+        if not foreign(self.founders, founders):
+            self._conflicts.pop(peer, None)
+            return True
+        if self.conflicts(now).get(peer) != (other := cluster_id(founders)):
+            log.error("peer belongs to another cluster", peer=peer, peer_cluster_id=other, cluster_id=self.id)
+        self._conflicts[peer] = other, now
+        return False
+
+    async def join(self, founders: Founders) -> None:
+        """Does nothing if this node belongs to another cluster. Raises ``StorageError``."""
+        async with self._joining:
+            if not foreign(self.founders, founders):
+                await self._epochs.add_founders(founders)
+        await self.save()
+
+    async def keep_voucher(self, peer: NodeId, voucher: bytes) -> None:
+        if self.vouchers.get(peer) != voucher:
+            self.vouchers[peer] = voucher
+            await self.save()
+
+    async def save(self) -> None:
+        """Brings the copies up to date. A failure is only logged, because the journal still has the identity."""
+        async with self._saving:
+            record = FoundingRecord(self.founders, dict(self.vouchers))
+            for folder, saved in self._saved.items():
+                if record.founders and record != saved:
+                    try:
+                        await folder.save_founding(record)
+                    except OSError as error:
+                        log.error("cluster ID not saved", error=str(error))
+                    else:
+                        self._saved[folder] = record

@@ -1,0 +1,40 @@
+"""What a node remembers of its cluster outside its journal, and how it reaches a peer that has forgotten it."""
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Protocol
+
+import msgspec
+
+from node.access.nodes import NodeList
+from node.protocol.founding import Founders
+from node.protocol.ids import NodeId
+
+
+class FoundingRecord(msgspec.Struct, frozen=True):
+    """Its existence shows that the node has belonged to a cluster, and must not found another one (I3)."""
+
+    founders: Founders = ()
+    """Empty after ``gitquorum node reset``: the node then joins the cluster of its peers."""
+    vouchers: Mapping[NodeId, bytes] = {}
+    """The vouchers that peers have signed for this node (I6)."""
+
+
+class NodeFolder(Protocol):
+    """The data directory, or the folder of the private key. Writes are atomic and durable, and raise ``OSError``."""
+
+    @property
+    def writable(self) -> bool: ...
+
+    async def load(self) -> tuple[FoundingRecord | None, NodeList | None]:
+        """A file that is missing or damaged yields ``None``."""
+        ...
+
+    async def save_founding(self, record: FoundingRecord) -> None: ...
+
+    async def save_nodes(self, nodes: NodeList | None) -> None:
+        """``None`` removes the list."""
+        ...
+
+
+ShowVoucher = Callable[[NodeId, bytes], Awaitable[bytes]]
+"""Sends a voucher to the peer that signed it, and returns the answer. Raises ``TransportError``."""

@@ -1,0 +1,83 @@
+"""Resets a node: moves its data into ``.former``, and makes it forget its cluster (I7). Blocking.
+
+``gitquorum node reset`` only leaves a request in the data directory, and the node carries it out at its next start. So it works
+in a container too, and a reset that is interrupted is finished before the node uses any data.
+"""
+
+import time
+from pathlib import Path
+
+import msgspec
+
+from node.ports.errors import StorageError
+from node.ports.identity import FoundingRecord
+from node.storage.files import fsync, rewrite_all
+from node.storage.lock import LOCK_NAME, DataDirectoryLock
+from node.storage.node_list import DiskFolder, remove
+
+FORMER = ".former"
+REQUEST = ".reset"
+_STAYS = (FORMER, REQUEST, LOCK_NAME, "lost+found")
+
+
+class _Request(msgspec.Struct):
+    folder: str
+    may_found: bool
+
+
+def request_reset(data_dir: Path, *, may_found: bool) -> Path:
+    """Returns the folder that will hold the data. Raises ``OSError``."""
+    earlier = _read(data_dir)
+    folder = earlier.folder if earlier else time.strftime("%Y%m%d-%H%M%S", time.gmtime())
+    while not earlier and (data_dir / FORMER / folder).exists():
+        folder += "a"
+    data_dir.mkdir(mode=0o700, exist_ok=True)
+    rewrite_all(data_dir / REQUEST, data_dir / f"{REQUEST}.new", msgspec.json.encode(_Request(folder, may_found)))
+    fsync(data_dir / REQUEST)
+    fsync(data_dir)
+    return data_dir / FORMER / folder
+
+
+def reset_if_requested(data_dir: Path, private_key: Path) -> Path | None:
+    """Returns the folder that holds the former data, if there was a request. Raises ``StorageError`` or ``OSError``."""
+    if (request := _read(data_dir)) is None:
+        return None
+    lock, former = DataDirectoryLock.take(data_dir), data_dir / FORMER / request.folder
+    try:
+        _move_data(data_dir, former)
+        key = DiskFolder.of_key(private_key)
+        if key.writable:
+            remove(key.nodes_file)
+            remove(key.founding_file)
+        elif key.read() != (None, None):
+            raise StorageError(f"the reset cannot finish: delete {key.founding_file} and {key.nodes_file}")
+        if not request.may_found:
+            DiskFolder.of_data(data_dir).write_founding(FoundingRecord())
+        remove(data_dir / REQUEST)
+    finally:
+        lock.release()
+    return former
+
+
+def former_data(data_dir: Path) -> list[Path]:
+    """The folders of earlier resets that hold a repository, oldest first."""
+    return [folder for folder in sorted(data_dir.glob(f"{FORMER}/*")) if any(folder.glob("[!.]*/*.git"))]
+
+
+def _move_data(data_dir: Path, former: Path) -> None:
+    former.mkdir(parents=True, exist_ok=True)
+    for path in sorted(data_dir.iterdir()):
+        if path.name not in _STAYS and not (former / path.name).exists():
+            path.rename(former / path.name)
+    for folder in (former, former.parent, data_dir):
+        fsync(folder)
+    remove(DiskFolder.of_data(data_dir).founding_file)  # an interrupted reset may have written it
+
+
+def _read(data_dir: Path) -> _Request | None:
+    try:
+        return msgspec.json.decode((data_dir / REQUEST).read_bytes(), type=_Request)
+    except (FileNotFoundError, NotADirectoryError, PermissionError):  # opening the journal explains a missing permission
+        return None
+    except msgspec.DecodeError as error:
+        raise StorageError(f"{data_dir / REQUEST} is damaged: delete it, and run gitquorum node reset again") from error

@@ -1,0 +1,53 @@
+"""No interleaving of foundings and accidents breaks a law, and each rule is needed."""
+
+import pytest
+
+from node.membership import recall
+from node.protocol import founding as rules
+from node.protocol.epochs import MemberState
+from tests.simulation.exhaustive import founding
+from tests.simulation.exhaustive.founding import BOUNDS, Bound, Broken, Explorer
+
+GROWTH = Bound("", founders=1, emptied=1, returned=1)
+LATE = Bound("", emptied=2, returned=1, pushes=1)
+
+
+@pytest.mark.parametrize("bound", [GROWTH, LATE])
+def test_no_interleaving_within_a_small_bound_breaks_a_law(bound):
+    explorer = Explorer(bound)
+    assert explorer.run() > 1000
+    assert all(explorer.steps[step] for step in ("fence", "rejoin", "push"))
+
+
+def test_without_the_comparison_of_founders_two_clusters_harm_each_other(monkeypatch):
+    for module in ("node.protocol.founding", "node.peers.identity", "node.membership.recall"):
+        monkeypatch.setattr(f"{module}.foreign", lambda own, other: False)
+    with pytest.raises(Broken, match=r"intact directory is fenced|two clusters vote"):
+        Explorer(Bound("", writable=False, emptied=3, returned=1, pushes=0)).run()
+
+
+def test_without_the_second_round_old_answers_admit_a_replaced_journal():
+    with pytest.raises(Broken, match="intact directory is fenced"):
+        Explorer(BOUNDS["first-start"]._replace(pushes=0), confirms=False).run()
+
+
+def test_without_the_file_beside_the_key_empty_directories_found_a_second_cluster(monkeypatch):
+    monkeypatch.setattr(founding._Folder, "record", None)
+    with pytest.raises(Broken, match="a second cluster"):
+        Explorer(GROWTH).run()
+
+
+def test_an_empty_journal_that_counts_as_evidence_fences_the_real_one(monkeypatch):
+    monkeypatch.setattr(rules, "has_been_member", lambda epoch, record: record.state is not MemberState.NEW)
+    with pytest.raises(Broken, match="intact directory is fenced"):
+        Explorer(LATE).run()
+
+
+def test_without_the_list_beside_the_key_a_restored_founder_forks_the_history(monkeypatch):
+    async def do_nothing(*_):
+        pass
+
+    monkeypatch.setattr(recall, "_lacks_growth", lambda *_: False)
+    monkeypatch.setattr(recall, "_save_nodes", do_nothing)
+    with pytest.raises(Broken, match="two histories"):
+        Explorer(GROWTH).run()

@@ -1,0 +1,250 @@
+"""A cluster has an identity, so empty, old and foreign data directories cannot split it (I1 to I6)."""
+
+import asyncio
+import copy
+from dataclasses import replace
+
+import pytest
+
+from node.membership.recall import OLDER_THAN_GROWTH
+from node.membership.vouchers import FORGOTTEN
+from node.ports.errors import NodeError, RejoinRefused
+from node.ports.nodes import PlacementUpdate
+from node.protocol.founding import cluster_id
+from node.protocol.levels import UNAWARE
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import OutcomeKind
+from tests.kit.insides import context
+from tests.kit.runtime import A, B, C, Cluster, MemoryFolder, number, simulated, until
+
+ALONE = RepositoryName("alice", "alone")
+
+
+def state(box):
+    return box.service.state()
+
+
+def volume(box):
+    """Returns a copy of the data directory of a node that is down."""
+    return (*box.copy_disk(), copy.copy(box.data))
+
+
+async def restart(box, mounted=None, key=None):
+    """Without ``mounted``, the data directory is empty."""
+    if box.up:
+        await box.crash()
+    box.wipe()
+    if mounted:
+        box.journal, box.store, box.data = mounted
+    box.key = key or box.key
+    await box.start()
+
+
+def read_only():
+    folder = MemoryFolder()
+    folder.writable = False
+    return folder
+
+
+async def pushed(cluster):
+    await cluster.create()
+    assert (await cluster.push(A, 1)).kind is OutcomeKind.COMMITTED
+    await cluster.settle(6)
+
+
+async def stopped(cluster):
+    for box in cluster.boxes.values():
+        await box.crash()
+    return {node: volume(box) for node, box in cluster.boxes.items()}
+
+
+async def grown(cluster):
+    """Grows one node to three. Returns the founder's data directory and key folder from before."""
+    await pushed(cluster)
+    old, key = (await stopped(cluster))[A], copy.copy(cluster[A].key)
+    await cluster[A].start()
+    await cluster.add_node(), await cluster.add_node()
+    await cluster.rebalanced()
+    assert (await cluster.push(B, 2, 1)).kind is OutcomeKind.COMMITTED
+    cluster.grace_s = 1.5
+    return old, key
+
+
+async def rejoined(box):
+    await until(lambda: state(box).incarnation > 1 and box.runtime.status.passes_probe("write"), 60, 0.05)
+
+
+@simulated
+async def test_nodes_that_start_before_their_volumes_wait_and_then_resume():
+    async with Cluster() as cluster:
+        await pushed(cluster)
+        before, volumes = state(cluster[A]).cluster_id, await stopped(cluster)
+        for box in cluster.boxes.values():
+            await restart(box)
+        await cluster.settle(20)
+        assert {(state(box).standing, state(box).cluster_id) for box in cluster.boxes.values()} == {("rejoining", before)}
+        assert before in state(cluster[A]).standing_reason
+        for node, box in cluster.boxes.items():
+            await restart(box, volumes[node])
+            await cluster.settle(8)
+        assert [state(cluster[node]).incarnation for node in (A, B)] == [1, 1]
+        assert [await cluster.main(node) for node in cluster.nodes] == [1, 1, 1]
+
+
+@simulated
+async def test_with_read_only_keys_a_second_founding_is_reported_and_harms_neither_side():
+    async with Cluster() as cluster:
+        await pushed(cluster)
+        first, volumes = state(cluster[A]).cluster_id, await stopped(cluster)
+        for box in cluster.boxes.values():
+            await restart(box, key=read_only())
+        await cluster.settle(3)
+        await cluster.create()
+        await cluster.push(B, 7)
+        second = state(cluster[B]).cluster_id
+        await restart(cluster[A], volumes[A])
+        await cluster.settle(10)
+        assert state(cluster[A]).other_clusters == ((B, second), (C, second))
+        assert state(cluster[B]).other_clusters == ((A, first),)
+        assert first in state(cluster[C]).problem
+        with pytest.raises(NodeError):
+            await cluster.main(A)
+        assert (await cluster.push(B, 8, 7)).kind is OutcomeKind.COMMITTED
+        for node in (B, C):
+            await restart(cluster[node], volumes[node])
+            await cluster.settle(8)
+        assert {(state(box).incarnation, state(box).problem) for box in cluster.boxes.values()} == {(1, "")}
+        assert await cluster.main(C) == 1
+
+
+@simulated
+async def test_another_cluster_does_not_raise_the_level_and_is_no_source_for_a_rejoin():
+    cluster = Cluster()
+    cluster[C].journal.levels.current = UNAWARE
+    async with cluster:
+        await pushed(cluster)
+        key, volumes = cluster[B].key, await stopped(cluster)
+        for box in cluster.boxes.values():
+            await restart(box, key=read_only())
+        await cluster.settle(3)
+        await restart(cluster[A], volumes[A])
+        await restart(cluster[B], key=key)
+        await cluster.settle(20)
+        assert (state(cluster[A]).levels.prepared, state(cluster[B]).standing) == (1, "rejoining")
+        assert cluster[C].journal.epochs.incarnations == ()
+        with pytest.raises(RejoinRefused, match="node-3 belongs to another cluster"):
+            cluster[B].runtime.membership.plan(frozenset({C}), accept_loss=True)
+
+
+@simulated
+async def test_a_founder_with_data_from_before_growth_is_fenced_by_the_list_beside_its_key():
+    async with Cluster((A,), replicas=3) as cluster:
+        old, _ = await grown(cluster)
+        cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
+        await restart(cluster[A], old)
+        await cluster.settle(10)
+        assert state(cluster[A]).standing_reason == OLDER_THAN_GROWTH
+        cluster.network.cut = set()
+        await rejoined(cluster[A])
+        assert await cluster.main(A) == 2
+
+
+@simulated
+async def test_a_founder_whose_whole_machine_is_restored_is_fenced_by_a_voucher_before_it_serves():
+    async with Cluster((A,), replicas=3) as cluster:
+        old, key = await grown(cluster)
+        for node in (B, C):  # they must have stored their vouchers
+            await cluster[node].crash()
+            await cluster[node].start()
+        await restart(cluster[A], old, key)
+        await until(lambda: state(cluster[A]).standing != "starting", 10, 0.01)
+        assert state(cluster[A]).standing_reason == FORGOTTEN
+        await rejoined(cluster[A])
+        assert await cluster.main(A) == 2
+
+
+@simulated
+async def test_a_founder_that_has_served_alone_keeps_what_it_accepted_aside_and_rejoins():
+    async with Cluster((A,), replicas=3) as cluster:
+        old, key = await grown(cluster)
+        cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
+        await restart(cluster[A], old, key)
+        await cluster.settle(3)
+        for value in range(11, 20):
+            assert (await cluster.push(A, value, value - 1 if value > 11 else 1)).kind is OutcomeKind.COMMITTED
+            await cluster[A].service.nodes.set_placement("operator", PlacementUpdate(replicas=3 + value % 2))
+        await cluster.create(A, ALONE)
+        await cluster.push(A, 5, name=ALONE)
+        cluster.network.cut = set()
+        await rejoined(cluster[A])
+        await cluster.settle(30)
+        assert [await cluster.main(node) for node in cluster.nodes] == [2, 2, 2]
+        assert {(box.runtime.nodes.members, state(box).problem) for box in cluster.boxes.values()} == {((A, B, C), "")}
+        kept = {number(oid) for each in cluster[A].store.rescued.values() for oid in each.refs.values()}
+        assert {19, 5} <= kept
+
+
+@simulated
+async def test_a_founder_that_is_rebuilt_from_its_key_alone_rejoins_instead_of_founding():
+    async with Cluster((A,), replicas=3) as cluster:
+        await grown(cluster)
+        await restart(cluster[A], key=MemoryFolder())
+        await rejoined(cluster[A])
+        assert (state(cluster[A]).cluster_id, await cluster.main(A)) == (state(cluster[B]).cluster_id, 2)
+
+
+@simulated
+async def test_a_founder_that_has_founded_again_and_the_grown_cluster_both_report_it():
+    async with Cluster((A,), replicas=3) as cluster:
+        await grown(cluster)
+        cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
+        await restart(cluster[A], key=MemoryFolder())
+        await cluster.settle(5)
+        cluster.network.cut = set()
+        await cluster.settle(5)
+        first, second = state(cluster[B]).cluster_id, state(cluster[A]).cluster_id
+        assert state(cluster[A]).other_clusters == ((B, first), (C, first))
+        assert state(cluster[B]).other_clusters == ((A, second),)
+        assert (state(cluster[A]).standing, B in cluster[A].runtime.nodes) == ("member", False)
+
+
+@simulated
+async def test_a_voucher_counts_only_with_the_signature_of_the_node_that_is_shown_it():
+    async with Cluster((A,), replicas=3) as cluster:
+        await grown(cluster)
+        voucher, check = context(cluster[C].runtime).peers.identity.vouchers[A], cluster[A].runtime.serving.on_voucher
+        assert await check(voucher)
+        assert [await check(each) for each in (b"", voucher[:-1], voucher.replace(b"node-3", b"node-9"))] == [None] * 3
+        assert await cluster[B].runtime.serving.on_voucher(voucher) is None
+        assert state(cluster[A]).standing == "member"
+
+
+@simulated
+async def test_a_cancelled_admission_fences_nobody():
+    async with Cluster((A,), replicas=3) as cluster:
+        await grown(cluster)
+        cluster.network.cut = {frozenset((B, "node-4"))}
+        node, record = await cluster.new_machine()
+        await cluster[A].service.nodes.add("operator", node, record)
+        await cluster.settle(5)
+        await cluster[A].service.nodes.remove("operator", node)
+        await cluster.settle(10)
+        assert {cluster[each].runtime.nodes.members for each in (A, C)} == {(A, B, C)}
+        assert (state(cluster[A]).standing, state(cluster[A]).incarnation) == ("member", 1)
+
+
+@simulated
+async def test_nodes_of_an_earlier_release_agree_on_one_id_without_an_operator():
+    async with Cluster() as cluster:
+        await pushed(cluster)
+        await stopped(cluster)
+        epochs = cluster[B].journal.epochs
+        founders = ("a journal that rejoined", *epochs.member_record.founders)
+        epochs.member_record = replace(epochs.member_record, founders=founders)
+        for box in cluster.boxes.values():
+            box.data.founding = box.key.founding = None
+        await asyncio.gather(*(box.start() for box in cluster.boxes.values()))
+        await cluster.settle(3)
+        assert {(state(box).cluster_id, box.key.founding.founders) for box in cluster.boxes.values()} == {
+            (cluster_id(founders), founders)
+        }

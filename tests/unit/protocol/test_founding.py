@@ -1,0 +1,57 @@
+"""When a new journal founds a cluster, and how two foundings are told apart."""
+
+from collections.abc import Mapping
+
+import pytest
+
+from node.protocol.epochs import MemberRecord, MemberState
+from node.protocol.founding import Found, Lost, Undecided, cluster_id, foreign, founding, merge_founders
+from node.protocol.ids import NodeId
+
+B, C = NodeId("node-2"), NodeId("node-3")
+NEW, REJOINING = MemberRecord(MemberState.NEW), MemberRecord(MemberState.REJOINING)
+
+
+def member(*founders: str) -> MemberRecord:
+    return MemberRecord(MemberState.MEMBER, founders)
+
+
+@pytest.mark.parametrize(
+    ("heard", "verdict"),
+    [
+        ({}, Undecided((B, C))),
+        ({B: ("b", NEW)}, Undecided((C,))),
+        ({B: ("b", NEW), C: ("c", NEW)}, Found(("a", "b", "c"))),
+        ({B: ("b", member("a", "b", "c"))}, Found(("a", "b", "c"))),
+        ({B: ("b", member("a", "b", "c")), C: ("other", REJOINING)}, Found(("a", "b", "c"))),
+        ({B: ("b", member("gone", "b", "c")), C: ("c", NEW)}, Lost("")),
+        ({B: ("b", member("a", "b", "c")), C: ("c", member("gone", "b", "c"))}, Lost("")),
+        ({B: ("b", NEW), C: ("c", REJOINING)}, Undecided((C,))),
+    ],
+)
+def test_a_cluster_is_founded_by_all_or_not_at_all(
+    heard: Mapping[NodeId, tuple[str, MemberRecord]], verdict: Found | Lost | Undecided
+) -> None:
+    decided = founding("a", (), (B, C), heard)
+    assert type(decided) is type(verdict)
+    assert isinstance(decided, Lost) or decided == verdict
+
+
+def test_a_cluster_of_one_is_founded_at_once() -> None:
+    assert founding("a", (), (), {}) == Found(("a",))
+
+
+def test_a_journal_that_has_heard_of_a_cluster_founds_no_other() -> None:
+    assert founding("a", ("x",), (), {}) == Undecided(())
+    assert founding("a", ("x",), (B,), {B: ("b", member("a", "b"))}) == Undecided((B,))
+
+
+def test_an_interrupted_founding_is_finished() -> None:
+    assert founding("a", ("a", "b"), (B,), {}) == Found(("a", "b"))
+
+
+def test_the_lists_that_earlier_releases_kept_lead_to_one_cluster_id() -> None:
+    founder, rejoined = ("b", "c", "d"), ("a", "b", "c", "d")
+    assert not foreign(founder, rejoined)
+    assert foreign(founder, ("a", "e"))
+    assert cluster_id(merge_founders(founder, rejoined)) == cluster_id(rejoined) != cluster_id(("e",))
