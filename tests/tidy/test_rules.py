@@ -7,7 +7,7 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-RULE = re.compile(r"(?<![\w-])([BCFGHJKLMNOPRSUVW])(\d{1,2})(?:–[BCFGHJKLMNOPRSUVW](\d+))?(?![\w-])")
+RULE = re.compile(r"(?<![\w-])([BCFGHIJKLMNOPRSUVW])(\d{1,2})(?:–[BCFGHIJKLMNOPRSUVW](\d+))?(?![\w-])")
 """``C4``, or ``C1–C8``."""
 
 
