@@ -110,14 +110,16 @@ def request(
     headers: Mapping[str, str] | None = None,
     timeout_s: float = TIMEOUT_S,
     unknown: bool = False,
+    verify: bool = True,
 ) -> NodeAnswer:
-    """One request. ``unknown``: send no credential.
+    """One request. ``unknown``: send no credential. ``verify=False`` accepts any certificate, and sends no credential either:
+    it is for messages that are signed and encrypted.
 
     Raises:
         NodeSilent: there was no answer.
     """
-    parts, connection = urlsplit(base_url), connection_to(base_url, timeout_s)
-    who = {} if unknown else authorization(base_url)
+    parts, connection = urlsplit(base_url), connection_to(base_url, timeout_s, verify=verify)
+    who = {} if unknown or not verify else authorization(base_url)
     sent = False
     try:
         connection.connect()
@@ -132,10 +134,16 @@ def request(
         connection.close()
 
 
-def connection_to(base_url: str, timeout_s: float) -> HTTPConnection:
+def connection_to(base_url: str, timeout_s: float, *, verify: bool = True) -> HTTPConnection:
     parts = urlsplit(base_url)
     if parts.scheme == "https":
-        return HTTPSConnection(parts.hostname or "", parts.port or 443, timeout=timeout_s, context=trust.tls_context(base_url))
+        if verify:
+            tls = trust.tls_context(base_url)
+        else:
+            from node.crypto.tls import unverified_context  # importing it would slow down every command
+
+            tls = unverified_context()
+        return HTTPSConnection(parts.hostname or "", parts.port or 443, timeout=timeout_s, context=tls)
     return HTTPConnection(parts.hostname or "", parts.port or 80, timeout=timeout_s)
 
 

@@ -19,6 +19,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from node.access.ssh_keys import fingerprint_of_line
+from node.crypto.key_files import state_of
 from node.crypto.keys import KeyRefused, read_secret
 from node.protocol.ids import NodeId
 from node.text.files import decode
@@ -35,9 +36,15 @@ class HostKey(NamedTuple):
     """As in ``known_hosts``, behind the host."""
 
 
-def new_pair() -> str:
+def new_host_keys() -> tuple[HostKey, ...]:
     keys = ed25519.Ed25519PrivateKey.generate(), ec.generate_private_key(ec.SECP256R1())
-    return "".join(key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()).decode() for key in keys)
+    blocks = (key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()).decode() for key in keys)
+    return tuple(HostKey(block, _public(block)) for block in blocks)
+
+
+def new_pair() -> str:
+    """The content of a new file."""
+    return "".join(key.private for key in new_host_keys())
 
 
 def read_host_keys(path: Path) -> tuple[HostKey, ...]:
@@ -66,12 +73,12 @@ class HostKeys:
         self.refusal = ""
         """Why the file cannot be used as it is now. The keys from before stay in use."""
         self._path = path
-        self._seen = self._state()
+        self._seen = state_of(path)
         self._take(read_host_keys(path))
 
     def look(self) -> bool:
         """Reads the file again if it has changed. Returns whether it has other keys."""
-        if (seen := self._state()) == self._seen:
+        if (seen := state_of(self._path)) == self._seen:
             return False
         self._seen, before = seen, self.public
         try:
@@ -93,10 +100,3 @@ class HostKeys:
         self.public = tuple(key.public for key in keys)
         self.fingerprints = tuple(map(fingerprint_of_line, self.public))
         self.refusal = ""
-
-    def _state(self) -> tuple[int, int, int] | None:
-        try:
-            found = self._path.stat()
-        except OSError:
-            return None
-        return found.st_ino, found.st_size, found.st_ctime_ns

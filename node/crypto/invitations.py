@@ -12,11 +12,10 @@ from typing import Any
 import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from nacl.bindings import crypto_sign_BYTES
-from nacl.exceptions import CryptoError
-from nacl.public import SealedBox
 from nacl.signing import SigningKey
 
 from node.crypto.keys import KeyRefused, read_public, verify_by
+from node.crypto.sealed import decrypt, encrypt
 
 PREFIX = "gqi_"
 _REQUEST, _WELCOME = b"gitquorum-join-v1\n", b"gitquorum-welcome-v1\n"
@@ -47,10 +46,7 @@ class Welcome(msgspec.Struct, frozen=True):
 
     def seal(self, request: JoinRequest, sign: Callable[[bytes], bytes]) -> bytes:
         """Raises ``KeyRefused``."""
-        try:
-            box = SealedBox(read_public(request.public_key).to_curve25519_public_key()).encrypt(msgspec.json.encode(self))
-        except CryptoError as error:
-            raise KeyRefused("this is not a valid Ed25519 public key") from error
+        box = encrypt(msgspec.json.encode(self), request.public_key)
         return sign(_WELCOME + request.signature + box) + box
 
 
@@ -89,5 +85,4 @@ class InvitationText(msgspec.Struct, frozen=True, array_like=True):
         signature, box = answer[:crypto_sign_BYTES], answer[crypto_sign_BYTES:]
         if not verify_by(map(read_public, self.inviter_keys), _WELCOME + request.signature + box, signature):
             raise KeyRefused(f"the answer from {self.inviter_url} is not signed by the node that made the invitation")
-        plain = SealedBox(SigningKey(private.private_bytes_raw()).to_curve25519_private_key()).decrypt(box)
-        return msgspec.json.decode(plain, type=Welcome)
+        return msgspec.json.decode(decrypt(box, private), type=Welcome)

@@ -18,6 +18,7 @@ import structlog
 from cryptography import x509
 
 from node.config import Config
+from node.crypto.key_files import state_of
 from node.text.files import InvalidFile, read_text
 
 WARN_BEFORE = timedelta(days=14)
@@ -100,7 +101,7 @@ class ServerCertificate:
             log.info("new certificate in use", ends=self._ends_at.isoformat())
 
     def _state(self) -> tuple[tuple[int, int, int] | None, ...]:
-        return _state(self._certificate), _state(self._key)
+        return state_of(self._certificate), state_of(self._key)
 
     def _load(self) -> tuple[ssl.SSLContext, datetime]:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -144,17 +145,8 @@ def piped(content: bytes) -> Iterator[Path | None]:
         yield Path(f"/dev/fd/{reader}") if complete else None
 
 
-def _state(path: Path) -> tuple[int, int, int] | None:
-    """It changes with the file, and with its owner and mode: a key that could not be read is tried again after a ``chown``."""
-    try:
-        found = os.stat(path)
-    except OSError:
-        return None
-    return found.st_ino, found.st_size, found.st_ctime_ns
-
-
 def unverified_context() -> ssl.SSLContext:
-    """For messages that are signed and public, where the other end cannot take part in mutual TLS."""
+    """For messages that are signed, and public or encrypted, where the other end cannot take part in mutual TLS."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context

@@ -6,6 +6,7 @@ from urllib.parse import unquote, urlsplit
 
 from node.config import Config, Member
 from node.crypto.certificates import issued_by_cluster
+from node.crypto.hook_keys import successor_of
 from node.crypto.invitations import Welcome
 
 OWN = {
@@ -20,7 +21,7 @@ def welcome(config: Config, members: Iterable[Member]) -> Welcome:
     settings: dict[str, Any] = config.model_dump(mode="json", exclude=OWN, exclude_defaults=True, exclude_none=True)
     settings |= {"cluster": config.cluster, "access": config.access}
     settings["members"] = [each.model_dump(mode="json", exclude_defaults=True) for each in members]
-    paths = {"hook.key": config.hook_key, "ssh.key": config.ssh_host_keys}
+    paths = {"hook.key": config.hook_key, "hook.key.next": successor_of(config.hook_key), "ssh.key": config.ssh_host_keys}
     if config.tls_certificate is not None:
         settings |= {"tls_certificate": "cert.pem", "tls_key": "tls.pem"}
         if issued_by_cluster(config.tls_certificate.read_bytes()):  # the key of an operator's own CA never leaves

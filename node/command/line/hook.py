@@ -5,6 +5,7 @@ from typing import Annotated, Literal
 import typer
 
 from node.command.line.options import At, Json, Yes, commands, confirm_on_terminal, url_of
+from node.command.line.rotation import add_rotate
 from node.command.output import Output
 
 app = commands("Manage webhooks, which notify other services of repository changes.")
@@ -57,3 +58,11 @@ def remove(context: typer.Context, name: Name, yes: Yes = False, node: At = None
 
     confirm_on_terminal(f"Remove the webhook {name}, its secret and its undelivered events?", yes=yes)
     hooks.remove(url_of(context, node), name, Output(as_json))
+
+
+add_rotate(
+    app,
+    "hook",
+    "Generate a new webhook key, and print each hook's new secret. Events carry both signatures until --finish.",
+    "Delete the old webhook key? Receivers that lack their new secret will refuse events.",
+)

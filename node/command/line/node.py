@@ -94,15 +94,19 @@ def remove(context: typer.Context, name: NodeName, yes: Yes = False, node: At = 
     """Remove a drained or gone node for good, or revoke an invitation."""
     from node.command import nodes
     from node.command.local.grow import forget
+    from node.command.rotation.exposure import after_removal
 
     url, output, home = _url_besides(context, node, name), Output(as_json), home_of(context)
     name = nodes.resolve(url, name)
     confirm_on_terminal(f"A removed node cannot return under its name or key. Remove {name}?", yes=yes)
+    only_invited = name in nodes.survey(url)["invited"]
     listed = nodes.remove(url, name)
     output.progress(f"{name} is removed")
     if home.exists and home.has_node(url):
         forget(home, name, output)
     nodes.show(listed, output)
+    if not only_invited:
+        output.warning(after_removal(name, tls=url.startswith("https:")))
 
 
 @app.command()

@@ -1,13 +1,13 @@
 """Makes the keys that all nodes of a cluster share: any node can sign a webhook's event, and all are one host for SSH."""
 
-import secrets
 from collections.abc import Iterable
 from pathlib import Path
 
 from node.command.local.home import write_private_text
+from node.crypto.hook_keys import new_hook_key, successor_of
 from node.crypto.host_keys import new_pair
 
-FILES = {"hook.key": lambda: secrets.token_hex(32) + "\n", "ssh.key": new_pair}
+FILES = {"hook.key": lambda: new_hook_key().decode() + "\n", "ssh.key": new_pair}
 """The defaults of ``Config.hook_key`` and ``Config.ssh_host_keys``."""
 
 
@@ -16,9 +16,13 @@ def complete(folders: Iterable[Path]) -> list[Path]:
     folders, made = [folder for folder in folders if folder.is_dir()], []
     for file, new in FILES.items():
         paths = [folder / file for folder in folders]
-        key = next((path.read_bytes() for path in paths if path.exists()), b"") or new()
+        source = next((path for path in paths if path.exists()), None)
+        key = (source and source.read_bytes()) or new()
         for path in paths:
             if not path.exists():
+                if source and successor_of(source).exists():  # a rotation is in progress
+                    write_private_text(successor_of(path), successor_of(source).read_bytes())
+                    made.append(successor_of(path))
                 write_private_text(path, key)
                 made.append(path)
     return made

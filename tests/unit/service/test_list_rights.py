@@ -6,6 +6,7 @@ from api.rest.repositories import RepositoryRoutes
 from node.access.lists import entry_tag
 from node.access.records import REGISTER
 from node.command.local import authority
+from node.crypto.certificates import AUTHORITY_NAME
 from node.membership.welcome import welcome
 from node.ports.errors import AccessRefused
 from node.ports.service import Command
@@ -45,9 +46,9 @@ async def test_a_hook_follows_a_transfer_only_if_its_maker_can_still_read(keep_a
         assert [each.hook.repos for each in await bob.service.hooks.states(bob.by)] == [(shown,)]
 
 
-@pytest.mark.parametrize(("issuer", "shared"), [(authority.AUTHORITY_NAME, True), ("our authority", False)])
+@pytest.mark.parametrize(("issuer", "shared"), [(AUTHORITY_NAME, True), ("our authority", False)])
 async def test_an_invitation_passes_on_only_the_clusters_own_ca(tmp_path, monkeypatch, issuer, shared):
-    monkeypatch.setattr(authority, "AUTHORITY_NAME", issuer)
+    monkeypatch.setattr("node.crypto.authority.AUTHORITY_NAME", issuer)
     authority.create(tmp_path)
     authority.issue(tmp_path, ["localhost"])
     async with Cluster((A,)) as cluster:

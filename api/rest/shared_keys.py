@@ -1,0 +1,41 @@
+"""``/-/keys``: how ``gitquorum ca | hook | ssh rotate`` reaches the nodes on other machines.
+
+The request's signature takes the place of a token. The path is not part of the public API, so it is not in its document.
+"""
+
+from base64 import b64encode
+from collections.abc import Awaitable, Callable
+
+from fastapi import APIRouter, Request, Response
+
+from api.problems import problem
+from api.rest.answers import answer
+from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.schemas.members import NodeWelcome
+from node.config import Config
+from node.crypto.key_exchange import PATH, KeyRequest
+from node.crypto.keys import KeyRefused
+
+BODY_BYTES_MAX = 32 * 1024
+
+Exchange = Callable[[KeyRequest], Awaitable[bytes]]
+
+
+class SharedKeyRoutes:
+    """The routes; ``router`` is what the application includes."""
+
+    def __init__(self, exchange: Exchange, config: Config) -> None:
+        self._exchange = exchange
+        self._config = config
+        self.router = APIRouter(include_in_schema=False)
+        self.router.add_api_route(PATH, self.exchange, methods=["POST"])
+
+    async def exchange(self, request: Request) -> Response:
+        """The answer has the same form as that of ``/-/join``."""
+        check_media_type(request)
+        body = await read_body(request, bytes_max=BODY_BYTES_MAX, timeout_s=self._config.body_timeout_s)
+        try:
+            sealed = await self._exchange(decode_json(body, KeyRequest))
+        except KeyRefused as error:
+            raise problem("node-change-refused", str(error)) from error
+        return answer(NodeWelcome(sealed=b64encode(sealed).decode()))

@@ -1,0 +1,48 @@
+"""Checks that all nodes have the same shared keys, and reports a rotation that is not finished."""
+
+from shlex import quote
+
+from node.command.doctor.check import Check
+from node.command.local.home import Home
+from node.command.output import CommandError
+from node.command.rotation.holders import survey
+from node.command.rotation.progress import TITLES, Progress
+from node.crypto.shared_keys import KINDS
+
+
+def shared_keys(home: Home) -> list[Check]:
+    """Needs a node's private key. Other checks report a node that does not answer, and a configuration that is wrong."""
+    try:
+        holders = survey(home).holders
+    except (CommandError, ValueError, OSError):
+        return []
+    return [check for kind in KINDS if (check := _check(Progress.of(kind, holders)))]
+
+
+def _check(progress: Progress) -> Check | None:
+    title, command = TITLES[progress.kind], f"gitquorum {progress.kind} rotate"
+    if not progress.keys or not (progress.rotating or any(each.in_use for each in progress.holdings.values())):
+        return None
+    damaged = any(each.damage for each in progress.holdings.values())
+    if progress.conflict or damaged or (progress.lacking and not progress.rotating):
+        return _disagreement(progress, command)
+    if not progress.rotating:
+        return None
+    if progress.lacking:
+        detail = f"the new {title} is missing on {', '.join(progress.lacking)}"
+        return Check("rotation", "problem", detail, "continue the rotation", (command,))
+    if progress.finished:
+        detail = f"the old {title} is dropped only on {', '.join(progress.finished)}"
+        return Check("rotation", "problem", detail, "finish the rotation", (f"{command} --finish",))
+    detail = f"the old {title} is still valid beside the new one"
+    return Check("rotation", "note", detail, f"when all clients have followed: {command} --finish")
+
+
+def _disagreement(progress: Progress, command: str) -> Check:
+    """The keys that most nodes have are proposed, because a node that was down or restored is in the minority."""
+    detail = f"the nodes disagree about the {TITLES[progress.kind]}: {progress.differences}"
+    most, *others = sorted((nodes for keys, nodes in progress.groups.items() if keys), key=len, reverse=True)
+    if others and len(others[0]) == len(most):
+        return Check("rotation", "problem", detail, f"name a node that has the right one: {command} --copy-from NODE")
+    fix = f"copy the one that most nodes have; but if {command} --now was interrupted, run that again"
+    return Check("rotation", "problem", detail, fix, (f"{command} --copy-from {quote(most[0])}",))

@@ -1,0 +1,85 @@
+"""Lists the hooks and clients that must follow a rotation, and says what each has to do."""
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+from node.access.hooks import Hook, hook_name
+from node.command.access.records import records
+from node.command.client import NodeSilent, get, refuse
+from node.command.output import CommandError, Exit
+from node.command.rotation.holders import Survey
+from node.crypto.shared_keys import Kind, SharedKey
+from node.hooks.backlog import id_of
+from node.hooks.signatures import secret_of
+
+NAMES_MAX = 50
+"""The text shows this many clients. JSON has all."""
+
+LOCKED_OUT: dict[Kind, str] = {
+    "ca": "Every client refuses to connect until it has the new ca.pem.",
+    "hook": "Every receiver refuses events until it has its new secret.",
+    "ssh": "Every client warns that it has changed.",
+}
+
+_LOGIN = "for gitquorum login --ca-file, or git's http.sslCAInfo"
+_DURING: dict[Kind, str] = {
+    "ca": f"give every client {{file}}, which now has both CAs, {_LOGIN}",
+    "hook": "give each receiver its new secret; one with the github format must switch at --finish, not earlier",
+    "ssh": "OpenSSH stores the new keys within about 30 days if it knows the cluster by one name\n"
+    "all other clients need the lines of: gitquorum ssh known-hosts",
+}
+_AFTER: dict[Kind, str] = {
+    "ca": f"a client trusts the old CA until its copy is replaced: give every client {{file}}, {_LOGIN}",
+    "hook": "each receiver needs its new secret now, and must stop accepting the old one; refused events are sent again",
+    "ssh": "a client that has not stored the new keys needs: ssh-keygen -R HOST, and the lines of: gitquorum ssh known-hosts\n"
+    "clients other than OpenSSH trust the old keys until their lines are deleted",
+}
+_EXEC = {"compose": "docker compose exec node-1", "helm": "kubectl exec POD --"}
+
+
+def describe(kind: Kind, keys: Sequence[SharedKey], survey: Survey, files: Sequence[Path]) -> tuple[dict[str, Any], list[str]]:
+    """Returns the fields for JSON, and the lines for people. The list is ``None`` if no node can be asked for it."""
+    name, rotating = "hooks" if kind == "hook" else "clients", len(keys) > 1
+    lines = [(_DURING if rotating else _AFTER)[kind].format(file=files[0] if files else "a node's ca.pem")]
+    try:
+        if not survey.url:
+            raise CommandError("no node answers here", Exit.UNAVAILABLE)
+        if kind == "hook":
+            hooks = _hooks(survey.url, keys[-1].secret)
+            return {name: hooks}, [*lines, *(list(map(_hook_line, hooks)) or ["there are no hooks with a secret"])]
+        clients = _clients(survey.url, "keys" if kind == "ssh" else "tokens")
+    except (CommandError, NodeSilent) as error:
+        source = "POD" if survey.layout == "helm" else survey.holders[0].name
+        command = f"gitquorum {kind} rotate" + ("" if rotating else f" --copy-from {source}")  # it finds nothing to write
+        later = f"{_EXEC[survey.layout]} {command}" if survey.layout in _EXEC else command
+        return {name: None}, [*lines, f"the {name} are not listed ({error}); to list them: {later}"]
+    more = f", and {len(clients) - NAMES_MAX:,} more (see --json)" if len(clients) > NAMES_MAX else ""
+    known = "SSH keys" if kind == "ssh" else "tokens, besides any anonymous readers"
+    return {name: clients}, [*lines, f"the clients with {known}: {', '.join(clients[:NAMES_MAX]) or 'none'}{more}"]
+
+
+def _clients(url: str, field: str) -> list[str]:
+    return sorted(f"{holder}/{name}" for holder, record in records(url).items() for name in record.get(field, ()))
+
+
+def _hooks(url: str, key: bytes) -> list[dict[str, str]]:
+    """The secrets are derived here, so no node sends them. Slack checks no signatures."""
+    answer = get(url, "/hooks")
+    if not answer.ok:
+        raise refuse(answer, "hooks cannot be listed")
+    return [
+        {**{field: each[field] for field in ("name", "target", "format", "by")}, "secret": _secret(each, key)}
+        for each in answer.body["hooks"]
+        if each["format"] != "slack"
+    ]
+
+
+def _secret(shown: Mapping[str, Any], key: bytes) -> str:
+    since_ms = round(datetime.fromisoformat(shown["since"]).timestamp() * 1000)
+    return secret_of(key, id_of(hook_name(shown["name"]), Hook(shown["target"], tuple(shown["repos"]), shown["by"], since_ms)))
+
+
+def _hook_line(hook: Mapping[str, str]) -> str:
+    return "  {name} ({format} format, by {by}, to {target}): {secret}".format_map(hook)

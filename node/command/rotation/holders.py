@@ -1,0 +1,138 @@
+"""Finds everything that holds the shared keys: folders on this machine, and the nodes on other machines.
+
+A folder is read and written directly, so its node may be down. Other nodes are asked (``crypto/key_exchange.py``). Their names
+and public keys come from a node of this machine, which confirms them with a majority. A stored list is never trusted with a
+secret, because it may still include a removed machine.
+"""
+
+from base64 import b64decode
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Literal
+
+import msgspec
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from node.command.client import NodeSilent, at_once, request
+from node.command.local.authority import CERTIFICATE, KEY
+from node.command.local.home import Home, NoCluster, NodePlace
+from node.command.output import CommandError
+from node.config import Config
+from node.crypto.key_exchange import PATH, Address, KeyAnswer, KeyRequest
+from node.crypto.keys import KeyRefused, public_text, read_private
+from node.crypto.sealed import encrypt
+from node.crypto.shared_keys import Holding, KeyChange, KeyFiles, Kind
+from node.storage.node_list import load_nodes
+
+
+@dataclass(frozen=True, slots=True)
+class Holder:
+    """A node, or the folder of a Helm release."""
+
+    name: str
+    holdings: Mapping[Kind, Holding]
+    write: Callable[[KeyChange], object]
+    """Raises ``KeyRefused``."""
+    files: KeyFiles | None = None
+    """Set if they are on this machine."""
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """The holders, those on this machine first."""
+
+    holders: Sequence[Holder]
+    silent: Mapping[str, str] = field(default_factory=dict)
+    """The members whose keys are not known, with the reason."""
+    url: str = ""
+    """A node of this machine that answers, if there is one."""
+    layout: Literal["nodes", "compose", "helm"] = "nodes"
+
+
+def survey(home: Home) -> Survey:
+    """Raises ``CommandError``."""
+    if home.exists or home.config.is_file():
+        try:
+            return _of_nodes(home)
+        except KeyRefused as error:
+            raise CommandError(str(error)) from error
+    if (keys := home.folder / "keys").is_dir() and (home.folder / "values.json").is_file():
+        files = KeyFiles(keys / "hook.key", keys / "ssh.key", (keys / CERTIFICATE, keys / KEY))
+        return Survey([_here(home.folder.name, files)], layout="helm")
+    if not (folders := home.node_folders):
+        raise NoCluster(home.folder, "run this on a node's machine, or in the folder that init --compose or --helm made")
+    return Survey([_here(each.name, KeyFiles.of(Config.from_file(each / "node.toml"))) for each in folders], layout="compose")
+
+
+def _of_nodes(home: Home) -> Survey:
+    places = home.load().nodes
+    configs = {place: Config.from_file(place.config) for place in places if place.config.is_file()}
+    members = _stored_members(places, configs)
+    configs = {place: config for place, config in configs.items() if place.id in members}
+    if not configs:
+        raise CommandError(f"{home.folder} has no node that is still a member: run this on another node's machine")
+    reasons = []
+    for place, config in configs.items():
+        caller = _Caller(place.id, read_private(config.private_key))
+        try:
+            confirmed = caller.ask(place.id, Address(place.url, (public_text(caller.key),))).members
+        except KeyRefused as refused:
+            reasons.append(f"not asked, because {place.id} cannot confirm who is a member: {refused}")
+            continue
+        holders = {each.id: _here(each.id, KeyFiles.of(configs[each])) for each in configs if each.id in confirmed}
+        others = [(node, address) for node, address in confirmed.items() if node not in holders]
+        found = dict(zip(dict(others), at_once(caller.holder, others), strict=True))
+        silent = {node: each for node, each in found.items() if isinstance(each, str)}
+        return Survey([*holders.values(), *(each for each in found.values() if isinstance(each, Holder))], silent, place.url)
+    unasked = sorted(members - {place.id for place in configs})
+    return Survey([_here(place.id, KeyFiles.of(configs[place])) for place in configs], dict.fromkeys(unasked, reasons[0]))
+
+
+def _stored_members(places: Sequence[NodePlace], configs: Mapping[NodePlace, Config]) -> set[str]:
+    lists = [known for config in configs.values() if (known := load_nodes(config.data_dir, config.private_key))]
+    members = {place.id for place in places}
+    if newest := max(lists, key=lambda each: each.version, default=None):
+        return members.union(newest.nodes).difference(newest.having("removed"))
+    return members
+
+
+def _here(name: str, files: KeyFiles) -> Holder:
+    return Holder(name, files.read(), files.write, files)
+
+
+@dataclass(frozen=True, slots=True)
+class _Caller:
+    """The node in whose name this command asks."""
+
+    node: str
+    key: Ed25519PrivateKey
+
+    def holder(self, member: tuple[str, Address]) -> Holder | str:
+        """Returns the reason if the node cannot be asked."""
+        try:
+            answer = self.ask(*member)
+        except KeyRefused as refused:
+            return str(refused)
+        return Holder(member[0], answer.holdings, partial(self._write, *member, answer.public_key))
+
+    def ask(self, node: str, address: Address, change: bytes = b"") -> KeyAnswer:
+        """Raises ``KeyRefused``."""
+        once = Ed25519PrivateKey.generate()
+        question = KeyRequest(self.node, node, public_text(once), change).signed(self.key.sign)
+        try:
+            answer = request(address.url, "POST", PATH, body=msgspec.to_builtins(question), verify=False)
+        except NodeSilent as error:
+            raise KeyRefused(str(error)) from error
+        if answer.status in (404, 405):
+            raise KeyRefused(f"{address.url} runs a version that is too old; upgrade it")
+        if not answer.ok:
+            raise KeyRefused(answer.reason)
+        try:
+            sealed = b64decode(answer.body["sealed"])
+        except (KeyError, TypeError, ValueError) as error:
+            raise KeyRefused(f"no gitquorum node answers at {address.url}") from error
+        return KeyAnswer.open(sealed, question, address.public_keys, once)
+
+    def _write(self, node: str, address: Address, public_key: str, change: KeyChange) -> None:
+        self.ask(node, address, encrypt(msgspec.json.encode(change), public_key))

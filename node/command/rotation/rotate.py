@@ -1,0 +1,135 @@
+"""The steps of a rotation, which are the same for every kind of key.
+
+Each step reads what the nodes have, and writes only what is missing. So it can be interrupted anywhere, and run again on any
+node's machine.
+"""
+
+import time
+from collections.abc import Callable, Collection, Mapping
+from shlex import quote
+
+from node.command.local.home import Home
+from node.command.output import CommandError, Exit, Output
+from node.command.rotation import followers
+from node.command.rotation.holders import survey
+from node.command.rotation.progress import TITLES, Progress
+from node.crypto.keys import KeyRefused
+from node.crypto.shared_keys import KeyChange, Kind, SharedKey, new_key
+from node.crypto.tls import POLL_S
+
+Keys = tuple[SharedKey, ...]
+
+_NO_CA = (
+    "no node serves a certificate from the cluster's own CA, so there is nothing to rotate. If the certificates come from "
+    "your own CA, revoke that of the removed machine there (docs/maintenance.md, Your own CA)"
+)
+_HELM = "the pods are unchanged: apply the Secret again, and restart them (docs/maintenance.md, Read-only key folders)"
+
+
+class Rotation:
+    """One run of the command. The constructor and all methods raise ``CommandError``."""
+
+    def __init__(self, kind: Kind, home: Home, output: Output) -> None:
+        self._kind, self._output = kind, output
+        self._title, self._command = TITLES[kind], f"gitquorum {kind} rotate"
+        self._survey = survey(home)
+        self._progress = Progress.of(kind, self._survey.holders)
+        self._holders = [each for each in self._survey.holders if kind in each.holdings]
+        if not self._holders:
+            raise CommandError(_NO_CA)
+        for node, holding in self._progress.holdings.items():
+            if holding.obstacle:
+                raise CommandError(f"{node} cannot follow a rotation: {holding.obstacle}")
+
+    def begin(self) -> None:
+        """Gives every node the new key beside the old one. Continues a rotation that has begun."""
+        progress = self._checked()
+        keys = progress.keys if progress.rotating else (*progress.keys, new_key(self._kind))
+        nodes = progress.lacking if progress.rotating else list(progress.holdings)
+        done = f"the new {self._title} ({keys[-1].fingerprint}) is valid beside the old one"
+        self._apply(keys, nodes, done, again=self._command)
+
+    def finish(self) -> None:
+        """Drops the old key, but only if every member is known to have the new one."""
+        progress, again = self._checked(), f"{self._command} --finish"
+        if self._survey.silent:
+            raise CommandError(
+                f"the old {self._title} stays until every node is known to have the new one.\n{_listed(self._survey.silent)}\n"
+                f"Bring back or remove each of these nodes, then run: {again}",
+                Exit.UNAVAILABLE,
+            )
+        if not progress.rotating:
+            raise CommandError(f"no rotation is in progress; to start one: {self._command}")
+        if progress.lacking:
+            raise CommandError(f"the new {self._title} is missing on {', '.join(progress.lacking)}; run: {self._command}")
+        nodes = [node for node in progress.holdings if node not in progress.finished]
+        if self._kind == "ca":  # commands on a node's machine trust its ca.pem, so the old CA stays there while it is in use
+            self._require_done(self._write(progress.keys, nodes, switch=True), again)
+            time.sleep(POLL_S)
+        self._apply(progress.keys[1:], nodes, f"the old {self._title} is dropped", again)
+
+    def replace(self, confirm: Callable[[str], bool]) -> None:
+        """Gives every node a new key, without an overlap."""
+        has_one = any(each.keys or each.damage for each in self._progress.holdings.values())
+        if has_one and not confirm(f"Replace the {self._title}? {followers.LOCKED_OUT[self._kind]}"):
+            raise CommandError(f"the {self._title} is unchanged")
+        key, again = new_key(self._kind), self._copy_command(self._holders[0].name)
+        self._apply((key,), self._progress.holdings, f"the {self._title} is new ({key.fingerprint})", again)
+
+    def copy_from(self, name: str) -> None:
+        """Gives every node the keys of that one."""
+        holdings, silent = self._progress.holdings, self._survey.silent
+        source = name if name in holdings or name in silent else f"node-{name}"
+        if source in silent:
+            raise CommandError(f"{source}: {silent[source]}", Exit.UNAVAILABLE)
+        if source not in holdings:
+            raise CommandError(f"no node {name!r} has the {self._title}; there are: {', '.join(holdings)}", Exit.NOT_FOUND)
+        if not (right := holdings[source]).keys:
+            raise CommandError(right.damage or f"{source} has no {self._title}: name another node")
+        nodes = [node for node, each in holdings.items() if each.fingerprints != right.fingerprints]
+        self._apply(right.keys, nodes, f"the {self._title} of {source} is copied", self._copy_command(source))
+
+    def _checked(self) -> Progress:
+        progress, copy = self._progress, f"{self._command} --copy-from NODE"
+        if damaged := {node: each.damage for node, each in progress.holdings.items() if each.damage}:
+            raise CommandError(f"a key file cannot be used.\n{_listed(damaged)}\nRepair it, or overwrite it with: {copy}")
+        if not progress.keys:
+            raise CommandError(f"no node has the {self._title}; to make one: {self._command} --now")
+        if progress.conflict:
+            raise CommandError(f"the nodes disagree about the {self._title} ({progress.differences}); choose with: {copy}")
+        return progress
+
+    def _copy_command(self, source: str) -> str:
+        return f"{self._command} --copy-from {quote(source)}"
+
+    def _apply(self, keys: Keys, nodes: Collection[str], done: str, again: str) -> None:
+        """The followers are listed first, because a new CA interrupts this command's own requests for a moment."""
+        files = [each.files.path(self._kind) for each in self._holders if each.files]
+        fields, lines = followers.describe(self._kind, keys, self._survey, files)
+        failed = {**self._survey.silent, **self._write(keys, nodes)}
+        result = {"written": list(map(str, files)), "copy_to": list(failed), "keys": [key.fingerprint for key in keys]}
+        lines = [f"{done}, except on {', '.join(failed)}" if failed else done, *lines]
+        lines += [_HELM] * (self._survey.layout == "helm")
+        lines += [f"when they have followed, run: {self._command} --finish"] * (len(keys) > 1)
+        self._output.result(result | fields, "\n".join(lines))
+        self._require_done(failed, again)
+
+    def _write(self, keys: Keys, nodes: Collection[str], *, switch: bool = False) -> dict[str, str]:
+        """Returns the other machines' nodes that failed, with the reason. A failure on this machine ends the command."""
+        failed = {}
+        for holder in (each for each in self._holders if each.name in nodes):
+            try:
+                holder.write(KeyChange(self._kind, holder.holdings[self._kind].fingerprints, keys, switch))
+            except KeyRefused as refused:
+                if holder.files:
+                    raise CommandError(f"{holder.name}: {refused}") from refused
+                failed[holder.name] = str(refused)
+        return failed
+
+    def _require_done(self, failed: Mapping[str, str], again: str) -> None:
+        if failed:
+            raise CommandError(f"not all nodes are done.\n{_listed(failed)}\nThen run: {again}", Exit.UNAVAILABLE)
+
+
+def _listed(reasons: Mapping[str, str]) -> str:
+    return "\n".join(f"  {node}: {reason}" for node, reason in reasons.items())

@@ -1,0 +1,134 @@
+"""The files of the cluster's own certificate authority.
+
+``ca.pem`` lists the authorities that clients trust: one, or during a rotation the old one and then the new one. ``ca.key`` has
+their private keys, in any order. So a key can be stored before its authority is listed, and dropped afterwards.
+"""
+
+import re
+import secrets
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from node.crypto.certificates import AUTHORITY_NAME, common_name, draft, private_pem
+from node.crypto.key_files import replace_file
+from node.crypto.keys import KeyRefused
+from node.text.files import read_text
+
+CA, CA_KEY = "ca.pem", "ca.key"
+AUTHORITY_DAYS = 20 * 365
+CERTIFICATE_DAYS = 820
+"""macOS rejects a server certificate that is valid for more than 825 days."""
+
+_PRIVATE = re.compile(rb"-----BEGIN (?:EC )?PRIVATE KEY-----.*?-----END (?:EC )?PRIVATE KEY-----", re.DOTALL)
+
+
+class Authority:
+    """An authority's certificate, and its private key if that is known."""
+
+    def __init__(self, certificate: x509.Certificate, keys: bytes) -> None:
+        """``keys`` is PEM, and may include the keys of other authorities."""
+        self.certificate = certificate
+        self.key = next((key for key in _keys_in(keys) if key.public_key() == certificate.public_key()), None)
+
+    @classmethod
+    def new(cls) -> "Authority":
+        key, name = ec.generate_private_key(ec.SECP256R1()), common_name(f"{AUTHORITY_NAME} {secrets.token_hex(4)}")
+        return cls(draft(name, key.public_key(), name, AUTHORITY_DAYS, ca=True).sign(key, SHA256()), private_pem(key))
+
+    @classmethod
+    def decode(cls, pem: bytes) -> "Authority":
+        return cls(x509.load_pem_x509_certificate(pem), pem)
+
+    def encode(self) -> bytes:
+        return self.certificate.public_bytes(Encoding.PEM) + self.private
+
+    @property
+    def private(self) -> bytes:
+        return private_pem(self.key) if self.key else b""
+
+    @property
+    def fingerprint(self) -> str:
+        return self.certificate.fingerprint(SHA256()).hex()[:16]
+
+    def has_issued(self, certificate: x509.Certificate) -> bool:
+        try:
+            certificate.verify_directly_issued_by(self.certificate)
+        except (ValueError, TypeError, InvalidSignature):
+            return False
+        return True
+
+    def issue(self, names: Iterable[x509.GeneralName], certificate_file: Path, key_file: Path) -> x509.Certificate:
+        """Writes a new TLS key, and then a certificate for it. Raises ``KeyRefused`` and ``OSError``."""
+        if self.key is None:
+            raise KeyRefused(f"the private key of the CA is not in {certificate_file.with_name(CA_KEY)}")
+        key = ec.generate_private_key(ec.SECP256R1())
+        certificate = (
+            draft(common_name("gitquorum"), key.public_key(), self.certificate.subject, CERTIFICATE_DAYS, ca=False)
+            .add_extension(x509.SubjectAlternativeName(names), critical=False)
+            .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+            .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key()), critical=False)
+            .sign(self.key, SHA256())
+        )
+        replace_file(key_file, private_pem(key))
+        replace_file(certificate_file, certificate.public_bytes(Encoding.PEM), public=True)
+        return certificate
+
+
+def read_authorities(folder: Path) -> list[Authority]:
+    """Raises ``KeyRefused``."""
+    keys = _read_keys(folder)
+    return [Authority(certificate, keys) for certificate in read_certificates(folder / CA)]
+
+
+def write_authorities(authorities: Sequence[Authority], certificate_file: Path, key_file: Path, *, switch: bool) -> None:
+    """Makes these the authorities of a node, and renews its certificate if none of them has issued it.
+
+    With ``switch``, the certificate must come from the last one. ``ca.pem`` changes only after everything that depends on it,
+    so an interrupted call shows as not done. Raises ``KeyRefused`` and ``OSError``.
+    """
+    folder = certificate_file.parent
+    stored = _read_keys(folder)
+    authorities = [Authority(each.certificate, each.private + stored) for each in authorities]
+    if absent := b"".join(each.private for each in authorities if Authority(each.certificate, stored).key is None):
+        replace_file(folder / CA_KEY, stored + absent)
+    issuers, certificate = authorities[-1:] if switch else authorities, read_certificates(certificate_file)[0]
+    if not any(each.has_issued(certificate) for each in issuers):
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        issuers[0].issue(names, certificate_file, key_file)
+    replace_file(folder / CA, b"".join(each.certificate.public_bytes(Encoding.PEM) for each in authorities), public=True)
+    if keys := b"".join(each.private for each in authorities):
+        replace_file(folder / CA_KEY, keys)
+
+
+def read_certificates(path: Path) -> list[x509.Certificate]:
+    """Raises ``KeyRefused``."""
+    try:
+        return x509.load_pem_x509_certificates(read_text(path, errors="replace").encode())
+    except OSError as error:
+        raise KeyRefused(f"{path} cannot be read: {error.strerror}") from error
+    except ValueError as error:
+        raise KeyRefused(f"{path} is not a certificate in PEM") from error
+
+
+def _read_keys(folder: Path) -> bytes:
+    """A node that only serves needs none, and the Helm chart gives it none."""
+    try:
+        return b"".join(map(private_pem, _keys_in(read_text(folder / CA_KEY, errors="replace").encode())))
+    except (OSError, ValueError):
+        return b""
+
+
+def _keys_in(pem: bytes) -> list[ec.EllipticCurvePrivateKey]:
+    keys = []
+    for block in _PRIVATE.findall(pem):
+        with suppress(ValueError, TypeError, UnsupportedAlgorithm):
+            keys.append(load_pem_private_key(block, password=None))
+    return [key for key in keys if isinstance(key, ec.EllipticCurvePrivateKey)]

@@ -1,0 +1,69 @@
+"""The key from which webhook secrets are derived. During a rotation, its successor is in a second file beside it."""
+
+import hmac
+import secrets
+from collections.abc import Sequence
+from pathlib import Path
+
+import structlog
+
+from node.crypto.key_files import remove_file, replace_file, state_of
+from node.crypto.keys import KeyRefused, read_hook_key
+
+log = structlog.get_logger(__name__)
+
+
+class HookKeys:
+    """The keys of a running node."""
+
+    def __init__(self, path: Path) -> None:
+        """Raises ``KeyRefused``."""
+        self._path = path
+        self._seen = self._state()
+        self._keys = read_hook_keys(path)
+
+    def current(self) -> tuple[bytes, ...]:
+        """Reads the files again if they have changed. If they cannot be used, the keys from before stay in use."""
+        if (seen := self._state()) != self._seen:
+            self._seen = seen
+            try:
+                self._keys = read_hook_keys(self._path)
+            except KeyRefused as refused:
+                log.warning("new webhook keys refused", reason=str(refused))
+            else:
+                log.info("new webhook keys in use", keys=" ".join(map(fingerprint, self._keys)))
+        return self._keys
+
+    def _state(self) -> object:
+        return state_of(self._path), state_of(successor_of(self._path))
+
+
+def new_hook_key() -> bytes:
+    return secrets.token_hex(32).encode()
+
+
+def successor_of(path: Path) -> Path:
+    return path.with_name(f"{path.name}.next")
+
+
+def read_hook_keys(path: Path) -> tuple[bytes, ...]:
+    """The key, and its successor if there is one. Raises ``KeyRefused``."""
+    files = (path, successor_of(path)) if successor_of(path).exists() else (path,)
+    return tuple(dict.fromkeys(map(read_hook_key, files)))
+
+
+def write_hook_keys(path: Path, keys: Sequence[bytes]) -> None:
+    """An interruption never loses a key in ``keys``, and never pairs one with an abandoned successor. Raises ``OSError``."""
+    successor = successor_of(path)
+    if successor.exists() and successor.read_bytes().strip() not in keys:
+        remove_file(successor)
+    replace_file(path, keys[0] + b"\n")
+    if len(keys) > 1:
+        replace_file(successor, keys[1] + b"\n")
+    else:
+        remove_file(successor)
+
+
+def fingerprint(key: bytes) -> str:
+    """Tells keys apart, and reveals nothing else about them. Empty if there is no key."""
+    return hmac.digest(key, b"fingerprint", "sha256").hex()[:16] if key else ""

@@ -1,0 +1,72 @@
+"""How a command on one node's machine reads and changes the shared keys of another node.
+
+The connection is not trusted, because a removed machine has the CA's key and can pose as any node. So the request carries no
+token: the command signs it with its node's key. Secrets in it are encrypted to the key of the node that it is for. That node
+signs its answer, and encrypts it to a key that the command has made for this one request.
+
+A replayed request yields nothing readable, and a change applies only to the keys that it was made for.
+"""
+
+from collections.abc import Callable, Iterable
+
+import msgspec
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from nacl.bindings import crypto_sign_BYTES
+
+from node.crypto.keys import KeyRefused, read_public, verify_by
+from node.crypto.sealed import decrypt, encrypt
+from node.crypto.shared_keys import Holding, Kind
+
+PATH = "/-/keys"
+_REQUEST, _ANSWER = b"gitquorum-keys-request-v1\n", b"gitquorum-keys-answer-v1\n"
+
+Sign = Callable[[bytes], bytes]
+
+
+class KeyRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Asks a node for its shared keys, and may change them first."""
+
+    sender: str
+    recipient: str
+    answer_key: str
+    """The public key to encrypt the answer to."""
+    change: bytes = b""
+    """An encrypted ``KeyChange``, or empty."""
+    signature: bytes = b""
+
+    @property
+    def statement(self) -> bytes:
+        return _REQUEST + msgspec.json.encode((self.sender, self.recipient, self.answer_key, self.change))
+
+    def signed(self, sign: Sign) -> "KeyRequest":
+        return msgspec.structs.replace(self, signature=sign(self.statement))
+
+
+class Address(msgspec.Struct, frozen=True):
+    """Where a member is, and how it is recognized."""
+
+    url: str
+    public_keys: tuple[str, ...]
+
+
+class KeyAnswer(msgspec.Struct, frozen=True):
+    """A node's shared keys."""
+
+    holdings: dict[Kind, Holding]
+    public_key: str
+    """The key to encrypt changes to."""
+    members: dict[str, Address]
+    """As a majority confirmed them after the request arrived."""
+
+    def seal(self, request: KeyRequest, sign: Sign) -> bytes:
+        """Raises ``KeyRefused``."""
+        box = encrypt(msgspec.json.encode(self), request.answer_key)
+        return sign(_ANSWER + request.signature + box) + box
+
+    @classmethod
+    def open(cls, sealed: bytes, request: KeyRequest, public_keys: Iterable[str], private: Ed25519PrivateKey) -> "KeyAnswer":
+        """Raises ``KeyRefused`` unless the holder of one of ``public_keys`` made this answer for this request."""
+        signature, box = sealed[:crypto_sign_BYTES], sealed[crypto_sign_BYTES:]
+        if not verify_by(map(read_public, public_keys), _ANSWER + request.signature + box, signature):
+            raise KeyRefused(f"the answer is not signed by {request.recipient}")
+        return msgspec.json.decode(decrypt(box, private), type=cls)

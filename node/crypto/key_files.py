@@ -1,0 +1,52 @@
+"""Replaces key files while a node runs, and notices that they were replaced."""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+
+def replace_file(path: Path, content: bytes, *, public: bool = False) -> None:
+    """Atomic and durable. A file that is already right is left alone, so its folder may be read-only.
+
+    Only the owner can read the file, unless it is ``public``: then it keeps its mode. Raises ``OSError``.
+    """
+    before = (path if path.exists() else path.parent).stat()
+    mode = before.st_mode & 0o666 if public and path.exists() else 0o600
+    with suppress(OSError):
+        if not before.st_mode & 0o077 & ~mode and path.read_bytes() == content:
+            return
+    fresh = path.with_name(f"{path.name}.new")
+    remove_file(fresh)
+    with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+        if os.geteuid() == 0:  # the node may run as another user
+            os.fchown(file.fileno(), before.st_uid, before.st_gid)
+        os.fchmod(file.fileno(), mode)
+        file.write(content)
+        file.flush()
+        os.fsync(file.fileno())
+    fresh.replace(path)
+    _sync(path.parent)
+
+
+def remove_file(path: Path) -> None:
+    """Durable. The file may be missing. Raises ``OSError``."""
+    if os.path.lexists(path):
+        path.unlink()
+        _sync(path.parent)
+
+
+def state_of(path: Path) -> tuple[int, int, int] | None:
+    """It changes with the file, and with its owner and mode: a key that could not be read is tried again after a ``chown``."""
+    try:
+        found = os.stat(path)
+    except OSError:
+        return None
+    return found.st_ino, found.st_size, found.st_ctime_ns
+
+
+def _sync(folder: Path) -> None:
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

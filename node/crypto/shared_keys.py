@@ -1,0 +1,177 @@
+"""The keys that all nodes share, as one node stores them: the cluster's CA, the webhook key and the SSH host keys.
+
+A node has one key of each kind, or during a rotation the old one and then the new one. The files are the only state of a
+rotation, so any step can be repeated. The command and a running node both change them through ``KeyFiles``.
+"""
+
+import fcntl
+import os
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Literal
+
+import msgspec
+
+from node.access.ssh_keys import fingerprint_of_line
+from node.config import Config
+from node.crypto.authority import CA, Authority, read_authorities, write_authorities
+from node.crypto.certificates import issued_by_cluster
+from node.crypto.hook_keys import fingerprint, new_hook_key, read_hook_keys, write_hook_keys
+from node.crypto.host_keys import PAIR, HostKey, new_host_keys, read_host_keys
+from node.crypto.key_files import replace_file
+from node.crypto.keys import KeyRefused
+
+Kind = Literal["ca", "hook", "ssh"]
+KINDS: tuple[Kind, ...] = ("ca", "hook", "ssh")
+
+
+class SharedKey(msgspec.Struct, frozen=True):
+    """One key. For SSH, it is a pair of host keys."""
+
+    fingerprint: str
+    secret: bytes
+
+    def __repr__(self) -> str:
+        return f"<SharedKey {self.fingerprint}>"
+
+
+class Holding(msgspec.Struct, frozen=True):
+    """What one node has of one kind."""
+
+    keys: tuple[SharedKey, ...] = ()
+    """Empty if the file is missing or damaged."""
+    damage: str = ""
+    """Why the file cannot be used."""
+    in_use: bool = True
+    """False while the node has SSH or webhooks turned off."""
+    obstacle: str = ""
+    """Why replacing the key would break this node."""
+
+    @property
+    def fingerprints(self) -> tuple[str, ...]:
+        return _fingerprints(self.keys)
+
+
+class KeyChange(msgspec.Struct, frozen=True):
+    """Gives a node ``keys``, if it still has the fingerprints in ``expected``."""
+
+    kind: Kind
+    expected: tuple[str, ...]
+    keys: tuple[SharedKey, ...]
+    switch: bool = False
+    """For the CA: the node serves a certificate from the new one, although it still lists both."""
+
+
+@dataclass(frozen=True, slots=True)
+class KeyFiles:
+    """Where one node keeps its shared keys. All methods block."""
+
+    hook_key: Path
+    ssh_host_keys: Path
+    tls: tuple[Path, Path] | None
+    """The certificate and its key. The CA's files are beside the certificate."""
+    unused: tuple[Kind, ...] = ()
+    peers_need_ca: bool = False
+
+    @classmethod
+    def of(cls, config: Config) -> "KeyFiles":
+        used: dict[Kind, object] = {"hook": config.hook_targets, "ssh": config.ssh_url}
+        return cls(
+            config.hook_key,
+            config.ssh_host_keys,
+            (config.tls_certificate, config.tls_key) if config.tls_certificate and config.tls_key else None,
+            tuple(kind for kind, setting in used.items() if not setting),
+            config.mutual_tls == "off" and len(config.members) > 1,
+        )
+
+    def path(self, kind: Kind) -> Path:
+        if kind == "ca":
+            assert self.tls is not None, "a node without TLS holds no CA"
+            return self.tls[0].with_name(CA)
+        return self.hook_key if kind == "hook" else self.ssh_host_keys
+
+    def read(self) -> dict[Kind, Holding]:
+        """Omits the CA unless the node's certificate comes from the cluster: the key of an operator's own CA never leaves."""
+        try:
+            has_ca = self.tls is not None and issued_by_cluster(self.tls[0].read_bytes())
+        except OSError:
+            has_ca = True  # write() reports the certificate
+        return {kind: self._holding(kind) for kind in KINDS if kind != "ca" or has_ca}
+
+    def write(self, change: KeyChange) -> None:
+        """Safe to repeat. Raises ``KeyRefused``."""
+        path = self.path(change.kind)
+        try:
+            folder = os.open(path.parent, os.O_RDONLY)
+            try:
+                fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                if self._holding(change.kind).fingerprints not in (change.expected, _fingerprints(change.keys)):
+                    raise KeyRefused(f"another command has changed {path} meanwhile")
+                self._write(change)
+            finally:
+                os.close(folder)
+        except BlockingIOError as error:
+            raise KeyRefused(f"another command is changing the keys in {path.parent}") from error
+        except OSError as error:
+            raise KeyRefused(
+                f"cannot write to {path.parent}: {error.strerror}; run the command where that folder is writable "
+                "(docs/maintenance.md, Read-only key folders)"
+            ) from error
+
+    def _write(self, change: KeyChange) -> None:
+        secrets = [key.secret for key in change.keys]
+        if change.kind == "hook":
+            write_hook_keys(self.hook_key, secrets)
+        elif change.kind == "ssh":
+            replace_file(self.ssh_host_keys, b"".join(secrets))
+        elif self.tls is not None:
+            write_authorities([Authority.decode(each) for each in secrets], *self.tls, switch=change.switch)
+
+    def _holding(self, kind: Kind) -> Holding:
+        path, in_use = self.path(kind), kind not in self.unused
+        obstacle = _PEERS_NEED_CA if kind == "ca" and self.peers_need_ca else ""
+        try:
+            return Holding(tuple(_read(kind, path)) if os.path.lexists(path) else (), "", in_use, obstacle)
+        except KeyRefused as refused:
+            return Holding((), str(refused), in_use, obstacle)
+
+
+_PEERS_NEED_CA = (
+    'with mutual_tls = "off", it checks its peers against the CA that it read at its start; '
+    "turn on mutual TLS first (docs/deployment.md, Between nodes)"
+)
+
+
+def new_key(kind: Kind) -> SharedKey:
+    if kind == "ca":
+        return _of_authority(Authority.new())
+    return _of_hook_key(new_hook_key()) if kind == "hook" else _of_pair(new_host_keys())
+
+
+def _read(kind: Kind, path: Path) -> Iterable[SharedKey]:
+    if kind == "hook":
+        return map(_of_hook_key, read_hook_keys(path))
+    if kind == "ssh":
+        keys = read_host_keys(path)
+        return (_of_pair(keys[first : first + len(PAIR)]) for first in range(0, len(keys), len(PAIR)))
+    authorities = read_authorities(path.parent)
+    if len(authorities) > 2 or not all(issued_by_cluster(each.encode()) for each in authorities):
+        raise KeyRefused(f"{path} has certificates other than the cluster's CA; move them to another file")
+    return map(_of_authority, authorities)
+
+
+def _of_authority(authority: Authority) -> SharedKey:
+    return SharedKey(authority.fingerprint, authority.encode())
+
+
+def _of_hook_key(key: bytes) -> SharedKey:
+    return SharedKey(fingerprint(key), key)
+
+
+def _of_pair(pair: tuple[HostKey, ...]) -> SharedKey:
+    return SharedKey(fingerprint_of_line(pair[0].public), "".join(key.private for key in pair).encode())
+
+
+def _fingerprints(keys: Iterable[SharedKey]) -> tuple[str, ...]:
+    return tuple(key.fingerprint for key in keys)
