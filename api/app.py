@@ -43,6 +43,7 @@ from api.rest.recovery import RecoveryRoutes
 from api.rest.rejoin import RejoinRoutes
 from api.rest.repair import RepairRoutes
 from api.rest.repositories import RepositoryRoutes
+from api.rest.shared_keys import Exchange, SharedKeyRoutes
 from api.rest.snapshots import SnapshotRoutes
 from api.rest.ssh import SshRoutes
 from api.rest.transactions import TransactionRoutes
@@ -82,6 +83,7 @@ def create_app(
     rest_workers: Workers | None = None,
     integrity: IntegrityCheck | None = None,
     rejoins: Rejoins | None = None,
+    exchange_keys: Exchange | None = None,
     isolation: Isolation | None = None,
     request_log: RequestLog | None = None,
     upstream: Upstream | None = None,
@@ -134,6 +136,8 @@ def create_app(
         routers.append(RepairRoutes(integrity).router)
     if rejoins is not None:
         routers.append(RejoinRoutes(rejoins, config).router)
+    if exchange_keys is not None:
+        routers.append(SharedKeyRoutes(exchange_keys, config).router)
     if isolation is not None:
         routers.append(DrillRoutes(isolation, config).router)
     authorizer = [Depends(Authorizer(lambda: service.access, rate_limiter))]

@@ -127,6 +127,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("PATCH", "/-/nodes/{node}"): OPERATOR,
     ("DELETE", "/-/nodes/{node}"): OPERATOR,
     ("POST", "/-/invitations"): OPERATOR,
+    ("POST", "/-/keys"): EVERYBODY,  # the body is signed with a member's key
     ("POST", "/-/join"): EVERYBODY,  # the body is signed with an invitation
 }
 

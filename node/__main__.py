@@ -21,6 +21,7 @@ from node.command.line import (
     access,
     backup,
     broker,
+    ca,
     group,
     hook,
     key,
@@ -67,7 +68,7 @@ app = typer.Typer(
     pretty_exceptions_enable=False,
     rich_markup_mode="rich",
 )
-for each in (repo, user, group, token, key, ssh, lfs, access, hook, quota, tx, broker, link, backup, upgrade, node):
+for each in (repo, user, group, token, key, ssh, ca, lfs, access, hook, quota, tx, broker, link, backup, upgrade, node):
     app.add_typer(each.app, name=each.__name__.rpartition(".")[2])
 for command in (backup.restore, login.login, login.whoami, login.logout):
     app.command()(command)

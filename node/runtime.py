@@ -70,6 +70,7 @@ from node.service.disk import Disk
 from node.service.nodes import NodeService
 from node.service.overview import NodeOverview
 from node.service.peers import PeerService
+from node.service.shared_keys import SharedKeyService
 from node.service.status import NodeStatus
 from node.telemetry.readings import Readings
 from node.telemetry.traces import Traces
@@ -173,7 +174,6 @@ class Runtime:
         copies = IncomingCopies(context, registry, sender.copy_marks, self._tasks)
         read_replicas = ReadReplicas(context, registry, copies)
         self._lag_detector = LagDetector(peers, registry, read_replicas, journal.followed, clock, self._tasks)
-        hook_key = sender.delivery.key_fingerprint
         self.status = status = NodeStatus(
             context,
             self.membership,
@@ -182,7 +182,7 @@ class Runtime:
             access,
             supervisor,
             certificate,
-            hook_key,
+            sender.delivery,
             host_keys,
             reconciler,
             bucket,
@@ -193,6 +193,7 @@ class Runtime:
         usage = Usage(context, self._tasks)
         self._overview = overview = NodeOverview(context, registry, records, disk, usage)
         self._node_list = NodeListKeeper(context)
+        self.shared_keys = SharedKeyService(config, nodes, signer, self._node_list)
         probe = probe or (lambda node, _: peers.ask(node, Ping(), timeout_s=config.suspect_after_s))
         self.service = ClientService(
             context,

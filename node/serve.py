@@ -40,8 +40,9 @@ from broker.direct_server import DirectServer
 from node.access.nodes import NodeRecord
 from node.common.logs import configure
 from node.config import Config, plain
+from node.crypto.hook_keys import HookKeys
 from node.crypto.host_keys import HostKeys
-from node.crypto.keys import KeyRefused, Keyring, public_text, read_hook_key, read_private
+from node.crypto.keys import KeyRefused, Keyring, public_text, read_private
 from node.crypto.peer_tls import PeerTls
 from node.crypto.tls import CertificateRefused, ServerCertificate
 from node.hooks.receivers import HttpReceivers
@@ -137,7 +138,7 @@ async def _serve(config: Config) -> None:
     ):
         raise NodeError(f"{config.me} was removed from its cluster; to use this machine again, add it as a new node")
     signer, certificate = _keyring(config), ServerCertificate.of(config)
-    hook_key = read_hook_key(config.hook_key) if config.hook_targets else b""
+    hook_keys = HookKeys(config.hook_key).current if config.hook_targets else lambda: (b"",)
     host_keys = HostKeys(config.ssh_host_keys) if config.ssh_url else None
 
     def open_(lost: str) -> SqliteJournal:
@@ -148,7 +149,7 @@ async def _serve(config: Config) -> None:
     again = False
     while (journal := following) is not None:
         try:
-            following = await _live(config, signer, hook_key, certificate, host_keys, journal, open_)
+            following = await _live(config, signer, hook_keys, certificate, host_keys, journal, open_)
         except (NodeError, OSError) as error:
             if not again:
                 raise
@@ -161,7 +162,7 @@ async def _serve(config: Config) -> None:
 async def _live(
     config: Config,
     signer: Keyring,
-    hook_key: bytes,
+    hook_keys: Callable[[], tuple[bytes, ...]],
     certificate: ServerCertificate | None,
     host_keys: HostKeys | None,
     journal: SqliteJournal,
@@ -198,7 +199,7 @@ async def _live(
         fallback=fallback,
         direct=peers,
         epochs=epochs,
-        hooks=HookEdges(hook_key, HttpReceivers(), SqliteMarks(config.data_dir)),
+        hooks=HookEdges(hook_keys, HttpReceivers(), SqliteMarks(config.data_dir)),
         budget=budget,
         access_stamp=AccessStampFile(config.data_dir),
         certificate=certificate,
@@ -229,6 +230,7 @@ async def _live(
         isolation=isolation,
         integrity=runtime.integrity,
         rejoins=runtime.membership,
+        exchange_keys=runtime.shared_keys.exchange,
         request_log=request_log,
         upstream=upstream,
         ssh=ssh_context,

@@ -14,6 +14,7 @@ from node.access import rules
 from node.access.hooks import PREFIX, Hook, patterns_of, split_url
 from node.access.rules import Credential, Right, Ruling
 from node.common.bounded_dict import BoundedDict
+from node.crypto.hook_keys import fingerprint
 from node.hooks import commits, github, signatures, slack
 from node.hooks.backlog import id_of
 from node.hooks.events import NAMES_MAX, Movement, Past
@@ -47,7 +48,6 @@ class Delivery:
     def __init__(self, context: Context, registry: Registry, access: AccessControl, edges: HookEdges) -> None:
         self.told = Counter({"ok": 0, "failed": 0})
         """Events by what their receiver did, without tests."""
-        self.key_fingerprint = signatures.fingerprint(edges.key)
         self._context = context
         self._registry = registry
         self._access = access
@@ -56,8 +56,13 @@ class Delivery:
         self._delivered = BoundedDict[tuple[str, str], None](DELIVERED_MAX)
         """By hook, the latest of GitHub's events: if one ref of a push fails, the retry does not repeat the others."""
 
+    @property
+    def key_fingerprint(self) -> str:
+        return fingerprint(self._edges.keys()[0])
+
     def secret(self, name: str, hook: Hook) -> str:
-        return signatures.secret_of(self._edges.key, id_of(name, hook))
+        """During a rotation it is the new secret, except in GitHub's format, which has room for only one signature."""
+        return signatures.secret_of(self._edges.keys()[0 if hook.format == "github" else -1], id_of(name, hook))
 
     def obstacle(self, hook: Hook) -> str:
         """Why this node sends nothing to this hook, or empty."""
@@ -170,7 +175,7 @@ class Delivery:
         if obstacle := self.obstacle(hook):
             return Reception(0, obstacle)
         at_s = self._context.peers.heartbeats.wall_ms() // 1000
-        headers = signatures.headers_of(self._edges.key, id_of(name, hook), event, at_s, body)
+        headers = signatures.headers_of(self._edges.keys(), id_of(name, hook), event, at_s, body)
         if hook.format == "github":
             headers |= github.headers_of(self.secret(name, hook), id_of(name, hook), kind, event, body)
         return await self._edges.receivers.post("".join(split_url(hook.url)), headers, body)

@@ -2,6 +2,7 @@
 
 import hmac
 from base64 import b64encode
+from collections.abc import Sequence
 
 
 def secret_of(key: bytes, hook: str) -> str:
@@ -9,17 +10,14 @@ def secret_of(key: bytes, hook: str) -> str:
     return f"whsec_{b64encode(_secret(key, hook)).decode()}"
 
 
-def headers_of(key: bytes, hook: str, event: str, at_s: int, body: bytes) -> dict[str, str]:
-    """``event`` tells an event from all others of this hook: it has the same ``webhook-id`` each time that it is sent."""
-    secret = _secret(key, hook)
-    name = f"hook_{hmac.digest(secret, f'id {event}'.encode(), 'sha256').hex()[:32]}"
-    signature = hmac.digest(secret, f"{name}.{at_s}.".encode() + body, "sha256")
-    return {"webhook-id": name, "webhook-timestamp": str(at_s), "webhook-signature": f"v1,{b64encode(signature).decode()}"}
-
-
-def fingerprint(key: bytes) -> str:
-    """Tells keys apart, and nothing else of them. Empty: there is no key."""
-    return hmac.digest(key, b"fingerprint", "sha256").hex()[:16] if key else ""
+def headers_of(keys: Sequence[bytes], hook: str, event: str, at_s: int, body: bytes) -> dict[str, str]:
+    """There is one signature for each key. ``event`` tells an event from all others of this hook: it has the same
+    ``webhook-id`` each time that it is sent, until the first key is replaced."""
+    secrets = [_secret(key, hook) for key in keys]
+    name = f"hook_{hmac.digest(secrets[0], f'id {event}'.encode(), 'sha256').hex()[:32]}"
+    signed = f"{name}.{at_s}.".encode() + body
+    signatures = " ".join(f"v1,{b64encode(hmac.digest(secret, signed, 'sha256')).decode()}" for secret in secrets)
+    return {"webhook-id": name, "webhook-timestamp": str(at_s), "webhook-signature": signatures}
 
 
 def _secret(key: bytes, hook: str) -> bytes:

@@ -1,6 +1,6 @@
 """Webhooks: what the API asks a node about them, and the edges that a node needs to send their events."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -95,7 +95,7 @@ class MarkFile(Protocol):
 class HookEdges:
     """What a node is given to send events."""
 
-    key: bytes = field(repr=False)
-    """The content of ``hook_key``; empty if ``hook_targets`` is."""
+    keys: Callable[[], Sequence[bytes]]
+    """The content of ``hook_key``, and during a rotation its successor. One empty key if ``hook_targets`` is empty."""
     receivers: Receivers
     file: MarkFile

@@ -4,6 +4,7 @@ from node.access.records import REGISTER
 from node.common.tasks import Supervisor
 from node.crypto.host_keys import HostKeys
 from node.crypto.tls import ServerCertificate
+from node.hooks.delivery import Delivery
 from node.maintenance.backfill import Backfill
 from node.maintenance.lag_detector import LagDetector
 from node.maintenance.lfs_reconciler import LfsReconciler
@@ -30,20 +31,19 @@ class NodeStatus:
         access: Access,
         supervisor: Supervisor,
         certificate: ServerCertificate | None,
-        hook_key: str,
+        delivery: Delivery,
         host_keys: HostKeys | None,
         reconciler: LfsReconciler,
         bucket: Bucket | None,
         backfill: Backfill,
         lag_detector: LagDetector,
     ) -> None:
-        """``hook_key`` is a fingerprint."""
         self.started = False
         self.stopping = False
         self.ssh = SshState()
         """The door says so."""
         self._host_keys = host_keys
-        self._hook_key = hook_key
+        self._delivery = delivery
         self._reconciler = reconciler
         self._bucket = bucket
         self._backfill = backfill
@@ -120,7 +120,7 @@ class NodeStatus:
             view.waits_for,
             self._scrub.last_repair,
             maintenance=context.report.maintenance,
-            hook_key=self._hook_key,
+            hook_key=self._delivery.key_fingerprint,
             hook_targets=config.hook_targets,
             open_to_network=config.access == "open" and not config.is_local,
             ssh=self.ssh.word,

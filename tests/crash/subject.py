@@ -143,7 +143,7 @@ class Subject:
             transport=FakeTransport(self._network, A, epochs),
             direct=FakePeers(self._network, A, epochs),
             epochs=epochs,
-            hooks=HookEdges(b"", HttpReceivers(), MemoryMarks()),
+            hooks=HookEdges(lambda: (b"",), HttpReceivers(), MemoryMarks()),
         )
         # The peer answers no heartbeat. However slow the machine is, it must be asked for history and packs.
         breakers(self.runtime).admits = lambda node: True  # type: ignore[method-assign]

@@ -185,7 +185,7 @@ class Box:
             show_voucher=direct.show_voucher,
             grace_s=cluster.grace_s,
             epochs=epochs,
-            hooks=HookEdges(KEY, FakeReceivers(cluster.receiver, self.node), self.marks),
+            hooks=HookEdges(lambda: (KEY,), FakeReceivers(cluster.receiver, self.node), self.marks),
             access_stamp=self.stamp,
             certificate=ServerCertificate.of(config),
             bucket=S3Bucket(config) if config.lfs_store else None,

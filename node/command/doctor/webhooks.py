@@ -4,11 +4,11 @@ from contextlib import suppress
 
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.config import Config
+from node.crypto.hook_keys import fingerprint
 from node.crypto.keys import read_hook_key
-from node.hooks.signatures import fingerprint
 from node.text.files import decode
 
-_COPY = "copy the hook.key that receivers accept (gitquorum hook test NAME --node N) to the others with scp, and restart them"
+_COPY = "find a node that receivers accept (gitquorum hook test NAME --node N), and run: gitquorum hook rotate --copy-from N"
 
 
 def same_hooks(statuses: Statuses) -> list[Check]:

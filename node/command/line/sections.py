@@ -9,7 +9,7 @@ SECTIONS = {
     "Use a remote cluster": ("login", "whoami", "logout"),
     "Work with repositories": ("repo", "lfs", "hook", "quota", "tx"),
     "Manage access": ("user", "group", "token", "key", "access", "audit"),
-    "Deploy and upgrade": ("init", "serve", "node", "upgrade", "node-key", "renew-certificate", "ssh"),
+    "Deploy and upgrade": ("init", "serve", "node", "upgrade", "node-key", "renew-certificate", "ca", "ssh"),
     "Diagnose": ("doctor", "logs", "selfcheck", "verify"),
     "Back up and recover": ("backup", "restore", "repair", "dataloss", "rejoin"),
     "Test fault tolerance": ("kill", "start", "broker", "link", "drill"),

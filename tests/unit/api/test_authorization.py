@@ -154,6 +154,7 @@ TABLE = {
     ("PATCH", "/-/nodes/{node}"): OPERATORS,
     ("DELETE", "/-/nodes/{node}"): OPERATORS,
     ("POST", "/-/invitations"): OPERATORS,
+    ("POST", "/-/keys"): EVERYBODY,
     ("POST", "/-/join"): EVERYBODY,
 }
 
@@ -191,6 +192,7 @@ def app_of(service: FakeService, folder: Path) -> FastAPI:
         smart_http=SmartHttp(service, config),  # type: ignore[arg-type]
         integrity=anything,  # type: ignore[arg-type]
         rejoins=anything,  # type: ignore[arg-type]
+        exchange_keys=anything,  # type: ignore[arg-type]
         isolation=Isolation(),
     )
 

@@ -9,7 +9,7 @@ from node.__main__ import main
 from node.command.doctor.webhooks import same_hooks
 from node.command.local.home import Home
 from node.command.local.init import init
-from node.hooks.signatures import fingerprint
+from node.crypto.hook_keys import fingerprint
 from tests.kit.answers import Server, answering
 
 HEALTH = {"status": "ok", "write_ready": True, "cluster": "test", "node_id": "node-1"}

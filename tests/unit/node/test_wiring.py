@@ -38,6 +38,7 @@ async def test_packages_keep_only_the_known_functions_of_each_other() -> None:
         await asyncio.sleep(1)
         assert sorted(kept(cluster[A].runtime, set())) == [
             "Heartbeats.since",
+            "HookEdges.keys",  # an adapter
             "IncomingCopies._copy_marks",  # webhooks and maintenance are one layer
             "Locator.answer",  # a node answers its own question as it answers a peer's
             "NodeService._probe",  # an adapter
