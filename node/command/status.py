@@ -15,7 +15,7 @@ from node.command import outposts
 from node.command.client import NodeSilent, at_once, get
 from node.command.local import brokers, link, processes
 from node.command.local.home import Cluster, Home, NodePlace
-from node.command.output import Output, table
+from node.command.output import CommandError, Exit, Output, table
 from node.command.remote.cluster import RemoteHome
 from node.command.repos import counted, list_repos
 from node.command.upgrade import summarize
@@ -30,7 +30,8 @@ def status(home: Home, output: Output, *, repositories_max: int = REPOSITORIES_M
     nodes = node_statuses(home)
     remote = isinstance(home, RemoteHome)
     broker = broker_status(home, cluster) | (_reported_broker(nodes) if remote else {})
-    repositories, more = _repositories([node["url"] for node in nodes if node["serving"]], repositories_max)
+    serving = sorted((node for node in nodes if node["serving"]), key=lambda node: not node["ready"])
+    repositories, more = _repositories([node["url"] for node in serving], repositories_max)
     versions = summarize(node["health"] for node in nodes)
     state = {
         "cluster": cluster.name,
@@ -124,6 +125,10 @@ def _repositories(urls: list[str], count_max: int) -> tuple[list[dict[str, Any]]
         asked = at_once(lambda repo: get(urls[0], f"/repos/{repo['repo_id']}/replicas", local=True), found)
     except NodeSilent:
         return [], True
+    except CommandError as error:
+        if error.code is not Exit.UNAVAILABLE:
+            raise
+        return [], True  # the node's own row says why, for example that it is rejoining
     return [
         {**repo, "replicas": answer.body.get("replicas", []) if answer.ok else []}
         for repo, answer in zip(found, asked, strict=True)

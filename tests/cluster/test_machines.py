@@ -1,11 +1,12 @@
 """Three nodes that share nothing but the network, as ``init --url`` makes them: clients and peers use TLS."""
 
+import json
 import os
 import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,8 @@ from node.command.local.machines import init_machines
 from node.command.output import CommandError
 from node.command.status import status
 from node.command.verify import verify
+from node.membership.vouchers import FORGOTTEN
+from node.storage.node_list import DiskFolder, load_nodes
 from tests.cluster.harness import git, wait
 from tests.kit.command_cluster import Recorder, base_port
 
@@ -24,11 +27,11 @@ from tests.kit.command_cluster import Recorder, base_port
 class Machines:
     """Numbered from 0."""
 
-    def __init__(self, folder: Path, access: str = "open") -> None:
+    def __init__(self, folder: Path, access: str = "open", count: int = 3) -> None:
         self._access = access
         ports = range(start := base_port(), start + 3)
         self.urls = [f"https://localhost:{port}" for port in ports]
-        self.folders = [folder / name for name in init_machines(folder, self.urls, "machines", Recorder())["made"]]
+        self.folders = [folder / name for name in init_machines(folder, self.urls[:count], "machines", Recorder())["made"]]
         shutil.copy(self.folders[0] / "ca.pem", folder / "cert.pem")
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
 
@@ -110,3 +113,34 @@ def test_a_node_whose_certificate_is_not_accepted_is_not_called_down(
     with pytest.raises(CommandError, match="its certificate is not accepted"):
         verify(home, None, Recorder())
     assert main(["-C", str(home.folder), "repo", "create", "alice/project"]) == 0, "the command trusts the folder's own CA"
+
+
+@pytest.mark.slow
+def test_a_voucher_fences_a_restored_founder_in_spite_of_strict_mutual_tls(tmp_path, monkeypatch, capsys) -> None:
+    def gitquorum(*words):
+        capsys.readouterr()
+        assert main(["-C", str(founder), *words, "--json"]) == 0
+        return json.loads(capsys.readouterr().out)
+
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "cert.pem"))
+    with closing(Machines(tmp_path, "tokens", count=1)) as machines:
+        (founder,), second = machines.folders, tmp_path / "second"
+        machines.start(0)
+        wait(machines.ready, 60, "the founder is ready")
+        machines.stop(0)
+        shutil.copytree(founder, tmp_path / "snapshot")
+        machines.start(0)
+        wait(machines.ready, 60, "the founder is ready again")
+        invitation = gitquorum("node", "add", "node-2", "--url", machines.urls[1])["invitation"]
+        gitquorum("node", "join", invitation, "--folder", str(second))
+        machines.folders.append(second)
+        machines.start(1)
+        record = DiskFolder.of_key(second / "key.pem")
+        wait(lambda: (found := record.read()[0]) and found.vouchers, 60, "the second node has a voucher")
+
+        machines.stop(0)
+        shutil.rmtree(founder)
+        shutil.copytree(tmp_path / "snapshot", founder)
+        machines.start(0)
+        wait(lambda: (nodes := load_nodes(founder / "data")) and nodes.grown, 60, "the founder knows the second node")
+        assert gitquorum("status")["nodes"][0]["health"]["standing_reason"] == FORGOTTEN
