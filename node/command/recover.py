@@ -24,7 +24,8 @@ def recover(url: str, name: str, source: str | None, output: Output, *, accept_l
     if source is not None and source not in urls:
         raise CommandError(f"there is no node {source}; the nodes are {', '.join(urls)}", Exit.USAGE)
     report = recovered(urls[source] if source else url, name, output, accept_loss=accept_loss, by_id=by_id)
-    lines = [f"{report['reference']}: no answer from {', '.join(report['lost_voters'])}", *consequences(report, source)]
+    cause = f"no answer from {', '.join(report['lost_voters'])}" if report["lost_voters"] else "part of its history is lost"
+    lines = [f"{report['reference']}: {cause}", *consequences(report, source)]
     lines.append("done" if report["state"] == "done" else "nothing was changed; to do it, add --accept-loss")
     over = f"{report['reference']} was recovered or given up before, so nothing is left to do"
     output.result(report, over if report["old_state"] == "abandoned" else "\n".join(lines))

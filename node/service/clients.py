@@ -111,7 +111,7 @@ class ClientService:
         self.fork = Forks(context, registry, distributor, reads, writes, access, names, quotas).fork
         carrier = Carrier(context, registry, distributor, relays, writes, pushes)
         self.outposts = OutpostService(context, registry, access, reads, carrier, pushes.protector, names.transitions)
-        self.recovery = RecoveryService(context, registry, reads, writes, writer, carrier)
+        self.recovery = RecoveryService(context, registry, access, reads, writes, writer, carrier)
         self.hooks = HookService(context, access, edits, sender)
         self.access_log = AccessLogReader(context, registry, reads).page
 

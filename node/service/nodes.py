@@ -229,7 +229,7 @@ class NodeService:
 
     async def _check_empty(self, node: NodeId) -> None:
         """A node that is up must have deleted its copies (P8, P13), and no repository may name it as a voter."""
-        advice = "follow the moves with: gitquorum node list --watch"
+        advice = "follow the moves with: gitquorum node list --watch, and if they stop, run: gitquorum doctor"
         if (pong := (await self._keeper.survey()).get(node)) is not None and pong.progress and pong.progress.copies:
             raise NodeChangeRefused(f"{node} still stores repositories ({pong.progress.copies:,}); {advice}")
         catalog, after = self._context.catalog, ""

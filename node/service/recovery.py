@@ -7,6 +7,8 @@ No quorum could sign a handover, so the old ID is abandoned. Returning voters kn
                             them there, the copy continues as a repository of its own.
     any other, or no copy   Nothing is kept.
 
+A repository whose history no node has any more can be recovered in the same way, although it has a majority.
+
 The last step is one write of the list of repositories. No label can be written (N5). The new ID follows from the copy's
 position, so a repeated request continues the work. The old copies stay on their disks.
 """
@@ -18,7 +20,7 @@ from dataclasses import dataclass, replace
 import structlog
 
 from node.access import recovery as edits
-from node.access.lists import Listing, Lists
+from node.access.lists import Event, Listing, Lists
 from node.access.naming import Tags
 from node.access.records import REGISTER
 from node.access.references import reference_in
@@ -27,21 +29,24 @@ from node.common.offload import offloaded
 from node.ports.errors import PackRefused, ReadUnavailable, RepositoryAbsent
 from node.ports.recovery import RecoveryRefused, RecoveryReport, Stored
 from node.ports.service import Consistency
+from node.protocol.change import ChangeKind, Label, Request
 from node.protocol.ids import RepoId
 from node.protocol.lfs import LargeFile
 from node.protocol.names import RepositoryName
+from node.protocol.outcome import OutcomeKind
 from node.protocol.outpost_refs import visible
 from node.protocol.quorum import VoterSet
 from node.protocol.register import Register
 from node.replica.context import Context
 from node.replica.registry import Registry
+from node.service.access import Access
 from node.service.lists import ListWriter
 from node.service.outpost_salvage import Salvage, unsent_refs
 from node.service.outposts.carrier import Carrier
 from node.service.read import Reads
 from node.service.successor import Successors
 from node.service.survey import Survey, recover_command
-from node.service.write import Writes
+from node.service.write import Writes, always
 
 REFS_SHOWN = 20
 NAMESAKES_SHOWN = 8
@@ -68,12 +73,21 @@ class RecoveryService:
     """``ports.Recovery``."""
 
     def __init__(
-        self, context: Context, registry: Registry, reads: Reads, writes: Writes, writer: ListWriter, carrier: Carrier
+        self,
+        context: Context,
+        registry: Registry,
+        access: Access,
+        reads: Reads,
+        writes: Writes,
+        writer: ListWriter,
+        carrier: Carrier,
     ) -> None:
         self._context = context
         self._catalog = context.catalog
         self._registry = registry
+        self._access = access
         self._reads = reads
+        self._writes = writes
         self._writer = writer
         self._carrier = carrier
         self._successors = Successors(context, registry, writes, writer)
@@ -86,15 +100,17 @@ class RecoveryService:
         if listing.state == "abandoned":
             return replace(_empty_report(stored), state="done")
         if stored.has_majority:
-            hint = "" if by_id else self._namesakes(repository)
-            raise RecoveryRefused(
-                f"a majority of its voters answers ({', '.join(stored.answering)}), so it needs no recovery{hint}"
-            )
+            if listing.state not in ("live", "trash") or repository not in self._context.transfers.unfilled:
+                answering, hint = ", ".join(stored.answering), "" if by_id else self._namesakes(repository)
+                raise RecoveryRefused(f"a majority of its voters answers ({answering}), so it needs no recovery{hint}")
+            stored = await self._frozen(actor, stored, listing, accept_loss)
         if accept_loss and (first := await self._survey.prerequisite(stored)):
             raise RecoveryRefused(f"{first.reference} must be recovered first: {recover_command(first)}")
         if listing.state not in ("live", "trash", "outpost"):
             nothing = Register(repository, listing.voters)
             return await self._give_up(_Job(actor, accept_loss, stored, listing, nothing, frozenset(), _empty_report(stored)))
+        if stored.has_majority and stored.source is None:
+            raise RecoveryRefused("no usable copy of it answers; try again")
         successor = None if stored.source else await self._survey.best_successor(repository)
         job = await self._job(actor, accept_loss, stored, listing, successor)
         if successor and successor.has_majority:
@@ -122,6 +138,30 @@ class RecoveryService:
             raise RepositoryAbsent(f"repository {name} does not exist")
         return repository, listing
 
+    async def _frozen(self, actor: str, stored: Stored, listing: Listing, accept_loss: bool) -> Stored:
+        """Makes sure that a repository with a majority takes no more pushes, and that this node has all that it took.
+
+        A label makes every node judge later pushes by rights that include the archived flag (N5).
+        """
+        context, name = self._context, RepositoryName.parse(stored.id)
+        if not self._is_frozen(self._access.snapshot, listing):
+            way = f"move it to the trash first; see: gitquorum repo trash, and gitquorum repo delete {listing.name}"
+            if not self._access.open:
+                way = f"archive it first: gitquorum repo edit {listing.name} --archived"
+            raise RecoveryRefused(f"it has lost history, but still takes pushes, which its copy would miss; {way}")
+        if accept_loss and not self._survey.successors(stored.id):
+            label = Label(self._catalog.version, Event("erased", listing.name, listing.name).text)  # webhooks ignore this one
+            request = Request(context.entropy.txn_id(), actor, context.config.me, context.clock.wall_ms(), label=label)
+            outcome = await self._writes.submit(ChangeKind.LABEL, name, request, always)
+            if outcome.kind is not OutcomeKind.COMMITTED:
+                raise ReadUnavailable(f"its pushes could not be stopped: {outcome.reason}; try again")
+        await self._reads.read(name, Consistency.LINEARIZABLE)
+        return await self._survey.examine(stored.id)
+
+    def _is_frozen(self, access: Snapshot, listing: Listing) -> bool:
+        """An open cluster ignores the archived flag."""
+        return listing.state == "trash" or (not self._access.open and access.named(listing.key).archived)
+
     def _namesakes(self, repository: RepoId) -> str:
         """Names the earlier holders of a name, one of which the operator may have meant."""
         lists, found = self._catalog.lists, []
@@ -136,7 +176,7 @@ class RecoveryService:
     async def _job(self, actor: str, accept_loss: bool, stored: Stored, listing: Listing, successor: Stored | None) -> _Job:
         """Refuses unless this node has the best copy. ``successor`` stands in for a repository of which no copy is left."""
         context, holder, report = self._context, successor or stored, _empty_report(stored)
-        if holder.source is None or holder.has_majority:
+        if holder.source is None or (successor and successor.has_majority):
             return _Job(actor, accept_loss, stored, listing, Register(stored.id, VoterSet(stored.voters)), frozenset(), report)
         own = next((each for each in holder.copies if each.node == context.config.me), None)
         if own and own.set_aside:
@@ -193,7 +233,7 @@ class RecoveryService:
         if unsent and self._survey.successors(stored.id):
             return None
         replica = await self._registry.get(stored.home_id)
-        if not (replica.votes or context.keeps_read_replica(stored.home_id)):
+        if not (replica.has_copy or replica.votes or context.keeps_read_replica(stored.home_id)):
             return None if unsent else await self._give_up(job)
         if not job.accept_loss:
             return report
@@ -216,6 +256,8 @@ class RecoveryService:
         def change(access: Snapshot) -> Tags:
             if access.lists.get(old_id) != job.listing:
                 raise RecoveryRefused("it was renamed, deleted or recovered meanwhile")
+            if job.stored.has_majority and not self._is_frozen(access, job.listing):
+                raise RecoveryRefused("it is no longer archived")
             tags = edits.abandoned(access.lists, (each for each in self._survey.successors(old_id) if each != report.new_id))
             return tags | edit(access.lists.updated(tags))
 

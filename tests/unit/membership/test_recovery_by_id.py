@@ -13,7 +13,7 @@ from node.ports.errors import RepositoryAbsent
 from node.ports.recovery import RecoveryRefused
 from node.protocol.set_aside import Cause, SetAside
 from node.service import successor, survey
-from tests.kit.insides import registry
+from tests.kit.insides import context, registry
 from tests.kit.moves import node_ids
 from tests.kit.names import OPERATOR, Client, committed, parse
 from tests.kit.runtime import A, B, C, Cluster, simulated
@@ -205,6 +205,26 @@ async def test_more_packs_than_one_request_holds_are_recovered():
             await recover(cluster, key)
         assert len(packs) == 3
         assert set((await cluster.read(C, await client.resolve(key))).packs) == packs
+
+
+@simulated
+async def test_a_repository_with_lost_history_starts_a_new_one_once_it_is_archived():
+    async with Cluster(FIVE, replicas=3, access="tokens") as cluster:
+        client, key = Client(cluster), "alice/project"
+        committed(await client.create(key))
+        node = context(cluster[A].runtime).catalog.wanted(key)[0]
+        client = Client(cluster, node)
+        committed(await client.push(key, 1))
+        with pytest.raises(RecoveryRefused, match="needs no recovery"):
+            await recover(cluster, key, node)
+        context(cluster[node].runtime).transfers.unfilled[key] = None
+        with pytest.raises(RecoveryRefused, match=f"repo edit {key} --archived"):
+            await recover(cluster, key, node)
+        committed(await client.service.edit_access(OPERATOR, {key: {"archived": True}}))
+        archived_at = context(cluster[node].runtime).catalog.version
+        report = await recover(cluster, key, node)
+        assert (await cluster[node].replica(parse(key))).register.labeled >= archived_at
+        assert (client.lists.id_of(key), await client.main(key)) == (report.new_id, 1)
 
 
 @pytest.mark.parametrize("length", [3, 40, 50, 51, 64])
