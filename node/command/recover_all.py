@@ -125,7 +125,8 @@ def _in_place(
         except (CommandError, NodeSilent) as error:
             problems.append(str(error))
             continue
-        row = {"repo_id": each.name, "id": each.id, "node_id": each.source, "version": report["version"], "state": each.state}
+        version = report["version"] if each.state in ("live", "trash", "outpost") else 0
+        row = {"repo_id": each.name, "id": each.id, "node_id": each.source, "version": version, "state": each.state}
         rows.append(row | {"new_id": report["new_id"], "consequences": list(consequences(report, each.source))})
     return rows, problems
 
@@ -192,8 +193,8 @@ def _save(
 def _text(result: Mapping[str, Any]) -> Group:
     named = [(reference(each["id"], each["repo_id"], each["state"]), each) for each in result["repositories"]]
     rows = [(name, each["version"] or "none", each["node_id"] if each["version"] else "") for name, each in named]
-    silent = f"no answer from {', '.join(result['lost_nodes'])}; the copies are at least {result['behind_s']:,.0f} s old"
-    lines = [silent] if result["lost_nodes"] else []
+    age = f"; the copies are at least {result['behind_s']:,.0f} s old" if result["behind_s"] else ""
+    lines = [f"no answer from {', '.join(result['lost_nodes'])}{age}"] if result["lost_nodes"] else []
     lines += (f"{name}: {line}" for name, each in named for line in each.get("consequences", ()))
     if result["folder"]:
         lines.append("lost: every push with a higher version, the record of past pushes, and LFS locks")
@@ -204,4 +205,6 @@ def _text(result: Mapping[str, Any]) -> Group:
     elif result["folder"]:
         lines.append(f"next: set up a cluster with another name, and run: gitquorum restore {result['folder']}")
         lines.append(f"then repeat any change of rights after the version of {REGISTER} above")
+    elif result["lost_nodes"]:
+        lines.append("next: drain each lost node, and remove it with: gitquorum node remove NODE")
     return Group(table(("repository", "kept version", "from"), rows), "", *lines)

@@ -1,6 +1,7 @@
 """The commands name a repository as ``--id ID``, and accept that back in any state."""
 
 import asyncio
+import hashlib
 import json
 import re
 
@@ -8,6 +9,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from tests.cluster.harness import git
+from tests.kit.asgi import ask
 from tests.kit.forwarding import forwarding_site
 from tests.kit.moves import node_ids
 from tests.kit.operator_terminal import OperatorTerminal
@@ -30,11 +32,15 @@ async def test_a_trashed_repository_is_checked_saved_and_recovered_by_id(tmp_pat
             tip = await here.create(WEB, {"README.md": "old\n"})
             outsider, (*dead, survivor) = await here.places(WEB)
             shell = OperatorTerminal(here, outsider, (await here.account("ada", admin=True)).token, capsys)
+            sha256, auth = hashlib.sha256(b"large").hexdigest(), {"Authorization": f"Bearer {shell.token}"}
+            assert (
+                await ask(here.apps[survivor], "PUT", f"/{WEB}.git/info/lfs/objects/{sha256}", b"large", auth)
+            ).status == 200
             await shell.run(f"backup {tmp_path / 'saved'}")
             await shell.run(f"repo delete {WEB} --yes")
             await shell.run(f"repo create {WEB}")
             checked = json.loads((await shell.run(f"verify --id {WEB} --json")).out)["repositories"][0]
-            assert [each["version"] for each in checked["replicas"]] == [3, 3, 3], "its namesake is at version 1"
+            assert [each["version"] for each in checked["replicas"]] == [4, 4, 4], "its namesake is at version 1"
             assert "not damaged" in (await shell.run(f"repair --id {WEB} --node {survivor}")).out
             for command in ("verify", "repo where", "repo recover", "repo mirror", f"repair --node {survivor}"):
                 await shell.run(f"{command} --id acme/none", code=3)
@@ -48,10 +54,10 @@ async def test_a_trashed_repository_is_checked_saved_and_recovered_by_id(tmp_pat
                 await shell.run(f"node drain {node}")
             shown = (await shell.run(f"repo where --id {WEB}")).out
             assert f"{WEB} (in the trash, --id {WEB})" in shown
-            await shell.run(f"repo mirror --id {WEB} {tmp_path / 'copy.git'} --local --node {survivor}")
-            assert await tip_of(tmp_path / "copy.git", tmp_path) == tip
-
             done = (await shell.run(re.search("gitquorum (repo recover .*)", shown)[1])).out
+            await shell.run(f"repo mirror --id {WEB} {tmp_path / 'old.git'} --local --node {survivor}")
+            assert await tip_of(tmp_path / "old.git", tmp_path) == tip
+            assert (tmp_path / "old.git/lfs/objects" / sha256[:2] / sha256[2:4] / sha256).read_bytes() == b"large"
             await shell.run(re.search("gitquorum (repo undelete .*)", done)[1] + " --as acme/back")
             assert await tip_of(shell.remote("acme/back"), tmp_path) == tip
             assert "nothing was changed" in (await shell.run("repo recover --all")).out
