@@ -83,11 +83,14 @@ class CredentialStore:
 
     def _sign(self, to: str) -> str:
         from node.access import operators
+        from node.command.local.folders import newest_list
         from node.crypto.keys import KeyRefused, read_private
         from node.protocol.ids import NodeId
 
         cluster = self._cluster()
-        for node in cluster.nodes if cluster else ():
+        listed = newest_list(cluster.nodes) if cluster else None
+        removed = listed.having("removed") if listed else ()  # the other nodes refuse their keys
+        for node in sorted(cluster.nodes, key=lambda each: each.id in removed) if cluster else ():
             if not node.key.resolve().is_relative_to(self._home.folder.resolve()):
                 continue  # a folder from elsewhere may hold a link to a key of another cluster
             try:

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
@@ -11,6 +12,7 @@ from rich.filesize import decimal
 from node.command.client import NodeSilent, refuse, request
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repos import counted
+from node.command.stored import stranded
 
 PATH = "/-/nodes"
 TIMEOUT_S = 600.0
@@ -18,6 +20,8 @@ TIMEOUT_S = 600.0
 SURVEY_TIMEOUT_S = 30.0
 JOIN_TIMEOUT_S = 120.0
 POLL_S = 0.5
+STUCK_S = 30.0
+"""Longer than a node takes to restart."""
 ADD_TRIES = 5
 
 Listed = dict[str, Any]
@@ -112,8 +116,12 @@ def wait_active(url: str, names: Collection[str], output: Output) -> Listed:
 
 
 def watch(url: str, output: Output) -> Listed:
-    """Returns when nothing is left to move. Interrupting it does not stop the moves."""
-    shown = ""
+    """Returns when nothing is left to move. Interrupting it does not stop the moves.
+
+    Raises:
+        CommandError: UNAVAILABLE if nothing has moved for a while, and something keeps the rest from moving.
+    """
+    shown, before, changed_at = "", list[str](), time.monotonic()
     while not (listed := survey(url))["settled"]:
         states = ((each["node_id"], _joined(_moving(each), each["problem"])) for each in listed["nodes"])
         line = (
@@ -121,8 +129,28 @@ def watch(url: str, output: Output) -> Listed:
         )
         if line != shown:
             output.progress(shown := line)
+        if (left := [_moving(each) for each in listed["nodes"]]) != before:
+            before, changed_at = left, time.monotonic()
+        elif time.monotonic() - changed_at >= STUCK_S:
+            if obstacle := _obstacle(url, listed):
+                raise CommandError(
+                    f"the moves cannot finish: {obstacle}; for the way out, run: gitquorum doctor", Exit.UNAVAILABLE
+                )
+            changed_at = time.monotonic()
         time.sleep(2 * POLL_S)
     return listed
+
+
+def _obstacle(url: str, listed: Listed) -> str:
+    """Empty if a large repository may still be on its way. A draining node may be down."""
+    with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list them
+        if lost := stranded(url):
+            return f"{counted(len(lost), 'repository has', 'repositories have')} no majority, such as {lost[0].reference}"
+    unwell = [each for each in listed["nodes"] if each["problem"] and (each["reachable"] or each["state"] == "active")]
+    copying = any(each["incoming"] and not each["problem"] for each in listed["nodes"])
+    if copying and not any(each["reachable"] for each in unwell):
+        return ""
+    return "; ".join(f"{each['node_id']}: {each['problem']}" for each in unwell)
 
 
 def show(listed: Listed, output: Output) -> None:

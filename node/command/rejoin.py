@@ -7,13 +7,15 @@ pushes.
 
 from typing import Any
 
+from node.command.availability import Availability
 from node.command.client import refuse, request
 from node.command.local.home import Home
 from node.command.output import CommandError, Exit, Output
+from node.command.waiting import DOCTOR, wait_serving
 
 
 def rejoin(home: Home, name: str, sources: str | None, output: Output, *, accept_loss: bool, yes: bool) -> dict[str, Any]:
-    """A dry run unless ``yes``."""
+    """A dry run unless ``yes``. Otherwise it returns when the node has restored all its repositories."""
     cluster = home.load()
     node = cluster.node(name)
     if sources is None:
@@ -30,6 +32,27 @@ def rejoin(home: Home, name: str, sources: str | None, output: Output, *, accept
     if not answer.ok:
         raise refuse(answer, f"{node.id} could not be told to rejoin")
     result = {"node": node.id, "from": chosen, "begun": bool(answer.body.get("begun")), "plan": answer.body.get("plan", "")}
-    told = "started; watch it with: gitquorum status" if yes else "nothing was changed; to do it, add --yes"
-    output.result(result, f"{node.id}: {result['plan']}\n{told}")
+    if not yes:
+        output.result(result, f"{node.id}: {result['plan']}\nnothing was changed; to do it, add --yes")
+        return result
+    try:
+        with output.waiting(f"{result['plan']}; waiting for it …"):
+            wait_serving(node, output, lambda: _obstacle(home, node.id, chosen))
+        told = f"{node.id} has rejoined"
+    except _NoMajorityYet:
+        told = f"{node.id} is a member again, and restores its repositories once the members are a majority; {DOCTOR}"
+    output.result(result, told)
     return result
+
+
+class _NoMajorityYet(Exception):
+    """The node has rejoined, but another one must follow before the list of repositories can be read."""
+
+
+def _obstacle(home: Home, name: str, chosen: list[str]) -> str:
+    """The node waits for each of the chosen ones."""
+    cluster = Availability.of(home)
+    if name in cluster.working and not cluster.has_majority:
+        raise _NoMajorityYet
+    absent = [each for each in chosen if each in (*cluster.silent, *cluster.rejoining) or not cluster.working]
+    return f"it waits for {', '.join(absent)}, which must be running and have data" if absent else ""

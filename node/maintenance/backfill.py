@@ -59,13 +59,24 @@ class Backfill:
             skipped.clear()
             self._whole = False
             pause_s = 0.0 if await self._round() else min(2 * pause_s or PAUSE_S, PAUSE_S_MAX)
-            self._whole = self._registry.open and not await self._context.journal.with_skipped("", 1)
+            self._whole = self._registry.open and not await self._any_left()
+
+    async def _any_left(self) -> bool:
+        after = ""
+        while page := await self._context.journal.with_skipped(after, KEYS_PAGE):
+            if not all(map(self._context.catalog.is_abandoned, page)):
+                return True
+            after = page[-1]
+        return False
 
     async def _round(self) -> bool:
         """Whether nothing is left to try again."""
         failed, after = 0, ""
         while self._registry.open and (page := await self._context.journal.with_skipped(after, KEYS_PAGE)):
             for repository in page:
+                if self._context.catalog.is_abandoned(repository):  # a recovery has given up its history
+                    self._context.transfers.unfilled.pop(repository, None)
+                    continue
                 if self._context.fence.unrestored(repository):
                     failed += 1
                     continue

@@ -37,6 +37,8 @@ class Copy:
     """The newest that this node knows."""
     unrestored: bool
     """P6: this node may have forgotten what it stored."""
+    history_missing: bool = False
+    """K10: this node has skipped a part of the history, and its last attempt to download that has failed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -54,7 +54,8 @@ class NodeSnapshots:
             if (listing := catalog.get(key)) or key == REGISTER.key:
                 state, first = (listing.state, listing.voters) if listing else ("live", catalog.founders)
                 position, voters = (rows[key].position, rows[key].voters) if key in rows else (ORIGIN, None)
-                found.append(Copy(key, catalog.name_of(key), state, position, voters or first, context.fence.unrestored(key)))
+                gaps = context.fence.unrestored(key), key in context.transfers.unfilled
+                found.append(Copy(key, catalog.name_of(key), state, position, voters or first, *gaps))
         return CopyPage(tuple(found), ids[-1] if len(ids) == COPIES_PAGE else None)
 
     async def _rows(self, ids: Sequence[RepoId]) -> dict[RepoId, Held]:

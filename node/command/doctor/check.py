@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from node.access.records import REGISTER
 from node.command.local.home import NodePlace
 
 Statuses = Mapping[NodePlace, Mapping[str, Any]]
@@ -23,6 +24,8 @@ class Loss:
     def __str__(self) -> str:
         if self.kept_version is None:
             return f"{self.name}: the pushes that are not home"
+        if self.id == REGISTER.key:
+            return f"{self.name}: any change after version {self.kept_version}, with the repositories created since then"
         return f"{self.name}: " + (f"any push after version {self.kept_version}" if self.kept_version else "everything")
 
 

@@ -29,9 +29,8 @@ def data_dirs(home: Home, cluster: Cluster) -> list[Check]:
 
 
 def _gone(node: NodePlace) -> Check:
-    """There is no command for this: whether the node may start empty depends on the others, and ``down --purge`` would remove
-    their data too."""
-    return Check("disk", "problem", f"{node.data} is missing", "docs/troubleshooting.md, One node lost its data")
+    fix = "mount its volume, or put it back; if it is lost, start the node, which then rejoins (docs/recovery.md)"
+    return Check("disk", "problem", f"{node.data} is missing", fix)
 
 
 def disks_encrypted(statuses: Statuses) -> list[Check]:

@@ -40,12 +40,13 @@ def data_kept_aside(cluster: Cluster) -> list[Check]:
 
 
 def _conflict(clusters: Mapping[str, list[str]], reports: _Reports) -> Check:
-    def standing(cluster: str) -> tuple[int, bool, float]:
-        """Prefers the cluster that has grown, then one that works, and then the older one."""
+    def standing(cluster: str) -> tuple[bool, int, bool, float]:
+        """Prefers a cluster that has repositories, then one that has grown, then one that works, and then the older one."""
         known = [reports[node] for node in clusters[cluster] if node in reports]
         size = max((1 + report["peer_count"] for report in known), default=len(clusters[cluster]))
         since = min((report["standing_since"] for report in known if report["standing_since"]), default="")
-        return size, any(report["write_ready"] for report in known), -_seconds(since)
+        empty = all(report.get("repositories") == 0 == report.get("read_replicas") for report in known) and bool(known)
+        return not empty, size, any(report["write_ready"] for report in known), -_seconds(since)
 
     kept = max(clusters, key=standing)
     found = "; ".join(f"{each} on {', '.join(nodes)}" for each, nodes in clusters.items())

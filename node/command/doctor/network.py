@@ -1,6 +1,10 @@
 """Checks that each node reaches its peers, and that the right node answers at each URL."""
 
+from contextlib import suppress
+
+from node.command.client import NodeSilent, get
 from node.command.doctor.check import Check, Statuses
+from node.command.local.home import Home
 
 
 def peers_connected(statuses: Statuses) -> list[Check]:
@@ -11,13 +15,30 @@ def peers_connected(statuses: Statuses) -> list[Check]:
     for name, peer in links:
         if peer["state"] == "alive" or (target := serving.get(peer["node_id"])) is None:
             continue
+        standing = (statuses[target]["health"] or {}).get("standing", "member")
+        if standing == "stopped" or (standing != "member" and peer["reason"].startswith("it is ")):
+            continue  # the network works, and the node is reported as not ready
         fix = f"check the firewall, DNS and certificates between them, and the log of {target.id}"
-        if peer["url"] != target.url:
+        if peer["url"] != target.url and not target.region:  # the regions of a local cluster use the link's addresses
             fix = f"if it has moved to {target.url}: correct members in the node.toml of {name}, and restart {name}"
         checks.append(Check("peers", "problem", f"{name} cannot reach {target.id} at {peer['url']}: {peer['reason']}", fix))
     if links and all(peer["state"] == "alive" for _, peer in links):
         checks.append(Check("peers", "ok", f"all peers are reachable from {', '.join(dict(links))}"))
     return checks
+
+
+def key_accepted(home: Home, statuses: Statuses) -> list[Check]:
+    """On the machine of a removed node. No peer talks to it any more, so its own list of nodes may not show the removal."""
+    own = next((node for node in statuses if node.folder == home.folder), None)
+    peers = [node for node, state in statuses.items() if node != own and state["serving"]]
+    if own is None or not peers or any("node_id" in (statuses[node]["health"] or {}) for node in peers):
+        return []
+    with suppress(NodeSilent):
+        if all(f"not made with a key that {own.id} has" in get(node.url, "/whoami").reason for node in peers):
+            detail = f"the other nodes do not accept the key of {own.id}: the node was removed, or its key was replaced"
+            fix = "stop it and erase its disk; to use this machine again, add it under a new name (docs/scaling.md)"
+            return [Check("removed", "problem", detail, fix)]
+    return []
 
 
 def identities(statuses: Statuses) -> list[Check]:

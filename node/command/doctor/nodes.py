@@ -1,25 +1,29 @@
 """Checks of each node's readiness and history."""
 
+from collections.abc import Mapping
+from functools import partial
+from typing import Any
+
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.local.home import NodePlace
 
 
 def nodes_reachable(statuses: Statuses) -> list[Check]:
-    """Nodes of this machine that do not run are reported already."""
+    """Nodes of this machine that do not run are reported already, and full disks later."""
     found = []
     for node, state in statuses.items():
-        if not state["running"] and not node.address:
+        if (not state["running"] and not node.address) or is_full(state):
             continue
         if state.get("seen_by"):
             found.append(Check("nodes", "note", f"{node.id} was not checked: {state['reason']}", "run doctor on its machine"))
         elif not state["serving"]:
-            fix = f"gitquorum kill {node.id} && gitquorum start {node.id}"
+            fix = " && ".join(_restart(node))
             expired = "certificate has expired" in state["reason"]
             elsewhere = "check its certificate" if state["running"] else "start it on its machine, or correct its URL"
             elsewhere = "put a new TLS certificate there" if expired else elsewhere
-            found.append(Check("nodes", "problem", state["reason"], elsewhere if node.address else fix))
+            found.append(Check("nodes", "problem", state["reason"], fix or elsewhere, _restart(node)))
         elif not state["ready"]:
-            found.append(Check("nodes", "problem", f"{node.id} cannot write: {state['reason']}", _fix(node, state["reason"])))
+            found.append(_not_ready(node, state))
         elif "permission denied" in (state["reason"] or ""):
             found.append(Check("nodes", "problem", f"{node.id}: {state['reason']}", "give the file back to the node's user"))
         elif state["reason"]:
@@ -38,16 +42,30 @@ def history(statuses: Statuses) -> list[Check]:
     return [Check("history", "problem", f"not all past changes are downloaded yet on {nodes}", wait)]
 
 
-def _fix(node: NodePlace, reason: str) -> str:
-    """The fix for a node that serves but accepts no writes."""
-    said = reason.lower()
-    restart = f"restart {node.id}" if node.address else f"gitquorum kill {node.id} && gitquorum start {node.id}"
+def is_full(state: Mapping[str, Any]) -> bool:
+    return bool(state["serving"]) and "disk full" in (state["reason"] or "").lower()
+
+
+def removed(node: NodePlace, *, healthy: bool) -> Check:
+    """For a node that a local cluster's folder still has. The command stops and forgets it, but needs a majority."""
+    detail = f"{node.id} was removed from the cluster, but is still set up here"
+    command = f"gitquorum node remove {node.id} --yes"
+    return Check("removed", "problem", detail, *((command, (command,)) if healthy else ("solve the other problems first", ())))
+
+
+def _not_ready(node: NodePlace, state: Mapping[str, Any]) -> Check:
+    """A node that serves but accepts no writes."""
+    said, standing = state["reason"].lower(), (state["health"] or {}).get("standing")
+    problem = partial(Check, "nodes", "problem", f"{node.id} cannot write: {state['reason']}")
+    restart = " && ".join(_restart(node)) or f"restart {node.id}"
     if "disk failed" in said:
-        return f"dmesg | tail; if the disk is good again: {restart}"
-    if "is rejoining" in said:
-        return "start the missing nodes, or put back a journal listed here; else see what is at risk: gitquorum dataloss"
-    if "another process uses the identity" in said:
-        return f"stop the other process of {node.id}, then: {restart}"
-    if "disk full" in said:
-        return f"df -h {'on its machine' if node.address else node.data}; it resumes when space is available"
-    return "start the other nodes, or restore the network between them" if node.address else "gitquorum up"
+        return problem(f"dmesg | tail; if the disk is good again: {restart}", _restart(node))
+    if standing == "stopped":
+        return problem(f"stop any other process of {node.id}, then: {restart}", _restart(node))
+    if standing in ("new", "rejoining"):
+        return problem("wait for it, unless another finding says that it needs help")
+    return problem("bring back the other nodes, or the network between them")
+
+
+def _restart(node: NodePlace) -> tuple[str, ...]:
+    return () if node.address else (f"gitquorum kill {node.id}", f"gitquorum start {node.id}")

@@ -1,21 +1,31 @@
 """Runs the checks that apply, and prints the results."""
 
+import os
+import shlex
 import time
-from collections.abc import Callable
-from dataclasses import asdict
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, replace
+from pathlib import Path
 
+from rich.console import Group
+
+from node.command.availability import Availability
 from node.command.client import NodeSilent
 from node.command.doctor import (
     alerts,
     broker,
     clocks,
     disks,
+    founding,
     journals,
     lfs,
     machine,
     migration,
     network,
     nodes,
+    outposts,
+    recovery,
+    rotation,
     running,
     settings,
     ssh,
@@ -24,14 +34,17 @@ from node.command.doctor import (
 )
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.local import compose
-from node.command.local.home import Cluster, Home
+from node.command.local.folders import is_lost, newest_list
+from node.command.local.home import FOLDER, Cluster, Home, NodePlace
 from node.command.local.init import PORT
 from node.command.observability import containers
 from node.command.output import CommandError, Exit, Output, table
 from node.command.remote.cluster import RemoteHome
 from node.command.status import node_statuses
+from node.text.printable import printable
 
 RECHECK_S = 2.0
+LOSSES_SHOWN = 50
 
 _MACHINE: tuple[Callable[[], list[Check]], ...] = (
     machine.environment,
@@ -42,6 +55,7 @@ _CLUSTER: tuple[Callable[[Home, Cluster], list[Check]], ...] = (
     disks.data_dirs,
     settings.configurations,
     running.stale_pids,
+    running.region_link,
     running.node_ports,
     running.cluster_broker,
 )
@@ -60,6 +74,7 @@ _NODES: tuple[Callable[[Statuses], list[Check]], ...] = (
     clocks.clocks_agree,
     lfs.large_files,
     lfs.bucket_works,
+    outposts.outposts_reconciled,
 )
 
 
@@ -69,7 +84,7 @@ def doctor(home: Home, output: Output) -> list[Check]:
     Raises:
         CommandError: FAILED if there is a problem (after printing all of them).
     """
-    remote = isinstance(home, RemoteHome)
+    remote, removed = isinstance(home, RemoteHome), list[NodePlace]()
     findings = [] if remote else [finding for check in _MACHINE for finding in check()]
     if remote:
         try:
@@ -77,8 +92,9 @@ def doctor(home: Home, output: Output) -> list[Check]:
         except (NodeSilent, CommandError) as error:
             findings, cluster = [Check("nodes", "problem", str(error), "check the URL, the network and your login")], None
     elif home.exists:
-        cluster = home.load()
-        findings += [finding for look in _CLUSTER for finding in look(home, cluster)]
+        cluster, removed = _without_removed(home.load())
+        present = replace(cluster, nodes=tuple(node for node in cluster.nodes if not is_lost(node)))
+        findings += [finding for look in _CLUSTER for finding in look(home, present)]
     elif home.config.is_file():
         cluster = home.load()
         findings += [settings.node_configuration(node) for node in cluster.nodes if node.folder == home.folder]
@@ -94,21 +110,80 @@ def doctor(home: Home, output: Output) -> list[Check]:
     if cluster is not None:
         findings += settings.cached_rights(cluster)
         findings += settings.copies_of_messages(cluster) + alerts.alerts_heard(home) + lfs.large_bodies(home, cluster)
-        findings += journals.journals_moved_aside(cluster)
-        statuses = _statuses(home, cluster)
-        findings += [finding for look in _NODES for finding in look(statuses)]
-    rows = [(f.state.upper() if f.state == "problem" else f.state, f.check, f.detail, f.fix) for f in findings]
-    output.result([asdict(finding) for finding in findings], table(("", "check", "found", "fix with"), rows))
+        findings += journals.journals_moved_aside(cluster) + founding.data_kept_aside(cluster)
+        findings += [] if remote else rotation.shared_keys(home)
+        findings += _of_nodes(home, cluster, findings)
+    healthy = all(each.state != "problem" for each in findings)
+    findings += [nodes.removed(node, healthy=healthy) for node in removed]
+    findings = [replace(each, commands=tuple(_for_folder(home, line) for line in each.commands)) for each in findings]
+    output.result([asdict(finding) for finding in findings], _text(findings, remote=remote))
     problems = sum(finding.state == "problem" for finding in findings)
     if problems:
         raise CommandError(f"{problems} problem{'s' if problems > 1 else ''} found", Exit.FAILED)
     return findings
 
 
-def _statuses(home: Home, cluster: Cluster) -> Statuses:
+def _without_removed(cluster: Cluster) -> tuple[Cluster, list[NodePlace]]:
+    """A removed node reaches no peer, which would look like a fault of the network."""
+    listed = newest_list(cluster.nodes)
+    removed = [node for node in cluster.nodes if listed and node.id in listed.having("removed")]
+    members = tuple(node for node in cluster.nodes if node not in removed)
+    return replace(cluster, nodes=members), removed
+
+
+def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check]) -> list[Check]:
+    """The checks that ask the nodes. What comes last depends on the problems found before it."""
+    link_down = any(each.check == "link" for each in earlier)
+    statuses = _statuses(home, cluster, link_down=link_down)
+    if removed := network.key_accepted(home, statuses):
+        return removed
+    found = founding.one_cluster(statuses)
+    if any(each.state == "problem" for each in found):
+        return found
+    found += [each for look in _NODES for each in look(statuses) if not (link_down and each.check == "peers")]
+    problems = [each for each in (*earlier, *found) if each.state == "problem"]
+    full = {node.id: state["reason"] for node, state in statuses.items() if nodes.is_full(state)}
+    available = Availability(statuses)
+    blocked = any(each.commands or each.check == "peers" for each in problems if each.check not in ("outposts", "rotation"))
+    found += (way_out := recovery.way_out(available, blocked=blocked or bool(full)))
+    may_drain = len(full) == 1 and not (problems or way_out)
+    return found + [recovery.full_disk(available, name, reason, may_drain=may_drain) for name, reason in full.items()]
+
+
+def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:
     """Asks twice if a link or port is down: a node that has just started needs a heartbeat or two."""
-    statuses = dict(zip(cluster.nodes, node_statuses(home), strict=True))
-    if "closed" in by_answer(statuses, "ssh") or any(each.state == "problem" for each in network.peers_connected(statuses)):
+
+    def ask() -> Statuses:
+        found = {state["id"]: state for state in node_statuses(home)}
+        return {node: found[node.id] for node in cluster.nodes}
+
+    statuses = ask()
+    unreached = not link_down and any(each.state == "problem" for each in network.peers_connected(statuses))
+    if unreached or "closed" in by_answer(statuses, "ssh"):
         time.sleep(RECHECK_S)
-        return dict(zip(cluster.nodes, node_statuses(home), strict=True))
+        return ask()
     return statuses
+
+
+def _for_folder(home: Home, command: str) -> str:
+    """Names the cluster's folder, unless the command finds it by itself."""
+    if isinstance(home, RemoteHome) or home.folder == Path(os.environ.get("GITQUORUM_HOME") or FOLDER).absolute():
+        return command
+    return command.replace("gitquorum ", f"gitquorum -C {shlex.quote(str(home.folder))} ", 1)
+
+
+def _text(findings: Sequence[Check], *, remote: bool) -> Group:
+    """Commands stand below the table, where no line of them is folded."""
+    rows = [(f.state.upper() if f.state == "problem" else f.state, f.check, f.detail, f.fix) for f in findings]
+    lines = []
+    for each in (each for each in findings if each.commands):
+        lines += ["", f"# {each.detail}", *([f"# {each.fix}"] if not each.fix.startswith("gitquorum ") else [])]
+        lines += (f"# MAY BE LOST: {loss}" for loss in each.may_lose[:LOSSES_SHOWN])
+        if len(each.may_lose) > LOSSES_SHOWN:
+            lines.append(
+                f"# MAY BE LOST: pushes to {len(each.may_lose) - LOSSES_SHOWN:,} more repositories, which --json lists"
+            )
+        lines += each.commands
+    if remote and lines:
+        lines += ["", "# Changes to nodes need a node's key: run these commands on a node's machine, with -C and its folder."]
+    return Group(table(("", "check", "found", "fix with"), rows), *map(printable, lines))

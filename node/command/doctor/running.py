@@ -1,19 +1,31 @@
 """Checks of a local cluster's processes, ports and broker."""
 
 from node.command.doctor.check import Check
-from node.command.local import brokers, processes, sockets
+from node.command.local import brokers, link, processes, sockets
 from node.command.local.home import Cluster, Home, NodePlace
 
 
 def stale_pids(home: Home, cluster: Cluster) -> list[Check]:
-    """A recorded process is gone, or its pid belongs to another program: the node crashed or the machine restarted."""
-    stale = [node for node in cluster.nodes if node.process.exists() and processes.running(node) is None]
-    if stale:
-        return [Check("processes", "problem", f"{n.id} is gone (log: {n.log})", f"gitquorum start {n.id}") for n in stale]
-    running = sum(processes.running(node) is not None for node in cluster.nodes)
-    state = "ok" if running == len(cluster.nodes) else "problem" if running else "note"
+    """A node whose recorded process is gone has crashed, or the machine was restarted. Nodes with data start first."""
+    down = [node for node in cluster.nodes if processes.running(node) is None]
+    if not down:
+        return [Check("processes", "ok", f"{len(cluster.nodes)} of {len(cluster.nodes)} nodes running")]
+    if len(down) == len(home.load().nodes) and not any(node.process.exists() for node in down):
+        return [Check("processes", "note", f"0 of {len(down)} nodes running", "gitquorum up")]
+    return [_down(node) for node in sorted(down, key=lambda node: not (node.data / ".journal").exists())]
+
+
+def _down(node: NodePlace) -> Check:
+    detail = f"{node.id} {'is gone' if node.process.exists() else 'is not running'} (log: {node.log})"
+    return Check("processes", "problem", detail, f"gitquorum start {node.id}", (f"gitquorum start {node.id}",))
+
+
+def region_link(home: Home, cluster: Cluster) -> list[Check]:
+    if not any(map(processes.running, cluster.nodes)) or link.is_up(home, cluster):
+        return []
+    state, command = ("is cut", "link restore") if processes.running(link.place_of(home)) else ("is not running", "up")
     return [
-        Check("processes", state, f"{running} of {len(cluster.nodes)} nodes running", "" if state == "ok" else "gitquorum up")
+        Check("link", "problem", f"the link between the regions {state}", f"gitquorum {command}", (f"gitquorum {command}",))
     ]
 
 

@@ -4,21 +4,15 @@
 not wait for a write quorum, which may be unreachable while other nodes are down.
 """
 
-import time
 from collections.abc import Mapping
 from typing import Any
 
-from node.command.client import NodeSilent, get
+from node.command.availability import Availability
 from node.command.local import brokers, docker, processes
-from node.command.local.home import Cluster, Home, NodePlace
-from node.command.local.up import POLL_S, check_ports
+from node.command.local.home import Cluster, Home
+from node.command.local.up import check_ports
 from node.command.output import CommandError, Exit, Output
-
-START_TIMEOUT_S = 30.0
-"""Without news from the node. One that rejoins says how many repositories it still waits for."""
-START_S_MAX = 600.0
-TELL_S = 15.0
-"""How often a start that takes long says why."""
+from node.command.waiting import wait_serving
 
 
 def kill_node(home: Home, name: str, output: Output) -> dict[str, Any]:
@@ -40,34 +34,9 @@ def start_node(home: Home, name: str, output: Output, environ: Mapping[str, str]
         check_ports([node])
         process = processes.start(node, environ=environ)
         with output.waiting(f"starting {node.id} …"):
-            _wait_alive(node, output)
+            wait_serving(node, output, lambda: Availability.of(home).cannot_rejoin(node.id))
     output.progress(f"{node.id}: started (pid {process.pid})")
     return {"node": node.id, "started": True, "pid": process.pid}
-
-
-def _wait_alive(node: NodePlace, output: Output) -> None:
-    began_at = news_at = told_at = time.monotonic()
-    reason = ""
-    while True:
-        try:
-            ready = get(node.url, "/readyz", timeout_s=3.0)
-            if ready.ok or ready.body.get("type") == "/problems/access-unknown":  # the others may be started after it
-                return
-            if reason != (said := f": {ready.reason}"):
-                reason, news_at = said, time.monotonic()
-        except NodeSilent:
-            pass
-        if processes.running(node) is None:
-            lines = [line for line in processes.last_lines(node.log) if line.strip()] or ["no output"]
-            raise CommandError(f"{node.id} ended: {lines[-1].strip()[:300]} (log: {node.log})")
-        if (now := time.monotonic()) >= min(news_at + START_TIMEOUT_S, began_at + START_S_MAX):
-            raise CommandError(
-                f"{node.id} does not serve after {now - began_at:.0f} s{reason} (log: {node.log})", Exit.UNAVAILABLE
-            )
-        if reason and now >= told_at + TELL_S:
-            output.progress(f"{node.id} does not serve yet{reason}")
-            told_at = now
-        time.sleep(POLL_S)
 
 
 def kill_broker(home: Home, output: Output) -> dict[str, Any]:

@@ -19,6 +19,7 @@ HEALTH = {"status": "ok", "write_ready": True, "cluster": "test", "node_id": "no
 def node():
     with answering(Server(otherwise=lambda _: (200, {}, {}))) as server:
         server.answer("GET /health", 200, HEALTH)
+        server.answer("GET /-/outposts", 200, {"outposts": [], "next": None})
         yield server
 
 

@@ -144,11 +144,11 @@ def test_doctor_names_each_problem_with_the_command_that_fixes_it(home: Home) ->
         doctor(home, output)
     assert refused.value.code is Exit.FAILED
     found = [*settings.configurations(home, cluster), *running.stale_pids(home, cluster)]
-    assert [finding.state for finding in found] == ["problem", "problem", "ok", "problem"]
+    assert [finding.state for finding in found] == ["problem", "problem", "ok", "problem", "problem", "problem"]
     assert found[0].fix == f"chmod 600 {first.key}"
     assert "is not an http:// or https:// URL" in found[1].detail
     assert "\n" not in found[1].detail
-    assert found[3].fix == "gitquorum start node-3"
+    assert found[5].fix == "gitquorum start node-3"
 
 
 @pytest.mark.parametrize(("days", "state"), [(20, "ok"), (5, "note"), (-5, "problem")])
@@ -165,7 +165,8 @@ def test_doctor_warns_before_a_certificate_expires(
         with capture_logs():  # a server that other tests share may still log, in this process
             capsys.readouterr()
             assert run(Home(node.folder), "doctor", "--json") == Exit.FAILED, "the node does not run"
-            assert asdict(found) in json.loads(capsys.readouterr().out), "the folder of one node is enough"
+            shown = asdict(found) | {"commands": [], "may_lose": []}
+            assert shown in json.loads(capsys.readouterr().out), "the folder of one node is enough"
 
 
 def test_doctor_compares_what_nodes_say_of_their_machines() -> None:

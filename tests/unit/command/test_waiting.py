@@ -1,4 +1,4 @@
-"""``gitquorum start`` waits for a node as long as it makes progress."""
+"""``gitquorum start`` and ``rejoin`` wait for a node as long as it makes progress."""
 
 from collections.abc import Iterable
 from itertools import count, repeat
@@ -7,15 +7,15 @@ from unittest.mock import Mock, patch
 import pytest
 
 from node.command.client import NodeAnswer
-from node.command.local import faults
+from node.command import waiting
 from node.command.output import CommandError
 
 
 def wait_for(left: Iterable[int]) -> Mock:
     """Each look at the clock takes a second. The node serves when no repository is ``left``. Returns the output."""
     answers = (NodeAnswer(503 if number else 200, {"detail": f"it waits for {number} repositories"}) for number in left)
-    with patch.multiple(faults, get=Mock(side_effect=answers), time=Mock(monotonic=count().__next__), processes=Mock()):
-        faults._wait_alive(Mock(), output := Mock())
+    with patch.multiple(waiting, get=Mock(side_effect=answers), time=Mock(monotonic=count().__next__), processes=Mock()):
+        waiting.wait_serving(Mock(), output := Mock())
     return output
 
 

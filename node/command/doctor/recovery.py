@@ -1,0 +1,229 @@
+"""Checks for a cluster that cannot heal by itself, because nodes or disks are lost.
+
+The way out has several steps, and each run of ``doctor`` gives the commands for the next one:
+
+1. Whatever brings a node back comes first, because it loses nothing. Other checks find that.
+2. A node that cannot rejoin takes what the working nodes have.
+3. Lost nodes are drained. One that the cluster cannot spare is set up again, and then rejoins.
+4. Repositories that have lost their majority continue from their newest copy.
+5. The lost nodes are removed.
+"""
+
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+
+from node.access.node_edits import ACTIVE_MIN
+from node.access.records import REGISTER
+from node.access.references import reference
+from node.command.availability import Availability, some
+from node.command.client import NodeSilent
+from node.command.copies import copies
+from node.command.doctor.check import Check, Loss
+from node.command.local.folders import is_lost
+from node.command.output import CommandError
+from node.command.repos import counted, list_repos
+from node.ports.recovery import Stored
+from node.ports.snapshots import Copy
+from node.protocol.quorum import blocking
+
+AGAIN = "then run doctor again"
+
+
+def way_out(cluster: Availability, *, blocked: bool) -> list[Check]:
+    """``blocked``: another finding may bring a node back, so no loss is proposed yet."""
+    if not cluster.members:
+        return []
+    lost = [name for name in cluster.silent if not _can_start(cluster, name)]
+    stuck = {name: why for name in (*cluster.rejoining, *cluster.restoring) if (why := cluster.cannot_rejoin(name))}
+    stranded = _stranded(cluster)
+    if blocked or lost != cluster.silent or any(name not in stuck for name in cluster.rejoining):
+        later = [*(f"{name} cannot rejoin: {why}" for name, why in stuck.items()), _lost(cluster, lost) if lost else ""]
+        fix = f"solve the other problems first, or wait for the nodes that are rejoining; {AGAIN}"
+        return [Check("recovery", "problem", detail, fix) for detail in (*later, stranded) if detail]
+    voters = {name for each in cluster.stranded for name in each.unrestored} if cluster.has_majority else ()
+    if first := next((name for name in stuck if name in cluster.rejoining or name in voters), None):
+        return [_rejoin(cluster, first, stuck[first])]
+    if needed := _indispensable(cluster, lost):
+        return [_replace(cluster, needed)]
+    if active := [name for name in lost if name in cluster.having("active")]:
+        fix = f"{_bring_back(cluster, active)}; if lost for good, copy the repositories to other nodes, and {AGAIN}"
+        return [
+            Check("lost nodes", "problem", _lost(cluster, lost), fix, _node(cluster, *(f"drain {each}" for each in active)))
+        ]
+    if stranded:
+        return [_recover(cluster, stranded)]
+    if lost:
+        detail = f"{_silent(lost)}, and will count towards the cluster's majority until removed"
+        commands = _node(cluster, "list --watch", *(f"remove {name} --yes" for name in lost))
+        return [Check("lost nodes", "problem", detail, f"{_bring_back(cluster, lost)}; if lost for good, remove", commands)]
+    return _moves(cluster) + _lost_history(cluster)
+
+
+def full_disk(cluster: Availability, name: str, reason: str, *, may_drain: bool) -> Check:
+    """``may_drain``: nothing else is wrong, so the repositories could move."""
+    place = cluster.places[name]
+    detail = f"{name} cannot write: {reason}"
+    fix = f"free space in {'its data directory' if place.address else place.data}, and the node resumes by itself"
+    if not may_drain or not cluster.has_majority or name not in cluster.members or _too_few(cluster, [name]):
+        return Check("nodes", "problem", detail, fix)
+    commands = _node(cluster, f"drain {name} --watch", f"remove {name} --yes")
+    return Check("nodes", "problem", detail, f"{fix}; or move its repositories to other nodes, and remove it", commands)
+
+
+# ---------------------------------------------------------------- the steps
+
+
+def _rejoin(cluster: Availability, name: str, why: str) -> Check:
+    sources = ",".join(sorted(set(cluster.working) - {name})) or "none"
+    absent = sorted({*cluster.silent, *cluster.rejoining, *cluster.restoring})
+    fix = f"bring back the data of {', '.join(absent)}; if lost for good, continue with what is left, and {AGAIN}"
+    command = f"gitquorum rejoin --node {name} --from {sources} --accept-loss --yes"
+    losses = _losses(cluster, cluster.stranded) if cluster.listed and cluster.listed["version"] else _unlisted_losses(cluster)
+    return Check("rejoin", "problem", f"{name} cannot rejoin: {why}", fix, (command,), losses)
+
+
+def _replace(cluster: Availability, needed: Sequence[str]) -> Check:
+    detail = f"{_silent(needed)}, and " + (
+        "no other node can take the copies" if cluster.has_majority else "the other nodes are too few to change the cluster"
+    )
+    fix = f"{_bring_back(cluster, needed)}; if lost for good, "
+    if not all(name in cluster.places and is_lost(cluster.places[name]) for name in needed):
+        fix += f"start a new machine with the old settings and keys and an empty data directory (docs/recovery.md), and {AGAIN}"
+        return Check("lost nodes", "problem", detail, fix)
+    commands = (f"gitquorum node replace {' '.join(needed)} --yes",)
+    return Check("lost nodes", "problem", detail, f"{fix}start again with a new key and no data, and {AGAIN}", commands)
+
+
+def _recover(cluster: Availability, detail: str) -> Check:
+    commands = dict.fromkeys(f"{line} --node {cluster.working[0]}" for each in cluster.stranded for line in each.commands)
+    fix = f"bring back the missing voters; if they are switched off for good, continue from the newest copies, and {AGAIN}"
+    return Check("repositories", "problem", detail, fix, tuple(commands), _losses(cluster, cluster.stranded))
+
+
+def _moves(cluster: Availability) -> list[Check]:
+    """All nodes answer, so what still fails is a single move or join."""
+    found = []
+    for name, each in cluster.members.items():
+        if each["state"] == "joining" and "reach" in each["problem"]:
+            fix = "check the network between the nodes, or cancel the join"
+            commands = _node(cluster, f"remove {name} --yes")
+            found.append(Check("nodes", "problem", f"{name} cannot join: {each['problem']}", fix, commands))
+        elif each["problem"] and name in cluster.working:
+            fix = "remove that cause; the node tries again within a minute"
+            found.append(Check("moves", "problem", f"{name} cannot move {each['problem']}", fix))
+        elif each["state"] == "draining" and cluster.listed and cluster.listed["settled"]:
+            fix = f"gitquorum node remove {name}, or to use it again: gitquorum node drain {name} --stop"
+            found.append(Check("moves", "note", f"{name} is drained", fix))
+    return found
+
+
+# ---------------------------------------------------------------- nodes
+
+
+def _can_start(cluster: Availability, name: str) -> bool:
+    """Whether its folder is on this machine."""
+    return (place := cluster.places.get(name)) is not None and not place.address and not is_lost(place)
+
+
+def _indispensable(cluster: Availability, lost: Sequence[str]) -> list[str]:
+    """The lost nodes that cannot be drained."""
+    members = [name for name in lost if name not in cluster.having("joining")]
+    if not cluster.has_majority:
+        voters = next((each.voters for each in cluster.stranded if each.id == REGISTER.key), members)
+        return [name for name in members if name in voters]
+    return _too_few(cluster, members)
+
+
+def _too_few(cluster: Availability, leaving: Sequence[str]) -> list[str]:
+    """Those of the ``leaving`` nodes that the home region needs for its number of replicas."""
+    assert cluster.listed is not None, "it has members"
+    home = [name for name in cluster.having("active") if cluster.members[name]["region"] == cluster.listed["home"]]
+    needed = ACTIVE_MIN if cluster.listed["replicas"] == "all" else cluster.listed["replicas"]
+    return [name for name in leaving if name in home][max(0, len(home) - needed) :]
+
+
+def _lost(cluster: Availability, lost: Sequence[str]) -> str:
+    """Says why the cluster does not replace their copies by itself."""
+    active = [name for name in lost if name in cluster.having("active")]
+    regions = [cluster.members[name]["region"] for name in lost if name in cluster.having("active", "gone")]
+    if not active:
+        return _silent(lost)
+    if len(regions) > len(set(regions)):
+        return f"{_silent(lost)}; the cluster replaces the copies of only one silent node of a region by itself"
+    return f"{_silent(lost)}; the copies are not replaced before replace_after_s has passed, and only if a node is spare"
+
+
+def _silent(names: Sequence[str]) -> str:
+    return f"{', '.join(names)} {'does' if len(names) == 1 else 'do'} not answer"
+
+
+def _bring_back(cluster: Availability, names: Sequence[str]) -> str:
+    folders = [str(place.folder) for name in names if (place := cluster.places.get(name)) and not place.address]
+    return f"put back {', '.join(folders)}" if folders else f"start {', '.join(names)}, or restore the network"
+
+
+def _node(cluster: Availability, *arguments: str) -> tuple[str, ...]:
+    """Commands of ``gitquorum node``. They go to a working node, and if possible to one that stays."""
+    staying = [name for name in cluster.working if not any(name in each.split() for each in arguments)]
+    return tuple(f"gitquorum node {each} --node {(staying or cluster.working)[0]}" for each in arguments)
+
+
+# ---------------------------------------------------------------- repositories
+
+
+def _stranded(cluster: Availability) -> str:
+    if not (found := cluster.stranded):
+        return ""
+    names = some([each.reference for each in found])
+    missing = sorted({node for each in found for node in each.voters if node not in cluster.intact(each)})
+    return f"{counted(len(found), 'repository has', 'repositories have')} no majority without {', '.join(missing)}: {names}"
+
+
+def _lost_history(cluster: Availability) -> list[Check]:
+    """All members answer, so a history that none of its voters can download is on no disk."""
+    lacking: dict[str, dict[str, Copy]] = {}
+    for name in cluster.lacking_history:
+        with suppress(CommandError, NodeSilent):
+            for copy in (each for each in copies(cluster.places[name].url) or () if each.history_missing):
+                lacking.setdefault(copy.id, {})[name] = copy
+    found = []
+    for holders in lacking.values():
+        source, copy = max(
+            holders.items(), key=lambda holder: (holder[1].position.version, holder[0] in holder[1].voters.nodes)
+        )
+        if holders.keys() >= set(copy.voters.nodes):
+            found.append(_new_history(copy, source))
+    return found
+
+
+def _new_history(copy: Copy, source: str) -> Check:
+    detail = f"no node has the whole record of past pushes to {reference(copy.id, copy.name, copy.state)}; its refs are intact"
+    if copy.id == REGISTER.key or copy.state not in ("live", "trash"):
+        return Check("history", "problem", detail, "bring back a disk that has it, or restore a backup into a new cluster")
+    commands = [f"gitquorum repo recover --id {copy.id} --from {source} --accept-loss"]
+    if copy.state == "live":
+        commands = [f"gitquorum repo edit {copy.name} --archived", *commands, f"gitquorum repo edit {copy.name} --no-archived"]
+    fix = "bring back a disk that has it, or give up the rest of that record and the LFS locks, and begin a new one"
+    return Check("history", "problem", detail, fix, tuple(commands))
+
+
+def _losses(cluster: Availability, repositories: Sequence[Stored]) -> tuple[Loss, ...]:
+    """A repository loses nothing if every majority of its voters includes an intact one, as with one of two voters."""
+    return tuple(
+        Loss(each.id, f"{each.name}@{each.region}" if each.region else each.reference, each.version)
+        for each in repositories
+        if each.state in ("live", "trash", "outpost") and len(cluster.intact(each)) < blocking(len(each.voters))
+    )
+
+
+def _unlisted_losses(cluster: Availability) -> tuple[Loss, ...]:
+    """Without a list of nodes, every member votes on every repository."""
+    if len(cluster.working) >= blocking(len(cluster.members)):
+        return ()
+    versions: dict[str, int] = {}
+    for name in cluster.working:
+        with suppress(CommandError, NodeSilent):
+            for each in list_repos(cluster.places[name].url, sys.maxsize)[0]:
+                versions[each["repo_id"]] = max(each["version"], versions.get(each["repo_id"], 0))
+    return tuple(Loss(name.lower(), name, version) for name, version in sorted(versions.items()))

@@ -1,0 +1,19 @@
+"""What the folders of a local cluster's nodes show, whether or not the nodes run."""
+
+from collections.abc import Sequence
+
+from node.access.nodes import NodeList
+from node.command.local import processes
+from node.command.local.home import NodePlace
+from node.storage.node_list import load_nodes
+
+
+def is_lost(node: NodePlace) -> bool:
+    """Whether a node of a local cluster has neither settings nor a journal left."""
+    return not (node.address or node.config.exists() or (node.data / ".journal").exists() or processes.running(node))
+
+
+def newest_list(nodes: Sequence[NodePlace]) -> NodeList | None:
+    """The latest list of nodes in these folders."""
+    lists = (found for node in nodes if (found := load_nodes(node.data, node.key)))
+    return max(lists, key=lambda each: each.version, default=None)

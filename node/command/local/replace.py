@@ -1,0 +1,122 @@
+"""``gitquorum node replace``: starts a lost node of a local cluster again, under its name, with a new key and no data.
+
+It needs no majority, because the keys in ``members`` take precedence over those in the list of nodes. The new key is recorded
+there on every node, and the old one is retired. The node then rejoins like one that has lost its disk.
+
+The new ``node.toml`` is written last, so an interrupted run can be repeated.
+"""
+
+import re
+import tomllib
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from node.command.local import brokers, grow, processes, regions, shared_keys, up
+from node.command.local.folders import is_lost, newest_list
+from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, Home, NodePlace, write_private_text
+from node.command.local.init import settings_toml
+from node.command.output import CommandError, Exit, Output
+from node.crypto.keys import public_text, read_private, write_private
+from node.text.files import read_text, read_toml
+
+Member = dict[str, Any]
+
+_TABLE = re.compile(r"^(?=\[)", re.MULTILINE)
+
+
+def replace_nodes(home: Home, names: Sequence[str], output: Output) -> dict[str, Any]:
+    """Restarts the other running nodes, and returns when all of them listen. Raises ``CommandError``."""
+    with home.locked():
+        cluster = home.load()
+        lost = list(dict.fromkeys(map(cluster.node, names)))
+        if kept := [node.id for node in lost if not is_lost(node)]:
+            raise CommandError(
+                f"{kept[0]} still has its settings or data; start it with: gitquorum start {kept[0]}", Exit.USAGE
+            )
+        if not (others := [node for node in cluster.nodes if node.config.exists()]):
+            raise CommandError("no node is left to rejoin from; restore a backup into a new cluster (docs/recovery.md)")
+        up.check_ports(lost)
+        members = _members(cluster, others)
+        for node in lost:
+            members[node.id] = _with_new_key(node, members.get(node.id, {"id": node.id, "public_keys": []}))
+        shared_keys.complete(node.folder for node in (*others, *lost))
+        for node in others:
+            _set_members(node, [_seen_from(cluster, node, members[each.id]) for each in lost])
+        running = [node for node in others if processes.running(node)]
+        with output.waiting("restarting the other nodes with the new keys …"):
+            for node in running:
+                processes.stop([node], grow.STOP_S)
+                _start(node)
+        for node in lost:
+            _configure(cluster, node, others, list(members.values()))
+        brokers.configure(home, replace(cluster, nodes=tuple(lost)), cluster.broker)
+        for node in lost:
+            _start(node)
+    output.progress(f"started {', '.join(node.id for node in lost)} without data; follow the rejoin with: gitquorum doctor")
+    return {"replaced": [node.id for node in lost], "restarted": [node.id for node in running]}
+
+
+def _members(cluster: Cluster, others: Sequence[NodePlace]) -> dict[str, Member]:
+    """The keys of the cluster's nodes. Some nodes may know of a replacement that the others, or the list, do not have."""
+    listed = newest_list(others)
+    entries = [each for node in others for each in read_toml(node.config)["members"]]
+    entries += (
+        {"id": name, "public_keys": each.public_keys, "retired_keys": each.retired_keys}
+        for name, each in (listed.nodes if listed else {}).items()
+    )
+    members = {}
+    for name in {each["id"] for each in entries}.intersection(node.id for node in cluster.nodes):
+        own = [each for each in entries if each["id"] == name]
+        retired = {key for each in own for key in each.get("retired_keys", ())}
+        if keys := {key for each in own for key in each["public_keys"]} - retired:
+            members[name] = {"id": name, "public_keys": sorted(keys), "retired_keys": sorted(retired)}
+    return dict(sorted(members.items()))
+
+
+def _with_new_key(node: NodePlace, member: Member) -> Member:
+    node.folder.mkdir(mode=0o700, exist_ok=True)
+    node.data.mkdir(mode=0o700, exist_ok=True)
+    key = public_text(read_private(node.key)) if node.key.exists() else write_private(node.key)
+    retired = {*member["public_keys"], *member.get("retired_keys", ())} - {key}
+    return {"id": node.id, "public_keys": [key], "retired_keys": sorted(retired)}
+
+
+def _seen_from(cluster: Cluster, node: NodePlace, member: Member) -> Member:
+    return {"id": member["id"], "url": regions.url_from(cluster, node.region, cluster.node(member["id"]))} | member
+
+
+def _set_members(node: NodePlace, members: Sequence[Member]) -> None:
+    """Replaces or adds these entries of ``members``. The rest of the file stays as its user has written it."""
+    names, before = {each["id"] for each in members}, read_toml(node.config)
+    wanted = before | {"members": [*(each for each in before["members"] if each["id"] not in names), *members]}
+    try:
+        head, *tables = _TABLE.split(read_text(node.config))
+        kept = (each for each in tables if tomllib.loads(each).get("members", [{}])[0].get("id") not in names)
+        text = "".join((head, *kept)).rstrip("\n") + "\n" + settings_toml({"members": members}, "").partition("\n")[2]
+        changed = tomllib.loads(text)
+    except tomllib.TOMLDecodeError:
+        changed = None
+    if changed != wanted:
+        raise CommandError(f"{node.config} could not be changed: write its members as [[members]] tables, and try again")
+    write_private_text(node.config, text)
+
+
+def _configure(cluster: Cluster, node: NodePlace, others: Sequence[NodePlace], members: Sequence[Member]) -> None:
+    """Takes the settings of a node in the same region, if one is left."""
+    model = max(others, key=lambda each: each.region == node.region)
+    settings = read_toml(model.config)
+    for name in ("public_url", "public_ssh", "fault_points", "free_bytes_min"):
+        settings.pop(name, None)
+    for name in settings.keys() & {"pre_receive", "hook_key", "ssh_host_keys"}:
+        settings[name] = str(model.folder / settings[name])
+    ports = {"port": node.port, "ssh_port": node.port + SSH_ABOVE, "metrics_port": node.port + METRICS_ABOVE}
+    settings |= {name: port for name, port in ports.items() if name in settings}
+    settings |= {"node_id": node.id, "data_dir": node.data.name, "private_key": node.key.name, "existing_cluster": True}
+    settings["members"] = [_seen_from(cluster, node, each) for each in members]
+    write_private_text(node.config, settings_toml(settings, "gitquorum node replace"))
+
+
+def _start(node: NodePlace) -> None:
+    processes.start(node)
+    up.wait_ready((node,), up.READY_TIMEOUT_S, "/livez")
