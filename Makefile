@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status test test-slow test-all test-simulation test-planted test-exhaustive test-nemesis test-crash lint format bench lock setup system watchers browser backend clients all-clients clean
+.PHONY: help up down status test test-slow test-all test-simulation test-planted test-exhaustive test-accidents test-nemesis test-crash lint format bench lock setup system watchers browser backend clients all-clients clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -57,6 +57,10 @@ lint: .venv/.installed ## ruff, mypy --strict, import contracts
 format: .venv/.installed ## ruff's formatting and safe fixes
 	$(PY) -m ruff check --fix .
 	$(PY) -m ruff format .
+
+test-accidents: .venv/.installed ## operators' accidents, repaired by doctor's advice alone; SEEDS=480 FROM=0 REAL=20
+	$(PY) -m tests.accidents --seeds $(or $(SEEDS),480) --from $(FROM)
+	$(PY) -m tests.accidents --seeds $(or $(REAL),20) --from $$(($(FROM) + $(or $(SEEDS),480))) --real
 
 test-nemesis: setup ## ten minutes of faults on real nodes; MINUTES=60 SEED=1
 	$(PY) -m tests.nemesis --minutes $(or $(MINUTES),10) $(if $(SEED),--seed $(SEED))

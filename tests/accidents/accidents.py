@@ -1,0 +1,305 @@
+"""What operators and machines do to a cluster. Each accident returns whether it happened.
+
+Two things are left out. Some member always keeps its disk, so there is no total loss. And a disk is rolled back, or a founder
+rebuilt, only while a peer reaches it that has seen its later state: otherwise nothing can tell (docs/limits.md).
+"""
+
+import re
+import shutil
+import time
+from itertools import count
+
+from node.command.local import processes
+from node.command.local.home import write_private_text
+from node.storage.node_list import DiskFolder, load_nodes
+
+SAVED_FILES = ("node.toml", "key.pem", "hook.key", "ssh.key")
+"""What docs/backup.md tells operators to save."""
+FULL = "free_bytes_min = 1_000_000_000_000_000\n"
+NODES_MAX = 6
+NOTICED_S = 2.5
+"""Long enough for heartbeats to tell a node's peers about it."""
+
+
+class Accidents:
+    def __init__(self, site, ledger, chance):
+        self.lost_keys = {}
+        """The public keys of the nodes that are lost for good, by name."""
+        self._site, self._ledger, self._chance = site, ledger, chance
+        self._copies = {}
+        self._numbers = count(1)
+
+    # ------------------------------------------------------------ nodes
+
+    def grow(self):
+        nodes = self._site.nodes
+        if nodes[0].region or len(nodes) >= NODES_MAX or len(self._ready()) < len(nodes):
+            return False
+        total = min(NODES_MAX, len(nodes) + self._chance.choice((1, 2)))
+        return self._site.run("up", "--nodes", total).code == 0
+
+    def drain(self):
+        return self._command("node", "drain", self._chance.choice(self._site.nodes).id)
+
+    def remove(self):
+        """Half of the time, the removed node keeps running, as on a machine of its own."""
+        node, before = self._chance.choice(self._site.nodes), self._site.home.load()
+        if len(self._ready()) < len(before.nodes) or not self._command("node", "drain", node.id, "--watch"):
+            return False
+        if not self._command("node", "remove", node.id, "--yes"):
+            return False
+        if self._chance.random() < 0.5:
+            self._site.home.save(before)
+            self._start(node)
+        return True
+
+    def lose_nodes(self):
+        """Machines are destroyed, with their keys."""
+        if not (victims := self._victims(most=3)):
+            return False
+        for node in victims:
+            members = node.config.read_text()
+            self.lost_keys[node.id] = re.search(rf'\nid = "{node.id}"\n.*\npublic_keys = \["(.*?)"', members)[1]
+            processes.kill(node)
+            shutil.rmtree(node.folder)
+            self._copies.pop(node.id, None)
+        self._site.tell(f"lost for good: {_names(victims)}")
+        return True
+
+    def crash(self):
+        if len(running := self._site.running) < 2:
+            return False
+        return self._site.run("kill", self._chance.choice(running).id).code == 0
+
+    def cut_region(self):
+        if not self._site.nodes[0].region or self._site.run("link", "cut").code:
+            return False
+        time.sleep(NOTICED_S)
+        return True
+
+    # ------------------------------------------------------------ folders
+
+    def copy_folder(self, node=None):
+        node = node or self._chance.choice(self._site.running)
+        processes.kill(node)
+        copy = self._site.home.folder.with_name(f"copy-{next(self._numbers)}")
+        self._copies[node.id] = shutil.copytree(node.folder, copy, ignore=shutil.ignore_patterns("process.json", "log"))
+        self._site.tell(f"copied the folder of {node.id}")
+        self._start(node)
+        return True
+
+    def restore_old_folder(self):
+        """Either the data directory, or the whole folder."""
+        if not (nodes := [node for node in self._witnessed() if node.id in self._copies]):
+            return False
+        node, part = self._chance.choice(nodes), self._chance.choice(("data", "data", ""))
+        processes.kill(node)
+        shutil.rmtree(node.folder / part)
+        shutil.copytree(self._copies[node.id] / part, node.folder / part)
+        self._site.tell(f"restored an old copy of {node.id}/{part}")
+        self._start(node)
+        time.sleep(NOTICED_S)
+        return True
+
+    def restore_founder_alone(self):
+        """The founder gets its data from before the growth while its peers are down. Only the list beside its key can tell."""
+        founder, *peers = self._site.nodes
+        copy = self._copies.get(founder.id)
+        if (
+            copy is None
+            or not peers
+            or len(self._ready()) <= len(peers)
+            or load_nodes(copy / "data").nodes.keys() != {founder.id}
+        ):
+            return False
+        for node in (founder, *peers):
+            processes.kill(node)
+        shutil.rmtree(founder.data)
+        shutil.copytree(copy / "data", founder.data)
+        self._site.tell(f"stopped all nodes, and restored {founder.id}/data from before the growth")
+        self._start(founder)
+        time.sleep(NOTICED_S)
+        return True
+
+    def rebuild_from_saved_files(self):
+        if not (nodes := self._witnessed()):
+            return False
+        node = nodes[0] if self._chance.random() < 0.5 else self._chance.choice(nodes)
+        processes.kill(node)
+        for path in node.folder.iterdir():
+            if path.name not in SAVED_FILES:
+                shutil.rmtree(path) if path.is_dir() else path.unlink()
+        self._site.tell(f"rebuilt {node.id} from its saved files")
+        self._start(node)
+        time.sleep(NOTICED_S)
+        return True
+
+    def start_on_empty_folder(self):
+        """The disks are gone for good."""
+        if not (victims := self._victims(most=2)):
+            return False
+        for node in victims:
+            processes.kill(node)
+            shutil.rmtree(node.data)
+            node.data.mkdir()
+        self._site.tell(f"emptied the data of {_names(victims)}")
+        self._start(*victims)
+        return True
+
+    def mount_late(self):
+        """Nodes start on empty mount points, take what clients send, and get their volumes one after the other."""
+        running = self._site.running
+        late = running if self._chance.random() < 0.5 else self._chance.sample(running, self._chance.randint(1, len(running)))
+        self._start_unmounted(late)
+        self.push(self._chance.choice(late))
+        self._mount(late)
+        return True
+
+    def found_second_cluster(self):
+        """All nodes start on empty mount points with no files beside their keys, as where that folder is read-only.
+
+        Nothing can keep them from founding a cluster, so no client pushes to it. Some volumes may never come back.
+        """
+        nodes = self._site.nodes
+        if len(self._ready()) < len(nodes) or self._witnessed() != nodes:
+            return False
+        self._start_unmounted(nodes, forget=True)
+        self._mount(self._chance.sample(nodes, self._chance.choice((len(nodes), len(nodes) - 1, 1))))
+        for node in nodes:
+            shutil.rmtree(node.folder / "volume", ignore_errors=True)
+        return True
+
+    def _start_unmounted(self, nodes, *, forget=False):
+        for node in nodes:
+            processes.kill(node)
+            node.data.rename(node.folder / "volume")
+            node.data.mkdir()
+            for path in vars(DiskFolder.of_key(node.key)).values() if forget else ():
+                path.unlink(missing_ok=True)
+        self._site.tell(f"started before their volumes were mounted: {_names(nodes)}")
+        self._start(*nodes)
+        time.sleep(2 * NOTICED_S)
+
+    def _mount(self, nodes):
+        for node in nodes:
+            processes.kill(node)
+            shutil.rmtree(node.data)
+            (node.folder / "volume").rename(node.data)
+            self._site.tell(f"mounted the volume of {node.id}")
+            self._start(node)
+            time.sleep(self._chance.choice((0.0, 1.0)))
+
+    def fill_disk(self):
+        """Raising ``free_bytes_min`` has the effect of a full disk, without filling the one that the test runs on."""
+        node = self._chance.choice(self._site.running)
+        self._site.tell(f"filled the disk of {node.id}")
+        self.configure(node, FULL + node.config.read_text().replace(FULL, ""))
+        return True
+
+    def free_space(self, node):
+        self._site.tell(f"freed space on {node.id}")
+        self.configure(node, node.config.read_text().replace(FULL, ""))
+
+    # ------------------------------------------------------------ repositories
+
+    def push(self, node=None):
+        live = self._ledger.live
+        return bool(live) and self._ledger.push(self._chance.choice(sorted(live)), node or self._any_node())
+
+    def rename(self):
+        live, new = self._ledger.live, f"acme/renamed-{next(self._numbers)}"
+        if not live or not self._command("repo", "rename", name := self._chance.choice(sorted(live)), new):
+            return False
+        live[new] = live.pop(name)
+        return True
+
+    def delete(self):
+        live = self._ledger.live
+        if not live:
+            return False
+        name = self._chance.choice(sorted(live))
+        result = self._site.run("repo", "delete", name, "--yes", "--node", self._any_node().id)
+        if result.code in (0, 5):
+            self._ledger.trash.append((name, live.pop(name)))
+        return result.code == 0
+
+    def recreate(self):
+        """Uses the name of a deleted repository again."""
+        ledger = self._ledger
+        if not any(name not in ledger.live for name, _ in ledger.trash) and not self.delete():
+            return False
+        name = self._chance.choice([name for name, _ in ledger.trash if name not in ledger.live])
+        ledger.create(name, self._any_node())
+        return name in ledger.live
+
+    def purge(self):
+        if not (kept := [each for _, each in self._ledger.trash if not each.purged]):
+            return False
+        repository = self._chance.choice(kept)
+        code = self._site.run("repo", "purge", "--id", repository.id, "--yes", "--node", self._any_node().id).code
+        repository.purged = code in (0, 4, 5)
+        return code == 0
+
+    def add_outpost(self):
+        live = self._ledger.live
+        if not live or not self._site.nodes[0].region or len(self._ready()) < len(self._site.nodes):
+            return False
+        name, writes = self._chance.choice(sorted(live)), self._chance.choice(("always", "cut-off"))
+        result = self._site.run("repo", "edit", name, "--outpost", "eu", "--writes", writes, "--json")
+        if result.code == 0:
+            live[name].outposts.add(result.json["id"])
+        return result.code == 0
+
+    # ------------------------------------------------------------ choosing nodes
+
+    def _command(self, *arguments):
+        return self._site.run(*arguments, "--node", self._any_node().id).code == 0
+
+    def _any_node(self):
+        return self._chance.choice(self._site.running)
+
+    def _health(self):
+        return {node: health for node in self._site.running if (health := self._site.get(node, "/health"))}
+
+    def _ready(self):
+        return [node for node, health in self._health().items() if health["status"] == "ok"]
+
+    def _intact(self):
+        """The health of the members that other members know, and that have restored everything."""
+        found = {node: health for node, health in self._health().items() if health.get("history_whole")}
+        return {node: health for node, health in found.items() if not self._is_removed(node)}
+
+    def _is_removed(self, node):
+        lists = filter(None, (self._site.get(each, "/health") for each in self._site.running if each != node))
+        return any(node.id not in {peer["node_id"] for peer in each["peers"]} for each in lists if each.get("history_whole"))
+
+    def _victims(self, most):
+        """Any nodes but one that has its data."""
+        if not (intact := list(self._intact())):
+            return []
+        survivor = self._chance.choice(intact)
+        others = [node for node in self._site.nodes if node != survivor and node.data.exists()]
+        return self._chance.sample(others, min(len(others), self._chance.randint(1, most)))
+
+    def _witnessed(self):
+        """The nodes that a member with its data sees alive."""
+        seen = {peer["node_id"] for health in self._intact().values() for peer in health["peers"] if peer["state"] == "alive"}
+        return [node for node in self._site.running if node.id in seen]
+
+    def configure(self, node, text):
+        processes.kill(node)
+        write_private_text(node.config, text)
+        self._start(node)
+
+    def _start(self, *nodes):
+        """Starts them as a supervisor would, and returns when they listen or have ended."""
+        for node in nodes:
+            processes.start(node)
+        give_up_at = time.monotonic() + 60
+        for node in nodes:
+            while processes.running(node) and self._site.get(node, "/livez") is None and time.monotonic() < give_up_at:
+                time.sleep(0.1)
+
+
+def _names(nodes):
+    return ", ".join(node.id for node in nodes)

@@ -1,0 +1,42 @@
+"""Saves the time that seeds would spend on parsing and verifying the same things again. No result changes."""
+
+import copy
+import gc
+import tomllib
+from contextlib import contextmanager
+from functools import lru_cache
+from unittest.mock import patch
+
+from nacl.signing import VerifyKey
+from pydantic import BaseModel
+
+from node.config import PATHS, Config
+from node.text.files import read_toml
+
+_loads = lru_cache(64)(tomllib.loads)
+_verify = lru_cache(4096)(VerifyKey.verify)
+
+
+@contextmanager
+def shortcuts(settings):
+    """``settings`` are those that the environment overrides."""
+
+    def from_file(path):
+        values = read_toml(path) | settings
+        for name in PATHS:
+            if value := values.get(name, Config.model_fields[name].default):
+                values[name] = path.parent / value
+        BaseModel.__init__(config := Config.__new__(Config), **values)
+        return config
+
+    thresholds = gc.get_threshold()
+    gc.set_threshold(100_000)
+    try:
+        with (
+            patch.object(Config, "from_file", from_file),
+            patch.object(tomllib, "loads", lambda text, **options: copy.deepcopy(_loads(text, **options))),
+            patch.object(VerifyKey, "verify", lambda *arguments: _verify(*arguments)),
+        ):
+            yield
+    finally:
+        gc.set_threshold(*thresholds)
