@@ -4,13 +4,15 @@
       node.toml              its configuration, which names all nodes
       key.pem                its private key
       hook.key  ssh.key      the key of webhooks and the host keys of SSH, the same in all folders
-      gitquorum.service      a systemd unit for the folder's place on that machine
+      gitquorum.service      a systemd unit, which root installs outside the folder
       cert.pem  tls.pem      its TLS certificate and key, which the user may replace
       ca.pem  ca.key         the authority that issued them, the same in all folders
 
-It writes to the current folder and overwrites nothing.
+It writes to the current folder and overwrites nothing, except the folders of a run that was interrupted.
 """
 
+import shlex
+import shutil
 from collections.abc import Sequence
 from contextlib import suppress
 from ipaddress import ip_address
@@ -27,6 +29,10 @@ from node.crypto.keys import write_private
 PLACE = "/srv/gitquorum"
 """Of the folder on its machine."""
 PROGRAM = "/opt/gitquorum/bin/gitquorum"
+UNIT_FILE = "gitquorum.service"
+UNITS = "/etc/systemd/system"
+UNFINISHED = ".gitquorum-init-unfinished"
+"""Lists the folders while they are being written."""
 
 
 def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) -> dict[str, list[str]]:
@@ -37,9 +43,15 @@ def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) 
     """
     check_name(name)
     folders = [parent / folder for folder in _folders(urls)]
-    for folder in folders:
-        if folder.exists():
+    names, marker = [folder.name for folder in folders], parent / UNFINISHED
+    unfinished = marker.read_text().split() if marker.exists() else []
+    existing = [folder for folder in folders if folder.exists()]
+    for folder in existing:
+        if folder.name not in unfinished or (folder / "data").exists():
             raise CommandError(f"{folder} exists and may hold a node's key and data; run this command in another folder")
+    write_private_text(marker, "\n".join(names))
+    for folder in existing:
+        shutil.rmtree(folder)
     nodes = [f"node-{number}" for number in range(1, len(urls) + 1)]
     keys = []
     for folder in folders:
@@ -51,8 +63,8 @@ def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) 
     for folder, member in zip(folders, members, strict=True):
         authority.issue(folder, [urlsplit(member.url).hostname or ""])
         write_private_text(folder / "node.toml", _node_toml(member, members, name))
-        write_private_text(folder / "gitquorum.service", UNIT.format(url=member.url, place=PLACE, program=PROGRAM))
-    names = [folder.name for folder in folders]
+        write_private_text(folder / UNIT_FILE, UNIT.format(url=member.url, place=PLACE, program=PROGRAM))
+    marker.unlink()
     output.progress(f"made {', '.join(names)}: each has the private key of one node")
     output.progress("next: copy them to their machines. docs/deployment.md has the commands")
     return {"made": names}
@@ -101,7 +113,14 @@ def listen_host(url: str) -> str:
     return "0.0.0.0"
 
 
+def start_commands(folder: Path) -> list[str]:
+    """What root runs to start the node. It copies the unit, because ``systemctl enable PATH`` would only link it."""
+    return [f"install -m 644 {shlex.quote(str(folder / UNIT_FILE))} {UNITS}/", "systemctl enable --now gitquorum"]
+
+
 UNIT = """\
+# Root must own the unit that systemd reads, because whoever can write it can become root. Install a copy:
+#   install -m 644 gitquorum.service /etc/systemd/system/
 [Unit]
 Description=gitquorum ({url})
 Wants=network-online.target
@@ -112,6 +131,8 @@ User=gitquorum
 ExecStart={program} serve --config {place}/node.toml
 Restart=always
 RestartSec=2
+# Only the node gets SIGTERM, so that the git processes of running requests can finish.
+KillMode=mixed
 TimeoutStopSec=30
 LimitNOFILE=8192
 # For port 443.

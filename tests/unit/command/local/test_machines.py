@@ -1,5 +1,6 @@
 """``gitquorum init --url``: each folder is a whole node, and nothing is overwritten."""
 
+import os
 import stat
 import subprocess
 from pathlib import Path
@@ -7,6 +8,8 @@ from pathlib import Path
 import pytest
 
 import node.__main__ as command
+from node.command.doctor.unit import installed_unit
+from node.command.local import machines
 from node.command.local.machines import init_machines
 from node.command.output import Exit, Output
 from node.config import Config
@@ -48,7 +51,40 @@ def test_the_unit_starts_the_node_where_the_page_has_it_copied() -> None:
     page = (Path(command.__file__).parents[1] / "docs" / "deployment.md").read_text()
     assert "\nExecStart=/opt/gitquorum/bin/gitquorum serve --config /srv/gitquorum/node.toml\n" in unit
     assert "venv /opt/gitquorum\n" in page
-    assert "root@git1.example.org:/srv/gitquorum\n" in page
+    assert "root@git1.example.org:/srv/gitquorum/\n" in page
+
+
+def test_the_unit_signals_only_the_node_and_is_installed_as_a_copy() -> None:
+    assert init(*URLS) == Exit.OK
+    assert "\nKillMode=mixed\n" in Path("git1.example.org/gitquorum.service").read_text()
+    page = (Path(command.__file__).parents[1] / "docs" / "deployment.md").read_text()
+    assert page.count("\n".join(machines.start_commands(Path(machines.PLACE)))) == 2
+    assert "systemctl enable --now /" not in page
+    assert page.index(f"install -d -o gitquorum -g gitquorum -m 700 {machines.PLACE}\n") < page.index("node join")
+
+
+def test_doctor_finds_a_unit_that_the_services_user_can_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def found(folder: str = machines.PLACE) -> list[str]:
+        return [check.state for check in installed_unit(Path(folder))]
+
+    def owned_by_root_but_for_the_folder(path: Path, **options: bool) -> os.stat_result:
+        mode, inode, device, links, _, _, *rest = os.stat(path, **options)
+        return os.stat_result((mode & ~0o022, inode, device, links, int("git1.example.org" in path.parts), 0, *rest))
+
+    assert init(*URLS) == Exit.OK
+    monkeypatch.setattr(machines, "UNITS", str(tmp_path))
+    monkeypatch.setattr(Path, "stat", owned_by_root_but_for_the_folder)
+    own, installed = tmp_path / "git1.example.org/gitquorum.service", tmp_path / "gitquorum.service"
+    assert found() == []
+    installed.symlink_to(own)
+    assert found() == ["problem"]
+    assert found("/srv/other") == []
+    installed.unlink()
+    installed.write_text(own.read_text().replace("KillMode=mixed", ""))
+    assert found() == ["note"]
+    (tmp_path / "gitquorum.service.d").mkdir()
+    (tmp_path / "gitquorum.service.d/override.conf").write_text("[Service]\nKillMode=mixed\n")
+    assert found() == ["ok"]
 
 
 @pytest.mark.parametrize(
