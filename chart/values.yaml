@@ -1,9 +1,11 @@
-# gitquorum init --helm generates these four values (docs/kubernetes.md).
+# gitquorum init --helm generates these five values (docs/kubernetes.md).
 cluster: gitquorum
 # One public key per pod, in order.
 publicKeys: []
 # The number of pods that founded the cluster. Never change it.
 founders: 0
+# By pod, the public keys of its removed nodes. Their number gives the pod's present node its name.
+removedKeys: {}
 # The URL that clients use. Empty: the Service's.
 publicUrl: ""
 
@@ -24,9 +26,18 @@ persistence:
   storageClass: ""
 
 service:
+  # With a mesh, keep ClusterIP and use the mesh's gateway.
   type: ClusterIP
   annotations: {}
   sshPort: 22
+
+# The DNS domain of the Kubernetes cluster. Put another one in values.json, so that init --helm adds it to the certificate.
+clusterDomain: cluster.local
+
+updater:
+  # A small Deployment restarts the pods after a change, and never while another one is down. It needs a Role.
+  # false: Kubernetes' rolling update, which restarts a pod even then.
+  enabled: true
 
 rabbitmq:
   # A Secret whose key "url" holds the amqps:// URL of an existing broker. Empty: nodes use HTTP.

@@ -1,3 +1,7 @@
+{{- /* An existing release gets only a warning in the notes, so that it can still be upgraded. */}}
+{{- if and .Release.IsInstall (include "gitquorum.meshConflict" .) }}
+{{- fail (include "gitquorum.meshConflict" .) }}
+{{- end }}
 apiVersion: v1
 kind: Service
 metadata:

@@ -7,11 +7,19 @@ kind: StatefulSet
 metadata:
   name: {{ .Release.Name }}
   labels: {{- include "gitquorum.labels" . | nindent 4 }}
+  annotations:
+    checksum/values: {{ include "gitquorum.checksum" . | quote }}
 spec:
   serviceName: {{ .Release.Name }}-nodes
   replicas: {{ $pods }}
-  # A new cluster waits until all of its founders run. Updates still restart one pod at a time.
+  # A new cluster waits until all of its founders run.
   podManagementPolicy: Parallel
+  {{- if .Values.updater | default dict | dig "enabled" true }}
+  # With Parallel, a rolling update deletes a pod while another one is down. files/updater.py restarts the pods instead.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
+  {{- else }}
+  updateStrategy: {type: RollingUpdate}
+  {{- end }}
   minReadySeconds: 10
   selector:
     matchLabels: {{- include "gitquorum.labels" . | nindent 6 }}
@@ -26,12 +34,19 @@ spec:
         checksum/config: {{ include "gitquorum.config" (dict "root" . "ordinal" 0) | sha256sum }}
         prometheus.io/scrape: "true"
         prometheus.io/port: "3101"
+        {{- /* A proxy must outlive the preStop hook and the requests that the node lets finish. */}}
+        {{- if eq .Values.mesh "istio" }}
+        proxy.istio.io/config: '{"terminationDrainDuration": "20s"}'
+        {{- end }}
         {{- if eq .Values.mesh "linkerd" }}
+        config.alpha.linkerd.io/proxy-wait-before-exit-seconds: "20"
         linkerd.io/inject: enabled
         config.linkerd.io/opaque-ports: "3021"
         config.linkerd.io/default-inbound-policy: all-authenticated
         {{- end }}
     spec:
+      # The preStop hook takes 5 s of it, and a node may need 30 s to stop.
+      terminationGracePeriodSeconds: 40
       # A Service named gitquorum would otherwise set GITQUORUM_PORT.
       enableServiceLinks: false
       automountServiceAccountToken: {{ ne .Values.mesh "none" }}
@@ -56,6 +71,7 @@ spec:
         # A node refuses keys that its group can read, and must not see the keys of other nodes.
         - name: keys
           {{- include "gitquorum.container" . | nindent 10 }}
+          resources: {{ toJson .Values.resources }}
           command:
             - sh
             - -ec
@@ -73,6 +89,7 @@ spec:
       containers:
         - name: gitquorum
           {{- include "gitquorum.container" . | nindent 10 }}
+          resources: {{ toJson .Values.resources }}
           env:
             # Not the volume's root, which may contain lost+found.
             - {name: GITQUORUM_DATA_DIR, value: /data/node}

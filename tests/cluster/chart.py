@@ -8,9 +8,11 @@ Needs ``helm`` and ``kubernetes-validate`` (PyPI) on PATH.
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
+import tomllib
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
@@ -34,11 +36,12 @@ class Release:
 
     def __init__(self, stack, *settings):
         self.stack, self.port = stack, base_port()
+        self.processes = {}
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         self.options = [CHART, "-n", "dev", "-f", self.folder / "git-helm/values.json", *(f"--set={s}" for s in settings)]
 
-    def render(self, pods):
-        run(*GITQUORUM, "init", "--helm", "dev/git", "--nodes", str(pods), cwd=self.folder)
+    def render(self, pods, *words):
+        run(*GITQUORUM, "init", "--helm", "dev/git", "--nodes", str(pods), *words, cwd=self.folder)
         authority.issue(self.folder / "git-helm/keys", [f"127.0.0.1{pod}" for pod in range(pods)])
         run("helm", "lint", "--strict", *self.options)
         documents = list(yaml.safe_load_all(run("helm", "template", "git", *self.options)))
@@ -57,13 +60,37 @@ class Release:
 
     def start(self, pod):
         root = self.folder / f"git-{pod}"
-        root.mkdir()
+        root.mkdir(exist_ok=True)
         (root / f"{root.name}.toml").write_text(self.local(self.kinds["ConfigMap"]["data"][f"{root.name}.toml"], pod))
         script = self.template["spec"]["initContainers"][0]["command"]
         run(*(self.local(word, pod) for word in script), env={**os.environ, "POD": root.name})
         process = subprocess.Popen([*GITQUORUM, "serve", "--config", root / "node.toml", "--log", root / "log"])
         self.stack.callback(process.wait, 60)
         self.stack.callback(process.terminate)
+        self.processes[pod] = process
+
+    def stop(self, pod):
+        self.processes[pod].terminate()
+        self.processes[pod].wait(60)
+
+    def add(self, pod, node):
+        """Starts the pod, and runs the command that Helm's notes print for it."""
+        self.start(pod)
+        self.probe(pod, "startup")
+        notes = run("helm", "install", "--dry-run=client", "git", *self.options)
+        self.execute(0, *self.local(re.search(f"node add {node} .*", notes)[0], 0).split())
+        self.probe(pod, "readiness")
+        self.execute(0, "node", "list", "--watch")
+        self.execute(pod, "selfcheck")
+
+    def nodes(self, pod):
+        return [each["node_id"] for each in json.loads(self.execute(pod, "node", "list", "--json"))["nodes"]]
+
+    def settings(self, *options):
+        """Those of the first pod, or the text of Helm's error."""
+        command = ["helm", "template", "git", *self.options, "-s", "templates/configmap.yaml", *options]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+        return done.stderr if done.returncode else tomllib.loads(yaml.safe_load(done.stdout)["data"]["git-0.toml"])
 
     def probe(self, pod, kind):
         container = self.template["spec"]["containers"][0]
@@ -82,30 +109,68 @@ class Release:
         return run(*GITQUORUM, "-C", self.folder / f"git-{pod}", *words)
 
 
-def grow(release):
-    release.render(3)
-    for pod in range(3):
+def install(release, pods):
+    release.render(pods)
+    for pod in range(pods):
         release.start(pod)
-    for pod in range(3):
+    for pod in range(pods):
         for kind in ("startup", "liveness", "readiness"):
             release.probe(pod, kind)
     release.execute(0, "selfcheck")
+
+
+def grow(release):
     before = release.template
     release.render(4)
     assert release.template == before, "growing restarts no pod"
+    release.add(3, "git-3")
+    assert release.nodes(3) == ["git-0", "git-1", "git-2", "git-3"]
+
+
+def shrink_and_grow(release):
+    """The last pod gets a new node, which refuses the volume of the removed one."""
+    before = release.template
+    release.execute(0, "node", "drain", "git-3", "--watch")
+    release.execute(0, "node", "remove", "git-3", "--yes")
+    release.stop(3)
+    release.render(4, "--removed", "git-3")
+    assert release.template == before, "growing again restarts no pod"
     release.start(3)
-    release.probe(3, "startup")
-    notes = run("helm", "install", "--dry-run=client", "git", *release.options)
-    release.execute(0, *release.local(re.search(r"node add git-3 .*", notes)[0], 0).split())
-    release.probe(3, "readiness")
-    release.execute(3, "selfcheck")
-    assert len(json.loads(release.execute(3, "node", "list", "--json"))["nodes"]) == 4
+    assert release.processes[3].wait(60) != 0
+    shutil.rmtree(release.folder / "git-3")
+    release.add(3, "git-3-2")
+    release.stop(0)
+    release.start(0)
+    release.probe(0, "readiness")
+    assert release.nodes(0) == release.nodes(3) == ["git-0", "git-1", "git-2", "git-3-2"]
+    release.execute(0, "verify")
+    release.execute(3, "audit")
+
+
+def check_values(release):
+    release.render(3)
+    own = ["git", "git.dev", "git.dev.svc", "git.dev.svc.cluster.local"]
+    assert release.settings()["host_names"] == own
+    assert release.settings("--set=clusterDomain=example.net")["host_names"][-1] == "git.dev.svc.example.net"
+    assert release.settings("--set-literal=extraConfig=host_names = []")["host_names"] == own
+    extra = release.settings(
+        '--set-literal=extraConfig=trash_days = 30\n host_names=[\n  "a.example",  # one\n  "b.example"\n]'
+    )
+    assert (extra["host_names"], extra["trash_days"], extra["replicas"]) == ([*own, "a.example", "b.example"], 30, 3)
+    assert "extraConfig cannot set port" in release.settings("--set-literal=extraConfig=port = 80")
+    assert "Set service.type=ClusterIP" in release.settings("--set=service.type=LoadBalancer")
+    assert release.settings("--set=service.type=LoadBalancer", "--is-upgrade")["plaintext"]
+    assert release.settings("--set=service.type=LoadBalancer,mesh=none")["mutual_tls"] == "strict"
 
 
 if __name__ == "__main__":
-    for mesh in ("none", "istio"):
-        with ExitStack() as stack:
-            grow(Release(stack, f"mesh={mesh}"))
     with ExitStack() as stack:
-        Release(stack, "mesh=linkerd", "rabbitmq.existingSecret=broker", "persistence.storageClass=fast").render(3)
+        check_values(Release(stack, "mesh=linkerd", "rabbitmq.existingSecret=broker", "persistence.storageClass=fast"))
+    with ExitStack() as stack:
+        install(release := Release(stack, "mesh=none"), 3)
+        grow(release)
+        shrink_and_grow(release)
+    with ExitStack() as stack:
+        install(release := Release(stack, "mesh=istio", "updater.enabled=false"), 4)
+        shrink_and_grow(release)
     sys.stdout.write("the chart passes\n")

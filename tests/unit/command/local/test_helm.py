@@ -1,13 +1,18 @@
 """``gitquorum init --helm``. ``tests/cluster/chart.py`` checks the chart itself."""
 
 import json
+import re
+import runpy
 from pathlib import Path
 
 import pytest
 import yaml
+from cryptography import x509
 
 from node import __version__
 from node.__main__ import main
+from node.command.local import helm
+from node.command.local.machines import UNIT
 from node.command.output import Exit
 from node.crypto.keys import public_text, read_private
 from tests.cluster.chart import CHART
@@ -36,6 +41,90 @@ def test_growing_keeps_the_founders_their_keys_and_the_users_values():
     assert before.keys() <= yaml.safe_load((CHART / "values.yaml").read_text()).keys()
 
 
+def change_values(**values):
+    VALUES.write_text(json.dumps(json.loads(VALUES.read_text()) | values))
+
+
+def public_key(path):
+    return public_text(read_private(Path("git-helm", path)))
+
+
+def test_the_pod_of_a_removed_node_gets_a_new_name_and_key_once(capsys):
+    init("dev/git", "--nodes", "4")
+    change_values(replicaCount=3)
+    first = json.loads(VALUES.read_text())["publicKeys"]
+    assert init("dev/git", "--removed", "git-3") == Exit.OK
+    second, said = public_key("keys/git-3.pem"), capsys.readouterr().err
+    assert all(words in said for words in ("the new node git-3-2", "pvc/data-git-3", "raise it to run 4 pods"))
+    assert init("dev/git", "--removed", "git-3") == Exit.OK
+    assert "pvc" not in capsys.readouterr().err, "the volume may be the new node's by now"
+    assert init("dev/git", "--removed", "git-3-2") == Exit.OK
+    values = json.loads(VALUES.read_text())
+    assert values["removedKeys"] == {"git-3": [first[3], second]}
+    assert values["publicKeys"] == [*first[:3], public_key("keys/git-3.pem")]
+    assert len({first[3], second, values["publicKeys"][3]}) == 3
+    assert init("dev/git", "--removed", "git-3-4") == Exit.USAGE
+    assert "it has: git-0, git-1, git-2, git-3-3" in capsys.readouterr().err
+
+
+def test_an_interrupted_replacement_keeps_the_removed_nodes_key(monkeypatch):
+    def write(path, text, real=helm.write_private_text):
+        if path.name == VALUES.name:
+            raise KeyboardInterrupt
+        real(path, text)
+
+    init("dev/git")
+    old = public_key("keys/git-2.pem")
+    with monkeypatch.context() as patch:
+        patch.setattr(helm, "write_private_text", write)
+        assert init("dev/git", "--removed", "git-2") != Exit.OK
+    assert init("dev/git", "--removed", "git-2") == Exit.OK
+    values = json.loads(VALUES.read_text())
+    assert values["removedKeys"] == {"git-2": [old]}
+    assert (public_key("removed/git-2.pem"), public_key("keys/git-2.pem")) == (old, values["publicKeys"][2])
+
+
+def test_the_certificate_has_the_names_of_the_service_and_of_extra_config():
+    def names():
+        certificate = x509.load_pem_x509_certificate(Path("git-helm/keys/cert.pem").read_bytes())
+        return set(
+            certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value.get_values_for_type(x509.DNSName)
+        )
+
+    init("dev/git")
+    assert names() == {"*.git-nodes.dev.svc", "git", "git.dev", "git.dev.svc", "git.dev.svc.cluster.local"}
+    change_values(clusterDomain="example.net", extraConfig='host_names = ["code.example.org"]')
+    init("dev/git")
+    assert names() >= {"git.dev.svc.example.net", "code.example.org"}
+    for wrong in ("host_names = [", 'host_names = "git"', 'host_names = ["git:443"]'):
+        change_values(extraConfig=wrong)
+        assert init("dev/git") == Exit.FAILED
+
+
+@pytest.mark.parametrize(
+    ("pods", "restarted"),
+    [
+        ("old old old", 2),
+        ("old old new", 1),
+        ("old-down old old", 0),
+        ("old-down old new", 0),
+        ("new-down old old", None),
+        ("old old-down new-down", None),
+        ("new new new", None),
+    ],
+)
+def test_the_updater_restarts_no_ready_pod_while_another_is_down(pods, restarted):
+    updater = runpy.run_path(str(CHART / "files/updater.py"))
+    listed = [updater["Pod"](number, "", "old" in word, "down" not in word) for number, word in enumerate(pods.split())]
+    assert getattr(updater["next_to_restart"](listed), "name", None) == restarted
+
+
+def test_a_pod_has_as_long_to_stop_as_a_systemd_service():
+    template = (CHART / "templates/statefulset.yaml").read_text()
+    grace, pause = (int(re.search(pattern, template)[1]) for pattern in (r"GracePeriodSeconds: (\d+)", r'sleep, "(\d+)"'))
+    assert grace - pause >= int(re.search(r"TimeoutStopSec=(\d+)", UNIT)[1])
+
+
 @pytest.mark.parametrize("lost", ["values.json", "keys/git-1.pem", "keys/ssh.key"])
 def test_a_lost_file_is_not_replaced(lost, capsys):
     init("dev/git")
@@ -45,7 +134,10 @@ def test_a_lost_file_is_not_replaced(lost, capsys):
     assert not Path("git-helm", lost).exists()
 
 
-@pytest.mark.parametrize("words", ["git", "../git", "dev/Git", "dev/git --nodes 31", "dev/git --url git", "dev/git --force"])
+@pytest.mark.parametrize(
+    "words",
+    ["git", "../git", "dev/Git", "dev/git --nodes 31", "dev/git --url git", "dev/git --force", "dev/git --removed git-1"],
+)
 def test_bad_input_writes_nothing(words):
     assert init(*words.split()) == Exit.USAGE
     assert not list(Path().iterdir())
