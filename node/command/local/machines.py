@@ -11,6 +11,7 @@
 It writes to the current folder and overwrites nothing, except the folders of a run that was interrupted.
 """
 
+import os
 import shlex
 import shutil
 from collections.abc import Sequence
@@ -111,6 +112,18 @@ def listen_host(url: str) -> str:
         if ip_address(host).is_loopback:
             return host
     return "0.0.0.0"
+
+
+def make_node_folder(folder: Path, output: Output) -> None:
+    """Makes sure that this user can write the folder of a joining node. Raises ``CommandError``."""
+    quoted = shlex.quote(str(folder))
+    with suppress(PermissionError):
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if not os.access(folder, os.W_OK | os.X_OK):
+        create = f"install -d -o {os.geteuid()} -g {os.getegid()} -m 700 {quoted}"
+        raise CommandError(f"this user cannot write {folder}; run this as root, and try again: {create}")
+    if (owner := folder.stat().st_uid) != os.geteuid():
+        output.warning(f"{folder} belongs to another user. If the node runs as that user, first run: chown -R {owner} {quoted}")
 
 
 def start_commands(folder: Path) -> list[str]:

@@ -11,7 +11,7 @@ import node.__main__ as command
 from node.command.doctor.unit import installed_unit
 from node.command.local import machines
 from node.command.local.machines import init_machines
-from node.command.output import Exit, Output
+from node.command.output import CommandError, Exit, Output
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
 from node.protocol.ids import NodeId
@@ -61,6 +61,20 @@ def test_the_unit_signals_only_the_node_and_is_installed_as_a_copy() -> None:
     assert page.count("\n".join(machines.start_commands(Path(machines.PLACE)))) == 2
     assert "systemctl enable --now /" not in page
     assert page.index(f"install -d -o gitquorum -g gitquorum -m 700 {machines.PLACE}\n") < page.index("node join")
+
+
+def test_a_joining_user_who_cannot_write_the_folder_is_told_how_to_create_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def refuse(*_: object, **__: object) -> None:
+        raise PermissionError
+
+    monkeypatch.setattr(Path, "mkdir", refuse)
+    with pytest.raises(CommandError, match=r"install -d -o \d+ -g \d+ -m 700 '.*/new node'$"):
+        machines.make_node_folder(tmp_path / "new node", Output(False))
+    monkeypatch.setattr(os, "geteuid", lambda: tmp_path.stat().st_uid + 1)
+    machines.make_node_folder(tmp_path, Output(False))
+    assert "chown -R" in capsys.readouterr().err
 
 
 def test_doctor_finds_a_unit_that_the_services_user_can_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
